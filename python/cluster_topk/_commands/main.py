@@ -1,0 +1,144 @@
+"""Checks cluster-topk on this machine, and times it beside torch.topk. Exits with 1 on a wrong answer or an error."""
+
+import argparse
+import platform
+import sys
+import time
+from typing import Any
+
+from .. import _native
+from . import timing, tune
+from .check import Check, RunOfTies, rounds_of_checks
+from .console import imported, progress, say
+
+# The share of the time that checks may take.
+_CHECKS_SHARE = 0.6
+
+
+def _checks(gpu: int | None, seconds: float) -> int:
+    """Returns the number of faults. The first round runs however long it takes, and only its successes are listed."""
+    say(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
+    rounds = list(rounds_of_checks(gpu is not None))
+    checks = [check for each in rounds for check in each]
+    start = time.monotonic()
+    ran = 0
+    wrong = 0
+    for place, check in enumerate(checks):
+        is_first_round = place < len(rounds[0])
+        spent = time.monotonic() - start
+        if not is_first_round and spent > seconds:
+            say(f"  no time for {len(checks) - place} more: see --seconds")
+            break
+        name = check.family or "as planned"
+        share_of_time = spent / seconds if seconds else 1
+        progress(_CHECKS_SHARE * max(place / len(checks), share_of_time), f"{name}, {check.dtype}")
+
+        verdict, what = _verdict(check, gpu)
+        if verdict != "-":
+            ran += 1
+        if verdict == "WRONG":
+            wrong += 1
+        if is_first_round or verdict == "WRONG":
+            say(f"  {name:22} {verdict:6} {what}")
+    say(f"  {ran - wrong} of {ran} are right")
+    return wrong
+
+
+def _verdict(check: Check | RunOfTies, gpu: int | None) -> tuple[str, str]:
+    """Runs a check. Returns "right", "WRONG" or "-" if it cannot run, and what has happened."""
+    try:
+        outcome = check.run(gpu)
+    except RuntimeError as error:
+        return "WRONG", f"{check.dtype}: {error}"
+    if outcome is None:
+        return "-", "does not run on this GPU"
+    what, is_right = outcome
+    return "right" if is_right else "WRONG", what
+
+
+def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
+    """Returns the number of faults."""
+    if gpu is not None and not (torch and torch.cuda.is_available()):
+        say("\nTo time the GPU takes torch with CUDA.")
+        gpu = None
+    if not torch and not numpy:
+        say("\nTo time the CPU takes torch or NumPy.")
+        return 0
+    say(f"\nMicroseconds for float32 {'on the CPU' if gpu is None else 'in a CUDA graph'}")
+    heading = f"  {'rows x length, k':26}{'topk':>12}"
+    if torch:
+        heading += f"{'torch.topk':>12}{'ratio':>8}"
+    say(heading)
+
+    seconds_per_shape = seconds / len(timing.SHAPES)
+    wrong = 0
+    for place, shape in enumerate(timing.SHAPES):
+        name = "{:,} x {:,}, {:,}".format(*shape)
+        progress(_CHECKS_SHARE + (1 - _CHECKS_SHARE) * place / len(timing.SHAPES), name)
+        cells, is_right = _timed_cells(torch, numpy, gpu, shape, seconds_per_shape)
+        if not is_right:
+            cells += "  WRONG"
+            wrong += 1
+        say(f"  {name:26}{cells}")
+    return wrong
+
+
+def _timed_cells(
+    torch: Any, numpy: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float
+) -> tuple[str, bool]:
+    """The times of a shape, or its error, as the cells of a line; and whether the answer was right."""
+    try:
+        if torch:
+            times, is_right = timing.beside_torch(torch, gpu, shape, seconds)
+        else:
+            times, is_right = timing.alone(numpy, shape, seconds)
+    except RuntimeError as error:
+        return f"  {error}", False
+    cells = "".join(f"{1e6 * each:12,.1f}" for each in times)
+    if torch:
+        ours, theirs = times
+        cells += f"{theirs / ours:8.1f}"
+    return cells, is_right
+
+
+def main(arguments: list[str] | None = None) -> int:
+    arguments = sys.argv[1:] if arguments is None else arguments
+    if arguments[:1] == ["tune"]:
+        return tune.main(arguments[1:])
+    epilog = "To make a tuning table, see: python -m cluster_topk tune --help"
+    parser = argparse.ArgumentParser(prog="python -m cluster_topk", description=__doc__, epilog=epilog)
+    parser.add_argument(
+        "--gpu", type=int, metavar="N", help="the GPU to check (default: 0, or the CPU if that is unusable)"
+    )
+    parser.add_argument("--cpu", action="store_true", help="use the CPU even if there is a GPU")
+    parser.add_argument("--seconds", type=float, default=60, help="about how long it may take (default: 60)")
+    parser.add_argument("--no-times", action="store_true", help="only check")
+    options = parser.parse_args(arguments)
+    if (options.gpu or 0) not in range(2**31) or not options.seconds >= 0:
+        parser.error("--gpu and --seconds must not be negative")
+
+    progress(0, "imports")
+    modules = {name: imported(name) for name in ("torch", "numpy", "cupy")}
+    versions = [f"{name} {module.__version__}" if module else f"no {name}" for name, module in modules.items()]
+    say(", ".join([f"cluster-topk {_native.VERSION}", f"Python {platform.python_version()}", *versions]))
+    say(platform.platform())
+    gpu = None if options.cpu else options.gpu or 0
+    try:
+        say("The CPU is used." if gpu is None else f"GPU {gpu}: {_native.describe(gpu)}")
+    except (OSError, ValueError) as error:
+        say(f"\nFAILED: {error}")
+        return 1
+    except RuntimeError as error:
+        if options.gpu is not None:
+            say(f"\nFAILED: GPU {gpu} cannot be used: {error}")
+            return 1
+        say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
+        gpu = None
+    wrong = _checks(gpu, _CHECKS_SHARE * options.seconds)
+    if not options.no_times:
+        wrong += _times(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
+    if wrong:
+        say(f"\nFAILED: wrong answers or errors: {wrong}")
+        return 1
+    say("\nAll answers are right." + (" No GPU was checked." if gpu is None else ""))
+    return 0

@@ -1,0 +1,104 @@
+"""Converts lists and arrays of booleans to the arrays that the engines read."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from operator import index
+from typing import TYPE_CHECKING, Any
+
+from .._warn import warn
+
+if TYPE_CHECKING:
+    from .base import Framework
+
+
+def leaves_of(numbers: Any) -> list[Any]:
+    """The elements of nested lists in one flat list."""
+    if not isinstance(numbers, (list, tuple)):
+        return [numbers]
+    return [leaf for each in numbers for leaf in leaves_of(each)]
+
+
+def is_bool(value: Any) -> bool:
+    """Whether it is a bool of Python or of NumPy."""
+    # The compiler of older versions of torch knows no names of classes.
+    if isinstance(value, (int, float)):
+        return isinstance(value, bool)
+    return type(value).__name__ in ("bool", "bool_")
+
+
+def is_symbol(value: Any) -> bool:
+    """Whether it is an integer whose value a trace of torch leaves open."""
+    torch = sys.modules.get("torch")
+    return torch is not None and isinstance(value, torch.SymInt)
+
+
+def plain_integer(value: Any) -> Any:
+    """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
+    if value is None or isinstance(value, (int, float)) or is_symbol(value) or is_bool(value):
+        return value
+    try:
+        index(value)
+    except TypeError:
+        return value
+    # Unlike `index`, this has `jit.trace` warn that it records a constant.
+    return int(value)
+
+
+def _is_bool_or_bool_array(leaf: Any) -> bool:
+    if is_bool(leaf):
+        return True
+    return not isinstance(leaf, int) and "bool" in str(getattr(leaf, "dtype", ""))
+
+
+def _warn_of_misreadings(like: Any, name: str, leaves: list[Any]) -> None:
+    """For a list that is read as integers."""
+    if any(_is_bool_or_bool_array(leaf) for leaf in leaves):
+        warn(f"{name} is a list with bools, which are read as 1 and 0: pass integers")
+    elif name == "mask" and leaves:
+        longest_dimension = max([1, *like.shape])
+        may_be_ids = all(-1 <= leaf < longest_dimension for leaf in leaves)
+        if may_be_ids:
+            warn("mask is a list of integers, which are words of 32 keys: pass token_mask of ids, or an array of words")
+
+
+def _converts_to(dtype: str, leaf: Any) -> bool:
+    """Stricter than the frameworks, which would cut off a fraction, and read a number from a text."""
+    if dtype == "bool":
+        return is_bool(leaf)
+    if dtype == "float32":
+        return isinstance(leaf, (int, float)) or hasattr(leaf, "__float__")
+    return isinstance(leaf, int) or hasattr(leaf, "__index__")
+
+
+def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
+    """An array of the numbers in a list, on the device of `like`."""
+    leaves = leaves_of(numbers)
+    if framework.is_capturing(like):
+        raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
+    may_be_booleans = dtype == "bool" or (name == "mask" and len(leaves) > 0)
+    if may_be_booleans and all(is_bool(leaf) for leaf in leaves):
+        return framework.moved(framework.on_host(numbers, "bool"), like)
+    refusal = f"{name} is a list that does not make an array of {dtype}"
+    for leaf in leaves:
+        if not _converts_to(dtype, leaf):
+            raise TypeError(f"{refusal}: it holds a {type(leaf)}")
+    try:
+        host = framework.on_host(numbers, dtype)
+    except (TypeError, ValueError, OverflowError, RuntimeError) as error:
+        raise ValueError(f"{refusal}: {error}") from None
+    if dtype != "float32":
+        _warn_of_misreadings(like, name, leaves)
+    return framework.moved(host, like)
+
+
+def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> Any:
+    """Booleans as uint8, in the same memory."""
+    if isinstance(flags, (list, tuple)):
+        flags = listed(framework, like, name, flags, "bool")
+    if not issubclass(type(flags), framework.array):
+        raise TypeError(f"{name} is of {type(flags)}: it must be of {framework.array}")
+    if framework.dtype_name(flags.dtype) != "bool":
+        raise TypeError(f"{name} has the dtype {flags.dtype}: it must be bool")
+    return flags.view(framework.module.uint8)

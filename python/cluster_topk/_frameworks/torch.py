@@ -1,0 +1,165 @@
+"""torch as a framework."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.autograd import forward_ad
+from torch.nn import Parameter
+from torch.utils.dlpack import to_dlpack
+
+from .._versions import is_before, require
+from .base import Framework
+from .conversions import is_symbol
+
+try:
+    from torch._C import (
+        _are_functorch_transforms_active,
+        _increment_version,
+        _len_torch_dispatch_stack,
+        _len_torch_function_stack,
+    )
+except ImportError:
+    require(torch, "a call with tensors")
+    raise
+
+# Older versions lack it.
+_is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)
+# It belongs to `torch.jit.trace`, which newer versions lack.
+_is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
+# What the code of torch's compiler allocates with, on the current device. They take half the time of `new_empty`.
+_guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
+_empty_on_cpu = getattr(_guards, "_empty_strided_cpu", None)
+_empty_on_gpu = getattr(_guards, "_empty_strided_cuda", None)
+_current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
+
+
+def _traces_before_dispatch() -> Any:
+    return torch._C._dispatch_tls_is_dispatch_key_included(torch._C.DispatchKey.PreDispatch)
+
+
+def _increment_each(out: Any) -> None:
+    for tensor in out:
+        if not tensor.is_inference():
+            _increment_version(tensor)
+
+
+def _is_plain_parameter(cls: type[Tensor]) -> bool:
+    """Whether the class is that of parameters, or a subclass that leaves torch's functions as they are."""
+    return (
+        issubclass(cls, Parameter)
+        and cls.__torch_function__ is Parameter.__torch_function__
+        and cls.__torch_dispatch__ is Parameter.__torch_dispatch__
+    )
+
+
+def _records_gradients() -> Any:
+    return torch.is_grad_enabled() or _are_functorch_transforms_active()
+
+
+class Torch(Framework):
+    def __init__(self) -> None:
+        self.module = torch
+        self.array = Tensor
+        self.export = None if hasattr(Tensor, "__dlpack_c_exchange_api__") else to_dlpack
+
+    def stream(self, x: Tensor) -> int:
+        return int(torch.cuda.current_stream(x.device).cuda_stream)
+
+    def allocate(self, like: Tensor, shape: tuple[int, ...], dtype: str, value: float | None) -> Tensor:
+        if value is None:
+            return like.new_empty(size=shape, dtype=getattr(torch, dtype))
+        return like.new_full(size=shape, fill_value=value, dtype=getattr(torch, dtype))
+
+    def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
+        if gpu is None and _empty_on_cpu:
+            return _empty_on_cpu(shape, strides, getattr(torch, dtype))
+        if gpu is not None and _empty_on_gpu and gpu == _current_gpu():
+            return _empty_on_gpu(shape, strides, getattr(torch, dtype))
+        return like.new_empty(size=shape, dtype=getattr(torch, dtype))
+
+    def counting(self, like: Tensor, count: int) -> Tensor:
+        return torch.arange(count, device=like.device)
+
+    def converted(self, x: Tensor, dtype: str) -> Tensor:
+        return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
+
+    def on_host(self, numbers: Any, dtype: str) -> Tensor:
+        return torch.tensor(numbers, dtype=getattr(torch, dtype), device="cpu")
+
+    def moved(self, host: Tensor, like: Tensor) -> Tensor:
+        # The driver has read memory that is not pinned when this returns.
+        return host.to(like.device, non_blocking=True)
+
+    def assign(self, to: Tensor, source: Tensor) -> None:
+        to.copy_(source)
+
+    def put(self, to: Tensor, places: Tensor, value: bool) -> None:
+        to.scatter_(-1, places, value)
+
+    def packed(self, bits: Tensor) -> Tensor:
+        shifts = torch.arange(32, dtype=torch.int32, device=bits.device)
+        return (bits.int() << shifts).sum(-1, dtype=torch.int32)
+
+    def dtype_name(self, dtype: Any) -> str:
+        if not isinstance(dtype, torch.dtype):
+            raise TypeError(f"{dtype!r} is not a dtype of torch")
+        return str(dtype).removeprefix("torch.")
+
+    def is_capturing(self, like: Tensor) -> bool:
+        if not like.is_cuda or _is_compiling():
+            return False
+        # Each GPU has its own current stream.
+        with torch.cuda.device(like.device):
+            return bool(torch.cuda.is_current_stream_capturing())
+
+    def moved_first(self, x: Tensor, dim: int) -> Tensor:
+        # `vmap` has no rule for `moveaxis`.
+        return x.movedim(dim, 0)
+
+    def smaller(self, one: int, other: int) -> Any:
+        return torch.sym_min(one, other) if is_symbol(one) or is_symbol(other) else min(one, other)
+
+    def larger(self, one: int, other: int) -> Any:
+        return torch.sym_max(one, other) if is_symbol(one) or is_symbol(other) else max(one, other)
+
+    def can_stack(self, parts: Sequence[Any]) -> bool:
+        # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
+        return parts[0].dtype not in (torch.float16, torch.bfloat16) or not torch._C._is_any_autocast_enabled()
+
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        if torch._C._functorch.is_functorch_wrapped_tensor(x):
+            return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")
+        if x.is_quantized:
+            return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
+        if x.layout != torch.strided:
+            return RuntimeError(f"{name} cannot be exported by DLPack: its storage is not strided. Pass its to_dense()")
+        return super().refusal(name, x, error)
+
+    def needs_operator(self, x: Tensor, out: Any) -> Any:
+        # Every call passes here, and each check shows in its time. So they are not functions of their own.
+        # A dispatch mode, a tracer or a subclass must see the call.
+        if _len_torch_dispatch_stack() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
+            return True
+        if _len_torch_function_stack() and _traces_before_dispatch():
+            return True
+        # A gradient would be lost, in reverse or forward mode, or a negation that torch has not applied yet.
+        if (x.requires_grad and _records_gradients()) or forward_ad._current_level >= 0 or x.is_neg():
+            return True
+        if out is None:
+            # These tensors have no memory. With `out` that is an error, which the native module raises.
+            return x.is_meta or _are_functorch_transforms_active()
+        try:
+            values = out[0]
+            return (values.requires_grad and _records_gradients()) or values.is_neg()
+        except (AttributeError, LookupError, TypeError):
+            return False  # the native module says what is wrong with it
+
+    def is_plain_on_cpu(self, x: Tensor) -> bool:
+        return not _is_compiling() and x.is_cpu and x.layout == torch.strided and not self.needs_operator(x, None)
+
+    mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else _increment_version)
+
+
+TORCH = Torch()

@@ -1,0 +1,50 @@
+"""Masks from booleans and from token ids. They are made on the device of their argument."""
+
+from typing import Any
+
+from .. import _native
+from .._frameworks import framework_of
+from .._frameworks.conversions import plain_integer
+from .._frameworks.words import words
+
+
+def pack_mask(allowed: Any) -> Any:
+    """The `mask` that allows the elements whose boolean in `allowed`, of shape `(*rows, length)`, is true.
+
+    The bits of a mask count from where each row begins. So with `starts` or ragged rows, do not pack booleans that
+    have the shape of `x`: pass them as they are.
+    """
+    framework = framework_of("allowed", allowed)
+    if framework.dtype_name(allowed.dtype) != "bool":
+        raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
+    if not allowed.shape:
+        raise ValueError("allowed has no dimensions: it must have at least one")
+    return words(framework, allowed)
+
+
+def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
+    """A `mask` for rows of `length` elements, made from a list of indices for each row.
+
+    With `allowed=True` it allows only the `tokens`, and with `allowed=False` all but them. `tokens` are integers of
+    shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
+    """
+    framework = framework_of("tokens", tokens)
+    if "int" not in framework.dtype_name(tokens.dtype):
+        raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
+    length = plain_integer(length)
+    if isinstance(length, bool) or not hasattr(length, "__index__"):
+        raise TypeError(f"length is of {type(length)}: it must be an integer")
+    if not tokens.shape or not 0 <= length < 2**31:
+        raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
+    if framework.is_plain_on_cpu(tokens):
+        return _native.token_mask(framework, tokens, length, bool(allowed))
+    # To drop the tokens outside the row would wait for the device. So they mark a spare word, which is cut off.
+    word_count = (length + 31) // 32
+    spare_place = 32 * word_count
+    with framework.working(tokens):
+        places = framework.converted(tokens, "int64")
+        places = framework.module.where((places < 0) | (places >= length), spare_place, places)
+        marks = framework.allocate(tokens, (*tokens.shape[:-1], spare_place + 32), "bool", False)
+        marks[..., :length] = not allowed
+        framework.put(marks, places, allowed)
+        return framework.converted(words(framework, marks)[..., :word_count], "int32")

@@ -1,0 +1,186 @@
+"""The results of several calls as the arrays that `merge` reads, of the shape `(parts, *rows, length)`."""
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from .._frameworks import Framework, framework_of, is_compiling, looked_up
+
+_EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
+
+
+def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
+    """The three arguments, with one array in place of each list of parts."""
+    if not isinstance(values, (list, tuple)):
+        if _is_list_of_arrays(ids):
+            framework = framework_of("values", values)
+            ids = _stacked(framework, ids, max(_checked_lengths(framework, "ids", ids)))
+        return values, ids, id_offsets
+
+    framework = framework_of("values[0]", values[0])
+    lengths = _checked_lengths(framework, "values", values)
+    if _is_list_of_arrays(ids):
+        return _joined_lists(framework, values, lengths, ids, id_offsets)
+
+    # One array has the ids of all parts. If the parts differ in length, the shorter ones have surplus ids.
+    longest = max(lengths)
+    if min(lengths) < longest:
+        if isinstance(ids, (list, tuple)):
+            ids = framework.listed(values[0], "ids", ids, "int64")
+        shape = (len(values), *values[0].shape[:-1], longest)
+        # The native module says what is wrong with any other `ids`.
+        if issubclass(type(ids), framework.array) and ids.shape == shape:
+            id_parts = [ids[part] for part in range(len(values))]
+            if not _can_read(framework, ids):
+                # This cuts the surplus off, so that the padding of the values is never selected.
+                return _joined_lists(framework, values, lengths, id_parts, id_offsets)
+            _expect_empty_surplus(framework, id_parts, lengths)
+    return _stacked(framework, values, longest), ids, id_offsets
+
+
+def _is_list_of_arrays(ids: Any) -> bool:
+    """Ids may also be a list of numbers, or of lists."""
+    if not isinstance(ids, (list, tuple)) or not ids:
+        return False
+    return len(getattr(ids[0], "shape", ())) > 0
+
+
+def _joined_lists(
+    framework: Framework, values: Sequence[Any], value_lengths: list[int], ids: Sequence[Any], id_offsets: Any
+) -> tuple[Any, Any, Any]:
+    """`joined` for a list of values and a list of ids."""
+    lengths = _common_lengths(framework, ids, value_lengths)
+    values = _cut(values, lengths)
+    ids = _cut(ids, lengths)
+    longest = max(lengths)
+    total = sum(lengths)
+    if len(lengths) * longest <= 2 * total:
+        return _stacked(framework, values, longest), _stacked(framework, ids, longest), id_offsets
+
+    # Padded to the longest, the parts would be mostly empty. Pieces of the mean length are at most half empty.
+    piece_length = (total + len(lengths) - 1) // len(lengths)
+    piece_counts = [(length + piece_length - 1) // piece_length for length in lengths]
+    id_offsets = _repeated(framework, id_offsets, piece_counts)
+    value_pieces = _in_pieces(framework, values, piece_length, piece_counts)
+    id_pieces = _in_pieces(framework, ids, piece_length, piece_counts)
+    return value_pieces, id_pieces, id_offsets
+
+
+def with_signed_padding(framework: Framework, ids: Any) -> Any:
+    """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
+    if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
+        return ids
+    with framework.working(ids):
+        wide = framework.converted(ids, "int64")
+        return framework.module.where(wide != _EMPTY_IDS["uint32"], wide, -1)
+
+
+def _checked_lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:
+    """The length of each part. Refuses parts that differ in anything else."""
+    first = parts[0]
+    for part in parts:
+        if not isinstance(part, framework.array):
+            raise TypeError(f"{name} holds a {type(part)}: all its parts must be of {framework.array}")
+    for part in parts:
+        if part.dtype != first.dtype:
+            raise TypeError(f"{name} has parts of {first.dtype} and of {part.dtype}: they must have one dtype")
+        if not part.shape or part.shape[:-1] != first.shape[:-1]:
+            raise ValueError(f"{name} has a part of the shape {list(part.shape)}: all must be (*rows, length)")
+        if getattr(part, "device", None) != getattr(first, "device", None):
+            raise ValueError(f"{name} has parts on {first.device} and on {part.device}: they must be on one device")
+    return [part.shape[-1] for part in parts]
+
+
+def _common_lengths(framework: Framework, ids: Sequence[Any], value_lengths: list[int]) -> list[int]:
+    """How many places of each part have both a value and an id. The others are empty."""
+    id_lengths = _checked_lengths(framework, "ids", ids)
+    if len(id_lengths) != len(value_lengths):
+        raise ValueError(f"ids has {len(id_lengths)} parts: it must have {len(value_lengths)}, as values has")
+    if max(id_lengths) < max(value_lengths):
+        raise ValueError(
+            f"ids has parts of at most {max(id_lengths)} items: one must have {max(value_lengths)}, as in values"
+        )
+    _expect_empty_surplus(framework, ids, value_lengths)
+    return [min(one, other) for one, other in zip(id_lengths, value_lengths, strict=True)]
+
+
+def _can_read(framework: Framework, x: Any) -> bool:
+    """Whether the host can see the elements: not in a trace, in `vmap` or in a CUDA graph."""
+    return not (is_compiling() or framework.needs_operator(x, None) or framework.is_capturing(x))
+
+
+def _expect_empty_surplus(framework: Framework, id_parts: Sequence[Any], value_lengths: list[int]) -> None:
+    """Refuses ids behind the values of a part, unless they are empty places or cannot be read. Waits for a GPU."""
+    for part, length in enumerate(value_lengths):
+        ids = id_parts[part]
+        if ids.shape[-1] <= length or not _can_read(framework, ids):
+            continue
+        if math.prod(ids.shape) == 0:
+            continue
+        empty = _EMPTY_IDS.get(framework.dtype_name(ids.dtype), -1)
+        with framework.working(ids):
+            surplus = framework.converted(ids[..., length:], "int64")
+            if (surplus != empty).max():
+                counts = f"part {part} has {ids.shape[-1]} ids and {length} values"
+                raise ValueError(f"{counts}: an id without a value must be {empty}, an empty place")
+
+
+def _cut(parts: Sequence[Any], lengths: list[int]) -> list[Any]:
+    """Each part without the places behind its length."""
+    return [
+        part[..., :length] if part.shape[-1] > length else part for part, length in zip(parts, lengths, strict=True)
+    ]
+
+
+def _empty_places(framework: Framework, like: Any, count: int, length: int) -> Any:
+    dtype = framework.dtype_name(like.dtype)
+    return framework.allocate(like, (count, *like.shape[:-1], length), dtype, _EMPTY_IDS.get(dtype, 0))
+
+
+def _stacked(framework: Framework, parts: Sequence[Any], longest: int) -> Any:
+    """The parts as one array. Shorter parts end in empty places."""
+    with framework.working(parts[0]):
+        if all(part.shape[-1] == longest for part in parts) and framework.can_stack(parts):
+            return framework.module.stack(list(parts))
+        whole = _empty_places(framework, parts[0], len(parts), longest)
+        for place, part in enumerate(parts):
+            whole[place, ..., : part.shape[-1]] = part
+        return whole
+
+
+def _in_pieces(framework: Framework, parts: Sequence[Any], length: int, counts: list[int]) -> Any:
+    """Each part cut into its count of pieces, the last of which may end in empty places. The items keep their order."""
+    with framework.working(parts[0]):
+        whole = _empty_places(framework, parts[0], sum(counts), length)
+        place = 0
+        for part, count in zip(parts, counts, strict=True):
+            full_pieces = part.shape[-1] // length
+            in_full_pieces = full_pieces * length
+            if full_pieces > 0:
+                pieces = part[..., :in_full_pieces].reshape((*part.shape[:-1], full_pieces, length))
+                whole[place : place + full_pieces] = framework.moved_first(pieces, -2)
+            if full_pieces < count:
+                rest = part[..., in_full_pieces:]
+                whole[place + full_pieces, ..., : rest.shape[-1]] = rest
+            place += count
+        return whole
+
+
+def _repeated(framework: Framework, id_offsets: Any, counts: list[int]) -> Any:
+    """The offset of each piece. The native module says what is wrong with any other class."""
+    is_list = isinstance(id_offsets, (list, tuple))
+    if not is_list and not isinstance(id_offsets, framework.array):
+        return id_offsets
+    given: Any = id_offsets
+    shape = [len(given)] if is_list else list(given.shape)
+    if shape != [len(counts)]:
+        raise ValueError(f"id_offsets has the shape {shape}: it must be [{len(counts)}]")
+    if is_list:
+        return [offset for offset, count in zip(given, counts, strict=True) for _ in range(count)]
+    with framework.working(given):
+        repeated = framework.allocate(given, (sum(counts),), framework.dtype_name(given.dtype), None)
+        place = 0
+        for part, count in enumerate(counts):
+            repeated[place : place + count] = given[part : part + 1]
+            place += count
+        return repeated

@@ -1,0 +1,240 @@
+"""The selection."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
+
+from .. import _native
+from .._direction import RECORDS, remember
+from .._frameworks import direct, looked_up
+from .._warn import warn
+from .options import REQUIRED, UNSAID, Options
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class TopK(NamedTuple):
+    """The selected items, in arrays of the kind of `x`."""
+
+    values: Any
+    indices: Any
+
+
+class Selected(NamedTuple):
+    """The results of `select`. Those that were not asked for are None."""
+
+    values: Any
+    indices: Any
+    raw_indices: Any
+    item_counts: Any
+    kth_values: Any
+    better_counts: Any
+    tie_counts: Any
+
+
+# Makes a `TopK` in half the time of its constructor.
+_new_tuple = tuple.__new__
+
+
+def _resolve_aliases(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
+    """`x` and `dim`, which the caller may have given as `input` and `axis`."""
+    if x is not None and input is not None:
+        raise TypeError("x and input are the same argument: give one of them")
+    x = x if input is None else input
+    if axis is None and dim == -1 and len(getattr(x, "shape", ())) > 1:
+        warn("axis is None, which is read as the last axis, and not as all: pass axis=-1, or x.reshape(-1)")
+    if axis is UNSAID or axis is None:
+        return x, dim
+    if dim != -1:
+        raise TypeError("dim and axis are the same argument: give one of them")
+    return x, axis
+
+
+def topk(
+    x: Any = REQUIRED,
+    k: int = REQUIRED,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    input: Any = None,
+    axis: int | None = UNSAID,
+    **options: Unpack[Options],
+) -> TopK:
+    """The `k` largest or smallest elements of each row along `dim`, and their indices, as by `torch.topk`.
+
+    Of equal elements those with the smaller indices are selected, and come first. On a GPU the work is enqueued on the
+    framework's current stream.
+
+    >>> import numpy as np
+    >>> topk(np.array([3, 9, 4, 9, 4]), 3)
+    TopK(values=array([9, 9, 4]), indices=array([1, 3, 2]))
+
+    Args:
+        x: An array of torch, NumPy or CuPy, of integers or floats. All other arrays are of its kind and on its device,
+            or are lists.
+        k: The length of the results along `dim`; at most that of `x`.
+        dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
+        largest: Whether the largest elements are selected, or the smallest.
+        sorted: Whether the best comes first, or the order is unspecified.
+        out: The arrays to write values and indices to, in the shape of the results. Slices of wider arrays are written
+            in place if both have the same distance between their rows, and there are no `ks`.
+        input: Another name of `x`.
+        axis: Another name of `dim`. Unlike in NumPy, None does not flatten `x`.
+        lengths: Integers of shape `rows`: only so many elements at the front of each row count.
+        starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
+            mask count from there.
+        next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
+            whose last dimension is shorter by that factor. The entry is for the group's last row, and each earlier
+            row is one element shorter: with `next_n=3`, a length of 10 gives rows of 8, 9 and 10 elements.
+        offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
+            lengths, and indices count from the start of each.
+        begins: With `ends`, cuts an `x` of one dimension into the rows `x[begins[i]:ends[i]]`, which may overlap.
+        ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted as `starts` are.
+        max_length: An upper bound on the lengths that `lengths`, `offsets` or `ends` give. A GPU chooses its kernel
+            by it, so make it tight.
+        ks: Integers of shape `rows`: how many items each row gives, at most `k`. A negative one is a ValueError on
+            the CPU, and counts as 0 on a GPU.
+        mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
+            word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
+            Words count from where a row begins, but booleans always line up with the elements of `x`. With `offsets`
+            or `begins`, booleans make the call wait for a GPU unless you pass `max_length`.
+        mask_rows: Integers of shape `rows`: which row of a two-dimensional `mask` each row uses. A negative one allows
+            all elements.
+        skip_negative_infinity: Treats elements equal to -inf as masked.
+        by_magnitude: Compares absolute values. The values keep their signs.
+        always_first: So many elements at the front of each row are selected whatever their value, and come first.
+        always_last: The same for the end of each row. They follow those of `always_first`.
+        index_offsets: A number, or integers of shape `rows`, added to the indices before `page_table` translates them.
+        page_table: Integers of shape `(*rows, pages)`. With `table` as that row of it, index `i` becomes
+            `table[i // page_size] * page_size + i % page_size`.
+        page_rows: Integers of shape `rows`: which row of a two-dimensional `page_table` each row uses.
+        page_size: The number of elements in a page.
+        fill_value: The value that pads a row with fewer than `k` items. By default the worst of the dtype,
+            such as -inf, or 0 for the largest by magnitude.
+        fill_index: The index that pads such a row. By default -1, or 2**32 - 1 in uint32.
+        index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
+        nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs
+            with different bits do not tie: their signs and payloads order them.
+        determinism: Where a repeated call selects the same ones of equal elements: "gpu_to_gpu" (default) across
+            devices, "run_to_run" on one device, or "not_guaranteed".
+        tie_break: Which of equal elements are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
+            "prefer_larger_index" or "unspecified". With the last, only GPUs of one architecture must agree.
+        order: "stable_sorted" (default: best first, equal elements by index), "sorted" (best first), "unsorted" or
+            "sorted_by_index".
+
+    Raises:
+        TypeError: An argument has the wrong class or dtype.
+        ValueError: A number, shape, device or string is wrong.
+        IndexError: `x` has no dimension `dim`.
+        OverflowError: 64 bits cannot hold a number.
+        MemoryError: The CPU engine cannot allocate its scratch memory.
+        BufferError: DLPack cannot describe an array.
+        RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
+    """
+    if input is not None or axis is not UNSAID:
+        x, dim = _resolve_aliases(x, dim, input, axis)
+    framework = direct("x", x, out)
+    if framework is None:
+        from .._operators import selection
+
+        return TopK(*selection.topk(x, k, dim, largest, sorted, out, options))
+    results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
+    if out is not None:
+        framework.mark_written(out)
+    # Most programs have nothing to remember or to forget, and the call would show in their time.
+    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
+        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
+    return _new_tuple(TopK, results)
+
+
+def select(
+    x: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    values: Any = True,
+    indices: Any = True,
+    raw_indices: Any = False,
+    item_counts: Any = False,
+    kth_values: Any = False,
+    better_counts: Any = False,
+    tie_counts: Any = False,
+    axis: int | None = UNSAID,
+    **options: Unpack[Options],
+) -> Selected:
+    """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
+
+    `item_counts`, `kth_values`, `better_counts` and `tie_counts` have one element for each row; counts are int32. The
+    last three ignore elements that are masked or always selected. In a row with fewer than `k` items the worst of them
+    counts as the k-th, and a row without any has `fill_value` there.
+
+    >>> import numpy as np
+    >>> found = select(np.array([3, 9, 4, 9, 4]), 3, values=False, kth_values=True, tie_counts=True)
+    >>> found.indices.tolist(), int(found.kth_values), int(found.tie_counts)
+    ([1, 3, 2], 4, 2)
+
+    Args:
+        values: The values that `topk` returns.
+        indices: The indices that `topk` returns.
+        raw_indices: The indices without `index_offsets` and `page_table`.
+        item_counts: How many items each row has.
+        kth_values: The k-th best element of each row. With `by_magnitude` it keeps its sign, too.
+        better_counts: How many elements are better than the k-th.
+        tie_counts: How many elements equal the k-th, which is counted too.
+    """
+    x, dim = _resolve_aliases(x, dim, None, axis)
+    wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    are_values_given = type(values) is not bool
+    framework = direct("x", x, wanted if are_values_given else None)
+    if framework is None:
+        from .._operators import selection
+
+        given = dict(zip(Selected._fields, wanted, strict=True))
+        return Selected(*selection.select(x, k, dim, largest, sorted, given, options))
+    results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
+    framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
+        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
+    return _new_tuple(Selected, results)
+
+
+def plan(
+    x: Any = REQUIRED,
+    k: int = REQUIRED,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    file: TextIO | None = None,
+    input: Any = None,
+    axis: int | None = UNSAID,
+    values: Any = None,
+    indices: Any = None,
+    raw_indices: Any = None,
+    item_counts: Any = None,
+    kth_values: Any = None,
+    better_counts: Any = None,
+    tie_counts: Any = None,
+    **options: Unpack[Options],
+) -> str:
+    """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output.
+
+    With the keyword of any result, such as `values=False`, it is what `select` would run.
+    """
+    x, dim = _resolve_aliases(x, dim, input, axis)
+    keywords = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    wanted = None
+    if any(keyword is not None for keyword in keywords):
+        if out is not None:
+            raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
+        defaults = True, True, False, False, False, False, False
+        wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
+    text = _native.plan(looked_up("x", x), (x, k, dim, largest, sorted, options), out, wanted)
+    print(text, file=file)
+    return text

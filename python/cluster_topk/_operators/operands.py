@@ -1,0 +1,137 @@
+"""Arguments as torch's operators take them. Errors are those of a call without an operator."""
+
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.fx.experimental import symbolic_shapes
+
+from .._frameworks.conversions import is_bool, leaves_of, plain_integer
+from .._frameworks.torch import TORCH
+from .._versions import require
+
+require(torch, "a gradient, a trace or an operator")
+
+
+def bits(name: str, value: Any) -> Any:
+    """An integer of 64 bits, with or without a sign."""
+    # A comparison would put a condition on a symbol.
+    if isinstance(value, torch.SymInt):
+        return value
+    value = plain_integer(value)
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise TypeError(f"{name} is of {type(value)}: it must be an integer")
+    if type(value) is int and not -(2**63) <= value < 2**64:
+        raise OverflowError(f"{name} is too large: 64 bits cannot hold it")
+    return value
+
+
+def integer(name: str, value: Any) -> Any:
+    """An integer that int64 can hold."""
+    value = bits(name, value)
+    if type(value) is int and value >= 2**63:
+        raise ValueError(f"{name} is {value}: int64 cannot hold it")
+    return value
+
+
+def number(name: str, value: Any) -> Any:
+    if type(value) is float or isinstance(value, torch.SymFloat):
+        return value
+    if not (isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")):
+        raise TypeError(f"{name} is of {type(value)}: it must be a number")
+    return float(value)
+
+
+def varies(value: Any) -> bool:
+    """Whether `torch.compile` has a symbol for this float. Given to an operator, each value would be compiled anew."""
+    if type(value) is not float or not torch.compiler.is_dynamo_compiling():
+        return False
+    if torch._dynamo.config.specialize_float:
+        return False
+    is_static = hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(value)
+    return not is_static
+
+
+def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
+    """A tensor of numbers that may vary. Only arithmetic keeps their symbols."""
+    if isinstance(value, (list, tuple)):
+        return torch.stack([computed(name, each, like, dtype) for each in value])
+    return like.new_ones((), dtype=dtype) * number(name, value)
+
+
+def word(value: Any) -> str:
+    """A string. The native module checks it, and names the allowed ones."""
+    return value if isinstance(value, str) else str(value)
+
+
+def flag(name: str, value: Any) -> bool:
+    if not is_bool(value):
+        raise TypeError(f"{name} is of {type(value)}: it must be a bool")
+    return bool(value)
+
+
+def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
+    """A tensor without a gradient for a tensor or a list, and None for None."""
+    if isinstance(value, (list, tuple)):
+        if dtype == "float32" and any(varies(leaf) for leaf in leaves_of(value)):
+            return computed(name, value, like)
+        return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
+    if value is not None and not isinstance(value, Tensor):
+        raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
+    return value.detach() if value is not None and value.requires_grad else value
+
+
+def is_array(value: Any) -> bool:
+    return isinstance(value, (Tensor, list, tuple))
+
+
+def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
+    """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
+    dims = max(x.dim() - batched, 1)
+    if not -dims <= dim < dims:
+        raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
+    return dim % dims
+
+
+def length_along(x: Tensor, dim: int) -> Any:
+    """The length of the rows along `dim`. A tensor without dimensions is one row of one element."""
+    dim = from_front(x, dim)
+    return x.shape[dim] if x.dim() else 1
+
+
+def expect_k(k: int, most: int) -> None:
+    torch._check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
+    torch._check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
+
+
+def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
+    """Checks `k`, and returns empty tensors for `k` tokens or experts of each row, and for their weights."""
+    if not logits.dim():
+        raise ValueError("logits has no dimensions: it must have at least one")
+    k = logits.shape[-1] if k is None else k
+    expect_k(k, logits.shape[-1])
+    shape = (*logits.shape[:-1], k)
+    return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
+
+
+def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
+    """Copies results to the tensors that were given for them."""
+    # `copy_` would convert, broadcast and move.
+    for (name, to), result in zip(out.items(), results, strict=True):
+        if not isinstance(to, Tensor):
+            continue
+        if to.dtype != result.dtype:
+            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
+        if to.device != result.device:
+            raise ValueError(f"{name} is on {to.device}: it must be on {result.device}")
+        if to.shape != result.shape:
+            raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
+        if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
+            raise ValueError(f"{name} is read-only or broadcast")
+    # Only now, so that a refused call has written nothing.
+    pairs = zip(out.values(), results, strict=True)
+    return [to.copy_(result) if isinstance(to, Tensor) else result for to, result in pairs]
+
+
+def is_pair_of_tensors(out: Any) -> bool:
+    return isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)
