@@ -17,9 +17,10 @@
 //! # Running, and accepting new messages
 //!
 //! ```text
-//! cargo test -p cluster-topk-ui-tests                                      # everything
-//! cargo test -p cluster-topk-ui-tests -- mistakes trybuild=k_form trybuild=pass/    # one topic
-//! TRYBUILD=overwrite cargo test -p cluster-topk-ui-tests                   # accept what the compiler says now
+//! ui='cargo test -p cluster-topk-ui-tests -- --include-ignored'
+//! $ui                                             # everything
+//! $ui mistakes trybuild=k_form trybuild=pass/     # one topic
+//! TRYBUILD=overwrite $ui                          # accept what the compiler says now
 //! ```
 //!
 //! Keep `trybuild=pass/` in a filter: without a passing case trybuild only checks, and the assertions stay

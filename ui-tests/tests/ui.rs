@@ -44,9 +44,24 @@ fn objection(topic: &Topic, message: &str) -> Option<String> {
     (!flat.contains(topic.advice)).then(|| format!("does not say: {}", topic.advice))
 }
 
-fn assert_messages(root: &Path) {
+/// The mistakes that trybuild takes in one call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Set {
+    /// Those that `cargo check` finds.
+    Checked,
+    /// The others. Beside them a passing case makes trybuild generate code, for which it builds the library.
+    Built,
+}
+
+impl Set {
+    fn topics(self) -> impl Iterator<Item = &'static Topic> {
+        TOPICS.iter().filter(move |topic| (topic.found == Found::ByAssertion) == (self == Self::Built))
+    }
+}
+
+fn assert_messages(root: &Path, set: Set) {
     let mut faults = Vec::new();
-    for topic in TOPICS {
+    for topic in set.topics() {
         for mistake in files(root, topic, "rs") {
             let pinned = mistake.with_extension("stderr");
             let why = match fs::read_to_string(&pinned) {
@@ -76,7 +91,8 @@ fn each_mistake_has_a_message_with_advice_and_each_message_a_mistake() {
         println!("skipped: the messages are being rewritten");
         return;
     }
-    assert_messages(Path::new("tests/fail"));
+    assert_messages(Path::new("tests/fail"), Set::Checked);
+    assert_messages(Path::new("tests/fail"), Set::Built);
     for topic in TOPICS {
         for message in files(Path::new("tests/fail"), topic, "stderr") {
             assert!(message.with_extension("rs").exists(), "{} belongs to no mistake", message.display());
@@ -85,43 +101,50 @@ fn each_mistake_has_a_message_with_advice_and_each_message_a_mistake() {
 }
 
 #[test]
-fn mistakes_do_not_compile_and_their_messages_are_as_pinned() {
+fn mistakes_fail_the_check() {
+    assert_rejected(Set::Checked, "mistakes_fail_the_check");
+}
+
+#[test]
+#[ignore = "long: `cargo test-long` runs it"]
+fn mistakes_fail_the_build() {
+    assert_rejected(Set::Built, "mistakes_fail_the_build");
+}
+
+/// The mistakes do not compile, and their messages are as pinned. `test` is the name of the caller.
+fn assert_rejected(set: Set, test: &str) {
     let (compiler, pinned) = (compiler(), fs::read_to_string(PINNED_COMPILER).unwrap_or_default());
     let accept = env::var_os("TRYBUILD").is_some_and(|mode| mode == "overwrite");
     if let Some(copies) = env::var_os(COPIES) {
-        run_trybuild(Path::new(&copies));
+        run_trybuild(Path::new(&copies), set);
     } else if compiler == pinned.trim() || accept {
-        run_trybuild(Path::new("tests/fail"));
+        run_trybuild(Path::new("tests/fail"), set);
         if accept {
             fs::write(PINNED_COMPILER, compiler + "\n").expect("tests/COMPILER can be written");
         }
     } else {
         println!("skipped: the comparison with the pinned messages, which are those of {}", pinned.trim());
         println!("this is {compiler}: checking that every mistake is rejected, with the advice of its topic");
-        on_another_compiler();
+        on_another_compiler(set, test);
     }
 }
 
-/// Two sets. Mistakes that `cargo check` finds are checked in one call; beside the others, a passing case
-/// makes trybuild generate code.
-fn run_trybuild(root: &Path) {
-    for generates_code in [false, true] {
-        let cases = trybuild::TestCases::new();
-        if generates_code {
-            cases.pass(PASS);
-        }
-        for topic in TOPICS.iter().filter(|topic| (topic.found == Found::ByAssertion) == generates_code) {
-            cases.compile_fail(root.join(topic.name).join("*.rs"));
-        }
+fn run_trybuild(root: &Path, set: Set) {
+    let cases = trybuild::TestCases::new();
+    if set == Set::Built {
+        cases.pass(PASS);
+    }
+    for topic in set.topics() {
+        cases.compile_fail(root.join(topic.name).join("*.rs"));
     }
 }
 
 /// Runs copies of the mistakes without pinned messages, lets trybuild write what it gets, and looks for the
 /// advice.
-fn on_another_compiler() {
-    let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("fail");
+fn on_another_compiler(set: Set, test: &str) {
+    let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(test);
     let _absent_at_first = fs::remove_dir_all(&root);
-    for topic in TOPICS {
+    for topic in set.topics() {
         fs::create_dir_all(root.join(topic.name)).expect("a directory for the copies");
         for mistake in files(Path::new("tests/fail"), topic, "rs") {
             let copy = root.join(topic.name).join(mistake.file_name().expect("a file"));
@@ -131,10 +154,10 @@ fn on_another_compiler() {
     // trybuild takes its mode from the environment, which is set for a process of its own.
     let this_test = env::current_exe().expect("this test is a program");
     let status = Command::new(this_test)
-        .args(["--exact", "mistakes_do_not_compile_and_their_messages_are_as_pinned", "--nocapture"])
+        .args(["--include-ignored", "--exact", test, "--nocapture"])
         .env("TRYBUILD", "overwrite")
         .env(COPIES, &root)
         .status();
     assert!(status.expect("this test runs again").success(), "a mistake compiles");
-    assert_messages(&root);
+    assert_messages(&root, set);
 }

@@ -47,7 +47,9 @@ pub(crate) fn run(&Fuzz { cases, from, indexer, ascending }: &Fuzz) -> Result<()
         let test = gpus[batch as usize % gpus.len()];
         let seeds = format!("{}..{}", from.max(batch * BATCH), end.min((batch + 1) * BATCH));
         process::output(
-            tests().args(["--", "--emulated", "--exact", test]).env("CLUSTER_TOPK_SEEDS", &seeds),
+            tests()
+                .args(["--", "--emulated", "--include-ignored", "--exact", test])
+                .env("CLUSTER_TOPK_SEEDS", &seeds),
         )?;
         println!("seeds {seeds} pass {test}");
         Ok(())

@@ -16,10 +16,10 @@ use half::bf16;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("few::ascending_in_every_kernel", |device| every_kernel(device, 1));
+    tests.add_skippable("small::ascending_in_every_kernel", |device| every_kernel(device, 1));
     tests.add_skippable("ascending::in_every_kernel", |device| every_kernel(device, 48));
-    tests.add("few::ascending_ties", ties);
-    tests.add("few::ascending_runs", runs);
+    tests.add("small::ascending_ties", ties);
+    tests.add("small::ascending_runs", runs);
     macro_rules! add_counting {
         ($test:ident) => {
             let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/ascending/", stringify!($test));

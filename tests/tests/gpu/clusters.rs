@@ -26,7 +26,7 @@ pub(crate) const CHUNK: usize = 16 << 10;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("clusters::every_width_of_every_kernel", |device| every_width(device, 17));
-    tests.add_skippable("quick::every_width_of_every_kernel", |device| every_width(device, 9));
+    tests.add_skippable("sanitized::every_width_of_every_kernel", |device| every_width(device, 9));
     tests.add_skippable("clusters::short_segments_at_every_start", short_segments);
     tests.add_skippable("clusters::trivial_segments_beside_long_ones", mixed_lengths);
     tests.add_skippable("clusters::many_segments", many_segments);

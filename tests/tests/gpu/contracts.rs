@@ -20,7 +20,7 @@ use cluster_topk_tests::worked_example as example;
 use half::f16;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("quick::the_worked_example", worked_example);
+    tests.add("sanitized::the_worked_example", worked_example);
     tests.add("contracts::ties_at_every_tile", |device| {
         macro_rules! tied {
             ($name:ident, $t:ty) => {

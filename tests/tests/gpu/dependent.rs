@@ -17,7 +17,7 @@ const LEFT: [usize; 6] = [40_000, 4_000, 900, 200, 60, 5];
 type Engine = Env<Gpu, (NotGuaranteed, Unspecified, Unsorted)>;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("quick::dependent_launches", |device| chain(device, 3));
+    tests.add_skippable("sanitized::dependent_launches", |device| chain(device, 3));
     tests
         .add_skippable("dependent::calls_read_what_the_call_before_has_written", |device| chain(device, 100));
 }

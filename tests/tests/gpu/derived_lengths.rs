@@ -12,8 +12,8 @@ use cluster_topk_tests::generators::rng;
 use rand::RngExt;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("few::derived_lengths", |device| in_each_kernel(device.runner.gpu()));
-    tests.add("few::wrong_derived_lengths", |device| wrong_numbers(device.runner.gpu()));
+    tests.add("small::derived_lengths", |device| in_each_kernel(device.runner.gpu()));
+    tests.add("small::wrong_derived_lengths", |device| wrong_numbers(device.runner.gpu()));
 }
 
 fn in_each_kernel(gpu: &Gpu) {

@@ -18,20 +18,20 @@ use core::ops::RangeInclusive;
 use cudarc::driver::CudaContext;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("few::outputs_under_a_mask", |device| {
+    tests.add("small::outputs_under_a_mask", |device| {
         outputs_agree(&Env::new(BestAvailable::with(Ok(device.runner.gpu().clone()))));
     });
-    tests.add("few::as_many_buffers_as_there_can_be", |_| as_many_buffers_as_there_can_be());
-    tests.add("few::a_long_masked_segment", a_long_masked_segment);
-    tests.add("few::the_largest_k", the_largest_k);
-    tests.add("few::all_keys_by_index", all_keys_by_index);
-    tests.add("few::keys_are_filled_without_indices", keys_are_filled_without_indices);
-    tests.add("few::a_pitch_for_keys", |device| {
+    tests.add("small::as_many_buffers_as_there_can_be", |_| as_many_buffers_as_there_can_be());
+    tests.add("small::a_long_masked_segment", a_long_masked_segment);
+    tests.add("small::the_largest_k", the_largest_k);
+    tests.add("small::all_keys_by_index", all_keys_by_index);
+    tests.add("small::keys_are_filled_without_indices", keys_are_filled_without_indices);
+    tests.add("small::a_pitch_for_keys", |device| {
         a_pitch_for_keys(device, 1);
         a_pitch_for_keys(device, 3);
     });
     // As many as the emulated driver runs in seconds.
-    tests.add("few::eligible", |device| {
+    tests.add("small::eligible", |device| {
         all(device, 12, 0..=300);
         all(device, 2, 1000..=1100);
         // Several blocks collect the keys of a segment.

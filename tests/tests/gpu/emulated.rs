@@ -13,16 +13,16 @@ const MARK: &str = "CLUSTER_TOPK_EMULATED_DRIVER";
 const SMALL: &[&str] = &[
     "clusters::what_a_plan_says",
     "errors::",
-    "few::",
+    "small::",
     "graphs::a",
     "graphs::prepare_all",
     "host_memory::",
     "lifetimes::",
     "order::what_a_plan_says",
-    "quick::all_candidates_are_ties",
-    "quick::dependent_launches",
-    "quick::graph",
-    "quick::the_worked_example",
+    "sanitized::all_candidates_are_ties",
+    "sanitized::dependent_launches",
+    "sanitized::graph",
+    "sanitized::the_worked_example",
     "routing::captured_and_refused",
     "routing::few_tokens",
     "routing::vanishing_sums",
@@ -39,6 +39,25 @@ const SMALL: &[&str] = &[
     "streams::four_threads_on_one_engine",
     "workspace::",
 ];
+
+/// The tests that take long there, by the beginnings of their names. They are marked as ignored, so
+/// `--ignored` runs them.
+const LONG: &[&str] =
+    &["every_kernel::", "fuzz::", "gpus::", "hard_keys::", "hostile::", "streamed::instructions", "work::"];
+
+/// Of each kind among these, one that is short.
+const SAMPLES_OF_LONG: &[&str] = &[
+    "fuzz::ascending_on_GB10",
+    "fuzz::on_L4",
+    "gpus::A100_answers_the_indexer",
+    "hostile::keys_change_in_each_family",
+    "work::the_usual_path",
+];
+
+/// Whether a test takes long on the emulated driver.
+pub(crate) fn is_long(name: &str) -> bool {
+    LONG.iter().any(|begin| name.starts_with(begin)) && !SAMPLES_OF_LONG.contains(&name)
+}
 
 /// Whether a test runs on the emulated driver.
 pub(crate) fn runs(name: &str) -> bool {

@@ -25,15 +25,15 @@ const FAMILIES: [&str; 9] =
     ["subwarp", "warp", "block", "held", "delegates", "sampled", "radix", "serving", "sort"];
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("few::every_kernel", every_kernel);
-    // The sanitizers run the tests of the module `quick` only.
-    tests.add_skippable("quick::every_kernel", every_kernel);
+    tests.add_skippable("small::every_kernel", every_kernel);
+    // The sanitizers run the tests of the group `sanitized` only.
+    tests.add_skippable("sanitized::every_kernel", every_kernel);
     tests.add_on_emulated(
         "every_kernel::on_132_multiprocessors",
         &[("EMULATED_MULTIPROCESSORS", "132")],
         || every_kernel(Device::get().unwrap()).unwrap(),
     );
-    tests.add("few::many_short_segments", |device| {
+    tests.add("small::many_short_segments", |device| {
         many_short_segments::<i8>(device);
         many_short_segments::<f16>(device);
         many_short_segments::<f32>(device);

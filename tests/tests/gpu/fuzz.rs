@@ -27,12 +27,12 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
     tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
     tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
-    tests.add("few::a_failure_is_short", |_| {
+    tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
         assert!(failure.ends_with(&format!("seed 7: [{list}, {list}], k 3")), "{failure}");
     });
-    tests.add("quick::fuzz", |device| fuzz(device, Recipe::of, 0..150));
+    tests.add("sanitized::fuzz", |device| fuzz(device, Recipe::of, 0..150));
     for (first, (name, _)) in (0..).step_by(28).zip(emulated_driver::GPUS) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
         tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);

@@ -37,8 +37,8 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         Ok(())
     });
-    tests.add("quick::graph", |device| replayed(&device.runner, 5, 1000, 3));
-    tests.add_skippable("quick::graph_on_clusters", |device| {
+    tests.add("sanitized::graph", |device| replayed(&device.runner, 5, 1000, 3));
+    tests.add_skippable("sanitized::graph_on_clusters", |device| {
         device.has_clusters()?;
         replayed(&device.runner.on_clusters(ClusterCaps::NONE), 3, 30_000, 2);
         Ok(())

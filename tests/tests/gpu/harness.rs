@@ -45,7 +45,8 @@ impl Tests {
     ) {
         let (name, require_gpu) = (name.into(), self.require_gpu);
         let (own, runs) = (name.clone(), !emulated::is_used() || emulated::runs(&name));
-        self.trials.push(Trial::ignorable_test(name, move || match Device::get() {
+        let is_long = emulated::is_used() && runs && emulated::is_long(&name);
+        let trial = Trial::ignorable_test(name, move || match Device::get() {
             _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
             _ if emulated::is_used() && !is_apart() => run_apart(&own, &[]),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
@@ -54,7 +55,8 @@ impl Tests {
                 Ok(()) => Ok(Completion::Completed),
                 Err(Skip(reason)) => Ok(Completion::ignored_with(reason)),
             },
-        }));
+        });
+        self.trials.push(trial.with_ignored_flag(is_long));
     }
 
     /// Adds a test that runs in a process of its own, on the emulated driver with these settings.
@@ -65,7 +67,7 @@ impl Tests {
         test: impl Fn() + Send + 'static,
     ) {
         let (own, settings) = (name.to_owned(), settings.to_vec());
-        self.trials.push(Trial::ignorable_test(name, move || {
+        let trial = Trial::ignorable_test(name, move || {
             if is_apart() {
                 Ok(quietly(test).map(|()| Completion::Completed)?)
             } else if emulated_driver::library().is_none() {
@@ -73,7 +75,8 @@ impl Tests {
             } else {
                 run_apart(&own, &settings)
             }
-        }));
+        });
+        self.trials.push(trial.with_ignored_flag(emulated::is_long(name)));
     }
 
     pub(crate) fn into_trials(self) -> Vec<Trial> {
@@ -92,7 +95,7 @@ fn is_apart() -> bool {
 /// side by side.
 fn run_apart(name: &str, settings: &[(&str, &str)]) -> Result<Completion, Failed> {
     let output = emulated::command()?
-        .args(["--exact", name])
+        .args(["--include-ignored", "--exact", name])
         .envs(settings.iter().copied())
         .env(APART, "1")
         .output()?;

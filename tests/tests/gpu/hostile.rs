@@ -23,6 +23,9 @@ pub(crate) fn add(tests: &mut Tests) {
     let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", MUTATIONS)];
     tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file));
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
+    tests.add_on_emulated("hostile::keys_change_in_each_family", &[(CHANGING, "1")], || {
+        select::<f32>(Device::get().unwrap().runner.gpu(), 0..1);
+    });
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
@@ -75,7 +78,7 @@ fn barriers(file: &str) {
 }
 
 /// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output
-/// rows.
+/// rows. The first seed of `f32` has a short test of its own.
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
     // More items than a block has room for: it counts them, and then reads all keys again to write them.
@@ -85,7 +88,7 @@ fn keys_change() {
         (call.shape.row, call.shape.k) = (40_000, 30_000);
         (0..8).for_each(|nth| _ = run_case(&call.gpu, &call.case::<f32>(6 * nth)));
     }
-    select::<f32>(gpu, 0..some(24));
+    select::<f32>(gpu, 1..some(24));
     select::<bf16>(gpu, 6..6 + some(12));
     select::<u8>(gpu, 9..9 + some(8));
     select::<f64>(gpu, 11..11 + some(8));

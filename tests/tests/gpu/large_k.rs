@@ -14,7 +14,7 @@ use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("quick::large_k", |device| {
+    tests.add_skippable("sanitized::large_k", |device| {
         device.has_clusters()?;
         let caps = |width| ClusterCaps {
             max_cluster_width: Some(width),

@@ -31,11 +31,11 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("limits::every_start", every_start);
     tests.add_skippable("limits::keys_apart", keys_apart);
     tests.add_skippable("limits::portable", |device| portable(device, MI, &PAIRS));
-    tests.add_skippable("quick::portable", |device| {
+    tests.add_skippable("sanitized::portable", |device| {
         portable(device, 3 * CHUNK, &[Pair::NotGuaranteed, Pair::Smaller, Pair::Larger])
     });
-    tests.add_skippable("quick::more_chunks_than_stages", |device| overflow(device, Streaming::Never));
-    tests.add_skippable("quick::chunks_through_stages", |device| overflow(device, Streaming::Always));
+    tests.add_skippable("sanitized::more_chunks_than_stages", |device| overflow(device, Streaming::Never));
+    tests.add_skippable("sanitized::chunks_through_stages", |device| overflow(device, Streaming::Always));
     tests.add_skippable("limits::a_billion_f32", a_billion);
 }
 

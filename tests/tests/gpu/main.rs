@@ -3,7 +3,9 @@
 //!
 //! ```text
 //! gpu                              all tests, one after the other
-//! gpu quick                        the small ones, which a sanitizer gets through in minutes
+//! gpu small::                      those that are made for the emulated driver, and run on a GPU, too
+//! gpu sanitized::                  those that a sanitizer gets through in minutes; most need a GPU
+//! gpu --ignored                    the long ones of the emulated driver
 //! gpu --require-gpu                a test that finds no GPU fails
 //! gpu --emulated                   the emulated driver, even if there is a GPU
 //! gpu --sanitizer-canary=oob       launches a faulty kernel that memcheck must report;

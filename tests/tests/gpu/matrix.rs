@@ -31,19 +31,21 @@ impl CaseVisitor for OnTheGpu<'_> {
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("matrix::cover", |device| covered(device, 1));
     tests.add_skippable("matrix::cover_on_clusters", |device| covered_on_clusters(device, 1));
-    tests.add("quick::every_tenth_case_of_the_cover", |device| covered(device, 10));
-    tests.add_skippable("quick::every_tenth_case_of_the_cover_on_clusters", |device| {
+    tests.add("sanitized::every_tenth_case_of_the_cover", |device| covered(device, 10));
+    tests.add_skippable("sanitized::every_tenth_case_of_the_cover_on_clusters", |device| {
         covered_on_clusters(device, 10)
     });
     tests.add("matrix::cover_on_the_grid", |device| covered_on_the_grid(device, 1));
-    tests.add("quick::every_tenth_case_of_the_cover_on_the_grid", |device| covered_on_the_grid(device, 10));
+    tests.add("sanitized::every_tenth_case_of_the_cover_on_the_grid", |device| {
+        covered_on_the_grid(device, 10)
+    });
     tests.add("matrix::cover_as_of_sm_80", |device| {
         cases(&Matrix::default(), 2, |_| Some(device.runner.as_of_sm_80()), &device.runner);
     });
     // As many as the emulated driver runs in seconds.
-    tests.add("few::cases", |device| covered(device, 100));
-    tests.add("few::cases_on_the_grid", |device| covered_on_the_grid(device, 600));
-    tests.add_skippable("few::cases_on_clusters", |device| covered_on_clusters(device, 400));
+    tests.add("small::cases", |device| covered(device, 100));
+    tests.add("small::cases_on_the_grid", |device| covered_on_the_grid(device, 600));
+    tests.add_skippable("small::cases_on_clusters", |device| covered_on_clusters(device, 400));
 }
 
 /// Runs every `step`-th case.

@@ -14,9 +14,9 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("few::options_in_every_kernel", |device| every_kernel(device, 5));
+    tests.add_skippable("small::options_in_every_kernel", |device| every_kernel(device, 5));
     tests.add_skippable("options::in_every_kernel", |device| every_kernel(device, 150));
-    tests.add("few::rows_by_length", |device| by_length(device, 6));
+    tests.add("small::rows_by_length", |device| by_length(device, 6));
     tests.add("options::rows_by_length", |device| by_length(device, 200));
 }
 

@@ -65,13 +65,13 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add_skippable("order::a_k_of_each_segment", ks_of_segments);
     tests.add_skippable("order::normal_keys_of_many_segments", many_segments);
-    tests.add_skippable("quick::sorted_on_clusters", |device| {
+    tests.add_skippable("sanitized::sorted_on_clusters", |device| {
         device.has_clusters()?;
         rows::<f32>(device, 3, 20_000, 64, 2, Distribution::Boundary, all());
         rows::<f32>(device, 4, 20_000, 6000, 2, Distribution::Bits, all());
         Ok(())
     });
-    tests.add_skippable("quick::sorted_through_stages", |device| through_stages::<f32>(device, 20_000));
+    tests.add_skippable("sanitized::sorted_through_stages", |device| through_stages::<f32>(device, 20_000));
     tests.add_skippable("order::through_stages", |device| {
         through_stages::<f32>(device, 300_000)?;
         through_stages::<u64>(device, 100_001)?;

@@ -18,9 +18,9 @@ pub(crate) fn add(tests: &mut Tests) {
             every_distribution::<f64>(device, rows, len);
         }
     });
-    tests.add("few::prefilter_falls_back", falls_back);
-    // The sanitizers run the tests of the module `quick` only.
-    tests.add("quick::prefilter_falls_back", falls_back);
+    tests.add("small::prefilter_falls_back", falls_back);
+    // The sanitizers run the tests of the group `sanitized` only.
+    tests.add("sanitized::prefilter_falls_back", falls_back);
 }
 
 /// Runs a request on the grid backend, and checks that this kernel has served it.

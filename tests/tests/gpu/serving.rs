@@ -11,13 +11,13 @@ use cluster_topk_tests::request::{Direction, Mask, Part, Requirement};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("few::rows_of_the_best_bits", |device| {
+    tests.add("small::rows_of_the_best_bits", |device| {
         rows_of_the_best_bits::<f16>(device);
         rows_of_the_best_bits::<bf16>(device);
         rows_of_the_best_bits::<f32>(device);
     });
-    tests.add("few::usual_rows", |device| usual_rows(device, 0..4));
-    tests.add("quick::usual_rows", |device| usual_rows(device, 4..8));
+    tests.add("small::usual_rows", |device| usual_rows(device, 0..4));
+    tests.add("sanitized::usual_rows", |device| usual_rows(device, 4..8));
     tests.add("serving::usual_rows", |device| usual_rows(device, 8..200));
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn add(tests: &mut Tests) {
         beside_others(device.stream().context(), || the_same(device, 1000, 200));
         Ok(())
     });
-    tests.add_skippable("quick::the_same_set_every_time", |device| {
+    tests.add_skippable("sanitized::the_same_set_every_time", |device| {
         device.has_clusters()?;
         the_same(device, 1, 0);
         Ok(())

@@ -17,20 +17,20 @@ const PITCH: usize = 37;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
-    tests.add("quick::skewed_segments", |device| every_width(device, 0..2, 1 << 16));
-    tests.add("few::skewed_segments", by_every_estimate);
+    tests.add("sanitized::skewed_segments", |device| every_width(device, 0..2, 1 << 16));
+    tests.add("small::skewed_segments", by_every_estimate);
     tests.add("skewed::a_run_of_ties_at_many_positions", |device| {
         for (rows, len) in [(40, 1 << 21), (64, 1 << 19), (300, 1 << 18)] {
             moving_run(&device.runner, rows, len, 2000 + rows * PITCH);
         }
     });
-    tests.add("few::a_run_of_ties_at_many_positions", |device| {
+    tests.add("small::a_run_of_ties_at_many_positions", |device| {
         moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
     });
     // In row 5 all candidates are ties. An abandoned convergence barrier can leave slots of such a row
     // unwritten, in most rounds but not in all. So can a race: racecheck, which runs this test, names its
     // addresses.
-    tests.add("quick::all_candidates_are_ties", |device| {
+    tests.add("sanitized::all_candidates_are_ties", |device| {
         let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::SampledCooperative));
         let round = || moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
         let rounds = if emulated::is_used() { 1 } else { 20 };

@@ -18,7 +18,7 @@ use cluster_topk_tests::request::{Form, Mask, Number, Part};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("few::magnitudes", |device| {
+    tests.add("small::magnitudes", |device| {
         let gpu = device.runner.gpu();
         magnitudes::<f32>(gpu, 0);
         magnitudes::<bf16>(gpu, 100);
@@ -27,7 +27,7 @@ pub(crate) fn add(tests: &mut Tests) {
         magnitudes::<i8>(gpu, 400);
         magnitudes::<f64>(gpu, 500);
     });
-    tests.add("few::magnitudes_without_a_workspace", |device| {
+    tests.add("small::magnitudes_without_a_workspace", |device| {
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
         let (keys, mut best) = (upload(&gpu, &[1, -3, 2].repeat(100)), upload(&gpu, &[0; 100]));
         let (request, env) =
@@ -36,7 +36,7 @@ pub(crate) fn add(tests: &mut Tests) {
         request.run(&env).unwrap();
         assert_eq!(download(&gpu, &best), [-3; 100]);
     });
-    tests.add("few::sparse_and_packed_rows", |device| {
+    tests.add("small::sparse_and_packed_rows", |device| {
         let gpu = device.runner.gpu();
         let shapes = [(3, 40, 7), (40, 300, 200), (1, 3000, 5000), (2, 0, 3), (5, 9, 0)];
         for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
@@ -48,7 +48,7 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         of_two_tiles(gpu);
     });
-    tests.add("few::sparse_and_packed_rows_under_a_mask", |device| {
+    tests.add("small::sparse_and_packed_rows_under_a_mask", |device| {
         let gpu = device.runner.gpu();
         let shapes = [(3, 40, 7), (12, 300, 200), (2, 0, 3), (5, 9, 0), (6, 70, 70)];
         for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
@@ -62,9 +62,9 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         under_a_long_mask(gpu);
     });
-    tests.add("few::packed_rows_with_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
-    tests.add("few::sparse_rows_in_a_graph", |device| in_a_graph(device.runner.gpu()));
-    tests.add("few::a_workspace_for_packed_rows", |device| packed_workspace(device.runner.gpu()));
+    tests.add("small::packed_rows_with_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
+    tests.add("small::sparse_rows_in_a_graph", |device| in_a_graph(device.runner.gpu()));
+    tests.add("small::a_workspace_for_packed_rows", |device| packed_workspace(device.runner.gpu()));
 }
 
 /// By the compaction, and by the serving kernel with keys that it holds and that it streams.

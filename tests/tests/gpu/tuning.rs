@@ -48,10 +48,10 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
         every_variant_is_right(&gpu());
     });
-    tests.add("quick::the_tuner_finds_every_variant_right", |device: &'static Device| {
+    tests.add("sanitized::the_tuner_finds_every_variant_right", |device: &'static Device| {
         every_variant_is_right(device.runner.gpu());
     });
-    tests.add("few::no_tuning_during_a_capture", not_during_a_capture);
+    tests.add("small::no_tuning_during_a_capture", not_during_a_capture);
 }
 
 /// A call with many ties at its k-th keys, and the CPU's answer to it.

@@ -43,8 +43,8 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         each_key_type!(all);
     });
-    tests.add("few::wrong_numbers", small::<f32>);
-    tests.add("quick::wrong_numbers", |device| {
+    tests.add("small::wrong_numbers", small::<f32>);
+    tests.add("sanitized::wrong_numbers", |device| {
         small::<f32>(device);
         small::<u8>(device);
         sizes(device, &[100, 1500]);

@@ -16,7 +16,7 @@ filter="" tests=yes jobs=1 sanitizers=${SANITIZERS-memcheck racecheck initcheck 
 usage() { sed -n 's/^# run-gpu.sh/usage: run-gpu.sh/p' "$0"; exit 2; }
 while (($#)); do
     case $1 in
-    --quick) filter=quick ;;
+    --quick) filter=sanitized:: ;;
     --no-tests) tests="" ;;
     --no-sanitizers) sanitizers="" ;;
     --jobs) jobs=${2-}; [[ $jobs =~ ^[1-9][0-9]*$ ]] || usage; shift ;;
@@ -71,7 +71,7 @@ sanitize() { # sanitize TOOL CANARY
     begin=$SECONDS
     log=$logs/$tool.log
     printf '\n=== %s: the reduced set\n' "$tool"
-    "$sanitizer" --tool "$tool" --error-exitcode 9 ./gpu-tests --require-gpu quick 2>&1 | tee "$log" | tail -n 40
+    "$sanitizer" --tool "$tool" --error-exitcode 9 ./gpu-tests --require-gpu sanitized:: 2>&1 | tee "$log" | tail -n 40
     local status=${PIPESTATUS[0]}
     found=$(errors "$log")
     [[ $status == 0 && ${found:-none} == 0 ]]

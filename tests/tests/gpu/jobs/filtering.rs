@@ -12,9 +12,9 @@ use cluster_topk_tests::sampling;
 use half::{bf16, f16};
 
 pub(super) fn add(tests: &mut Tests) {
-    tests.add("few::filters", |device| filters(device.runner.gpu()));
-    tests.add("few::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
-    tests.add("few::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
+    tests.add("small::filters", |device| filters(device.runner.gpu()));
+    tests.add("small::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
+    tests.add("small::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
 }
 
 pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {

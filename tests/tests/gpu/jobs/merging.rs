@@ -9,11 +9,11 @@ use cluster_topk::{Direction, Error, Gpu, Key, Mask, MaskBits};
 use cluster_topk_tests::merging;
 
 pub(super) fn add(tests: &mut Tests) {
-    tests.add("few::chunks_with_empty_places", |device| {
+    tests.add("small::chunks_with_empty_places", |device| {
         (0..12).for_each(|seed| with_empty_places(device.runner.gpu(), seed));
     });
-    tests.add("few::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
-    tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
+    tests.add("small::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
+    tests.add("small::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
 }
 
 pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {

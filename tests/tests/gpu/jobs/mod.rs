@@ -22,7 +22,7 @@ pub(crate) fn add(tests: &mut Tests) {
     filtering::add(tests);
     routing::add(tests);
     merging::add(tests);
-    tests.add("few::jobs", |device| {
+    tests.add("small::jobs", |device| {
         let gpu = device.runner.gpu();
         for seed in 0..12 {
             // Threads with no candidate, with one, and with several.
@@ -34,8 +34,8 @@ pub(crate) fn add(tests: &mut Tests) {
             merge_parts(gpu, seed, longest, k);
         }
     });
-    tests.add("few::every_job", |device| every_job(device.runner.gpu()));
-    tests.add("few::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
+    tests.add("small::every_job", |device| every_job(device.runner.gpu()));
+    tests.add("small::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
 }
 
 fn env(gpu: &Gpu) -> Env<Gpu> {

@@ -11,9 +11,9 @@ use cluster_topk_tests::logit_routing;
 use half::{bf16, f16};
 
 pub(super) fn add(tests: &mut Tests) {
-    tests.add("few::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
-    tests.add("few::faint_scores", |device| faint_scores(device.runner.gpu()));
-    tests.add("few::routes_with_flags_and_a_pitch", |device| {
+    tests.add("small::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
+    tests.add("small::faint_scores", |device| faint_scores(device.runner.gpu()));
+    tests.add("small::routes_with_flags_and_a_pitch", |device| {
         routes_with_flags_and_a_pitch(device.runner.gpu())
     });
 }

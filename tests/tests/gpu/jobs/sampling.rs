@@ -13,12 +13,12 @@ use cluster_topk_tests::sampling;
 use half::{bf16, f16};
 
 pub(super) fn add(tests: &mut Tests) {
-    tests.add("few::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
-    tests.add("few::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
-    tests.add("few::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
-    tests.add("few::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
-    tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
-    tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
+    tests.add("small::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
+    tests.add("small::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
+    tests.add("small::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
+    tests.add("small::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
+    tests.add("small::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
+    tests.add("small::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
 }
 
 pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
