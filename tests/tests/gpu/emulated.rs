@@ -42,8 +42,19 @@ const SMALL: &[&str] = &[
 
 /// The tests that take long there, by the beginnings of their names. They are marked as ignored, so
 /// `--ignored` runs them.
-const LONG: &[&str] =
-    &["every_kernel::", "fuzz::", "gpus::", "hard_keys::", "hostile::", "streamed::instructions", "work::"];
+const LONG: &[&str] = &[
+    "every_kernel::",
+    "fuzz::",
+    "gpus::",
+    "graphs::prepare_all",
+    "hard_keys::",
+    "hostile::",
+    "small::draws_without_a_sort",
+    "small::many_short_segments",
+    "streamed::",
+    "tuning::",
+    "work::",
+];
 
 /// Of each kind among these, one that is short.
 const SAMPLES_OF_LONG: &[&str] = &[
@@ -51,6 +62,7 @@ const SAMPLES_OF_LONG: &[&str] = &[
     "fuzz::on_L4",
     "gpus::A100_answers_the_indexer",
     "hostile::keys_change_in_each_family",
+    "tuning::the_fastest_wins",
     "work::the_usual_path",
 ];
 
