@@ -91,7 +91,10 @@ adapter() {
 
 # What depends on the version of torch, and the adapters' functions with CUDA tensors. `tests/run.sh` has the rest.
 newest() {
-    EMULATED_DEVICES=2 in_projects tests/emulated_cuda/run.sh "$work/driver/libcuda.so" "${tested[@]}" --arrays torch-cuda tests/test_torch*.py
+    # The oldest torch runs the slow ones, too.
+    local slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
+    EMULATED_DEVICES=2 in_projects tests/emulated_cuda/run.sh "$work/driver/libcuda.so" \
+        "${tested[@]}" --arrays torch-cuda -k "not ($slow)" tests/test_torch*.py
     # What cannot run there.
     in_projects "${tested[@]}" --arrays torch -k 'compile_with_gradient or first_call or an_exported_program' tests/test_{torch,stored}.py
 }
