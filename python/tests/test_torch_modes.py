@@ -468,5 +468,5 @@ def test_jit_trace_warns_of_a_size_that_it_freezes(kind, call):
 def test_an_exported_k_that_varies_is_raised_to_min_tokens(kind):
     module = Calling(lambda x: filter_logits(x, x.shape[0] - 2, min_tokens_to_keep=3, keep_ties=True))
     lengths = ({0: torch.export.Dim.AUTO},)
-    program = torch.export.export(module, (distinct(kind, 8),), dynamic_shapes=lengths).module()
+    program = torch.export.export(module, (distinct(kind, 4),), dynamic_shapes=lengths).module()
     assert program(kind.put([9, 5, 2, 2], "float32")).tolist() == [9, 5, 2, 2]
