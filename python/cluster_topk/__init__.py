@@ -3,17 +3,19 @@
 import os
 
 from . import _native, _pickles
-from ._functions.accumulator import Accumulator
 from ._functions.filter_logits import filter_logits
 from ._functions.masks import pack_mask, token_mask
-from ._functions.merge import Merged, merge
-from ._functions.options import Options
+from ._functions.merge import merge
 from ._functions.prepare import prepare, set_dependent_launches
-from ._functions.route import Routed, route
-from ._functions.sample import Sampled, Scored, sample
+from ._functions.route import route
+from ._functions.sample import sample
 from ._functions.sparsify import sparsify
-from ._functions.topk import Selected, TopK, plan, select, topk
-from ._functions.topk_packed import Packed, topk_packed
+from ._functions.topk import plan, select, topk
+from ._functions.topk_packed import topk_packed
+from ._jobs import Accumulator, Merged, Routed, Sampled, Scored
+from ._options import Options
+from ._sparse import Packed
+from ._topk import Selected, TopK
 from ._tuning import tuning
 
 __all__ = [

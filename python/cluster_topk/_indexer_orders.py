@@ -2,7 +2,7 @@
 
 import os
 
-from ._functions.options import Options
+from ._options import Options
 
 # With the options of `select` that give each. Without any the call is not sorted.
 ORDERS: dict[str, Options] = {"any": {}, "ascending": {"order": "sorted_by_index"}}

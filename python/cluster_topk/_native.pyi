@@ -1,7 +1,7 @@
 from typing import Any, TypeAlias
 
 from ._frameworks import Framework
-from ._functions.options import Options
+from ._options import Options
 from ._tuning import Tuner
 
 VERSION: str

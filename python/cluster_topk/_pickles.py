@@ -1,34 +1,34 @@
-"""A pickle names the module of each class and function in it. These names stay, wherever the code moves."""
+"""A pickle names the module of each class and function in it. These names stay, wherever the code moves.
 
-import sys
+A function only has to be found under its old name. A public class must still be defined in its old module: `torch.load`
+compares the classes that it may make by their `__module__`, and `inspect` and `typing` look for their source there.
+"""
+
+from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from ._functions.accumulator import Accumulator
+from . import _jobs, _masks, _prepare, _sparse, _topk
 from ._functions.filter_logits import filter_logits
 from ._functions.masks import pack_mask, token_mask
-from ._functions.merge import Merged, merge
+from ._functions.merge import merge
 from ._functions.prepare import prepare, set_dependent_launches
-from ._functions.route import Routed, route
-from ._functions.sample import Sampled, Scored, sample
+from ._functions.route import route
+from ._functions.sample import sample
 from ._functions.sparsify import sparsify
-from ._functions.topk import Selected, TopK, plan, select, topk
-from ._functions.topk_packed import Packed, topk_packed
+from ._functions.topk import plan, select, topk
+from ._functions.topk_packed import topk_packed
 
-_MODULES: dict[str, list[Any]] = {
-    "cluster_topk._topk": [Selected, TopK, plan, select, topk],
-    "cluster_topk._jobs": [Accumulator, Merged, Routed, Sampled, Scored, filter_logits, merge, route, sample],
-    "cluster_topk._sparse": [Packed, sparsify, topk_packed],
-    "cluster_topk._masks": [pack_mask, token_mask],
-    "cluster_topk._prepare": [prepare, set_dependent_launches],
+_FUNCTIONS: dict[ModuleType, list[Callable[..., Any]]] = {
+    _topk: [plan, select, topk],
+    _jobs: [filter_logits, merge, route, sample],
+    _sparse: [sparsify, topk_packed],
+    _masks: [pack_mask, token_mask],
+    _prepare: [prepare, set_dependent_launches],
 }
 
 
 def keep_names() -> None:
-    for name, members in _MODULES.items():
-        module = sys.modules[name] = ModuleType(name, __doc__)
-        for member in members:
-            setattr(module, member.__name__, member)
-            # `torch.load` opens only a pickle whose classes it was given, and compares them by this name.
-            if isinstance(member, type):
-                member.__module__ = name
+    for module, functions in _FUNCTIONS.items():
+        for function in functions:
+            setattr(module, function.__name__, function)

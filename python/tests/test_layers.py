@@ -19,11 +19,12 @@ LAYERS = [
     ("__init__", "ops"),
     ("_pickles",),
     ("_functions", "_tuning"),
+    ("_jobs", "_masks", "_prepare", "_sparse", "_topk"),
     ("_operators",),
     ("_sparse_calls",),
     ("_direction",),
     ("_frameworks",),
-    ("_native", "_versions", "_warn"),
+    ("_native", "_options", "_versions", "_warn"),
 ]
 
 

@@ -1,7 +1,10 @@
 """What earlier versions have stored still opens. `stored/write.py` has the calls, with `x = [[1, 3, 2]]`."""
 
+import inspect
 import pickle
+from importlib.util import find_spec
 from pathlib import Path
+from typing import get_type_hints
 
 import numpy as np
 import pytest
@@ -18,6 +21,14 @@ RESULTS = {
     "Routed": [[[1]], [[3]]],
     "Merged": [[[3]], [[1]]],
     "Packed": [[3], [1], [0, 1]],
+}
+MODULES = {
+    "_topk": ["Selected", "TopK", "plan", "select", "topk"],
+    "_jobs": ["Accumulator", "Merged", "Routed", "Sampled", "Scored", "filter_logits", "merge", "route", "sample"],
+    "_sparse": ["Packed", "sparsify", "topk_packed"],
+    "_masks": ["pack_mask", "token_mask"],
+    "_prepare": ["prepare", "set_dependent_launches"],
+    "_options": ["Options"],
 }
 
 
@@ -44,6 +55,21 @@ def test_pickled_functions():
     functions = pickle.loads(PICKLE.read_bytes())["functions"]
     assert len(functions) == 14
     assert all(function is getattr(cluster_topk, name) for name, function in functions.items())
+
+
+@pytest.mark.only("numpy")
+@pytest.mark.parametrize("module", MODULES)
+def test_the_modules_that_pickles_name(module):
+    assert Path(find_spec(f"cluster_topk.{module}").origin).is_file()
+    for name in MODULES[module]:
+        member = getattr(cluster_topk, name)
+        assert pickle.loads(f"ccluster_topk.{module}\n{name}\n.".encode()) is member
+        assert getattr(getattr(cluster_topk, module), name) is member
+        if isinstance(member, type):
+            assert member.__module__ == f"cluster_topk.{module}"
+            assert inspect.getsource(member).startswith(f"class {name}")
+        if name in RESULTS:
+            assert tuple(get_type_hints(member)) == member._fields
 
 
 @pytest.mark.only("torch")

@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
+from .._jobs import Merged
+from .._options import REQUIRED, UNSAID
+from .._sparse import Packed
 from .dispatch import run
-from .options import REQUIRED, UNSAID
 from .parts import joined
-from .topk_packed import Packed
-
-
-class Merged(NamedTuple):
-    """The best values of each row, best first, and their ids."""
-
-    values: Any
-    indices: Any
 
 
 def merge(

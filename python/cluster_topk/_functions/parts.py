@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from .._frameworks import Framework, framework_of, is_compiling, looked_up
+from .._frameworks import Framework, framework_of, is_compiling
 
 _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
 
@@ -64,15 +64,6 @@ def _joined_lists(
     value_pieces = _in_pieces(framework, values, piece_length, piece_counts)
     id_pieces = _in_pieces(framework, ids, piece_length, piece_counts)
     return value_pieces, id_pieces, id_offsets
-
-
-def with_signed_padding(framework: Framework, ids: Any) -> Any:
-    """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
-    if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
-        return ids
-    with framework.working(ids):
-        wide = framework.converted(ids, "int64")
-        return framework.module.where(wide != _EMPTY_IDS["uint32"], wide, -1)
 
 
 def _checked_lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:

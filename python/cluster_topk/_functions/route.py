@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any
 
+from .._jobs import Routed
 from .dispatch import run
 from .parameters import (
     check_for_bools,
     checked_best_groups,
 )
-
-
-class Routed(NamedTuple):
-    """The experts of each token, best first, and their weights."""
-
-    experts: Any
-    weights: Any
 
 
 def route(

@@ -2,30 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, overload
+from typing import Any, overload
 
+from .._jobs import Sampled, Scored
 from .dispatch import run
 from .parameters import (
     check_for_zeros,
     filter_arguments,
 )
-
-
-class Sampled(NamedTuple):
-    """The drawn tokens. With `survivors=True` also the tokens that passed the filters, and their probabilities."""
-
-    tokens: Any
-    survivors: Any = None
-    probabilities: Any = None
-
-
-class Scored(NamedTuple):
-    """What `Sampled` holds, and the log-probability of each token."""
-
-    tokens: Any
-    log_probabilities: Any
-    survivors: Any = None
-    probabilities: Any = None
 
 
 @overload

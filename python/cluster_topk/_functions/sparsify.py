@@ -3,8 +3,8 @@
 from typing import Any
 
 from .._frameworks import direct
+from .._options import UNSAID
 from .._sparse_calls import run_sparsify
-from .options import UNSAID
 
 
 def sparsify(

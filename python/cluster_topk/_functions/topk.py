@@ -2,35 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 from .. import _native
 from .._direction import RECORDS, remember
 from .._frameworks import direct, looked_up
+from .._options import REQUIRED, UNSAID, Options
+from .._topk import Selected, TopK
 from .._warn import warn
-from .options import REQUIRED, UNSAID, Options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-
-class TopK(NamedTuple):
-    """The selected items, in arrays of the kind of `x`."""
-
-    values: Any
-    indices: Any
-
-
-class Selected(NamedTuple):
-    """The results of `select`. Those that were not asked for are None."""
-
-    values: Any
-    indices: Any
-    raw_indices: Any
-    item_counts: Any
-    kth_values: Any
-    better_counts: Any
-    tie_counts: Any
 
 
 # Makes a `TopK` in half the time of its constructor.

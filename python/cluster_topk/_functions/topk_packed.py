@@ -1,22 +1,15 @@
 """The items of ragged rows, one after another."""
 
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._direction import remember
 from .._frameworks import direct, framework_of
 from .._frameworks.conversions import is_bool
+from .._sparse import Packed
 from .._sparse_calls import run_topk_packed
 
 # With the largest index that each holds.
 _INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
-
-
-class Packed(NamedTuple):
-    """The items of all rows. Those of row `i` lie in `offsets[i]:offsets[i + 1]`."""
-
-    values: Any
-    indices: Any
-    offsets: Any
 
 
 def topk_packed(

@@ -1,17 +1,55 @@
-"""The best items of chunks that arrive one after another."""
+"""The results of `sample`, `route` and `merge`, and the `Accumulator`. `_pickles.py` says why they are here."""
 
 from __future__ import annotations
 
 from threading import RLock
-from typing import Any
+from typing import Any, NamedTuple
 
-from .. import _native
-from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
-from .._frameworks import is_compiling, looked_up
-from .._warn import warn
-from .merge import Merged
-from .options import UNSAID
-from .parts import with_signed_padding
+from . import _native
+from ._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
+from ._frameworks import Framework, is_compiling, looked_up
+from ._options import UNSAID
+from ._warn import warn
+
+
+class Sampled(NamedTuple):
+    """The drawn tokens. With `survivors=True` also the tokens that passed the filters, and their probabilities."""
+
+    tokens: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+class Scored(NamedTuple):
+    """What `Sampled` holds, and the log-probability of each token."""
+
+    tokens: Any
+    log_probabilities: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+class Routed(NamedTuple):
+    """The experts of each token, best first, and their weights."""
+
+    experts: Any
+    weights: Any
+
+
+class Merged(NamedTuple):
+    """The best values of each row, best first, and their ids."""
+
+    values: Any
+    indices: Any
+
+
+def _with_signed_padding(framework: Framework, ids: Any) -> Any:
+    """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
+    if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
+        return ids
+    with framework.working(ids):
+        wide = framework.converted(ids, "int64")
+        return framework.module.where(wide != 2**32 - 1, wide, -1)
 
 
 def _expect_like(best: Any, x: Any) -> None:
@@ -71,7 +109,7 @@ class Accumulator:
             mask: As for `topk`.
         """
         if is_compiling():
-            from .._operators.merging import add_outside_the_graph
+            from ._operators.merging import add_outside_the_graph
 
             return Merged(*add_outside_the_graph(self, x, ids, mask))
         framework = looked_up("x", x)
@@ -83,7 +121,7 @@ class Accumulator:
             check_for_magnitudes([x])
         if self._is_nans_unsaid:
             check_for_nans([x])
-        arguments = {"ids": with_signed_padding(framework, ids), "mask": mask, **self._arguments}
+        arguments = {"ids": _with_signed_padding(framework, ids), "mask": mask, **self._arguments}
         # The lock is made here, since a copy has none, and `torch.compile` cannot trace a constructor that makes one.
         with vars(self).setdefault("_lock", RLock()):
             if self.best is not None:

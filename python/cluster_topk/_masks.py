@@ -1,0 +1,1 @@
+"""Older pickles name this module. `_pickles.py` gives it the functions of `_functions/masks.py`."""
