@@ -2,6 +2,7 @@
 
 import re
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 import torch
@@ -306,6 +307,70 @@ def test_forward_mode_needs_no_derivative_of_a_detached_tensor(kind):
     x = distinct(kind, 3, 8)
     ours, theirs = WITHOUT_GRADIENT["merge"]
     assert_close(*(jacfwd(lambda x, call=call: x[:, :3] * call(x.detach()))(x) for call in (ours, theirs)))
+
+
+def scored(x, **options):
+    return sample(x, 2, log_probabilities="survivors", **DRAW, **options).log_probabilities
+
+
+# Calls whose results depend on a number `s`, after the name of its argument.
+OF_A_NUMBER = {
+    "temperature": lambda x, s: scored(x, temperature=s),
+    "temperature in a list": lambda x, s: scored(x, temperature=[s, 1.0, s]),
+    "min_p": lambda x, s: sample(x, 2, min_p=s, survivors=True, **DRAW).probabilities,
+    "top_p": lambda x, s: scored(x, top_p=s),
+    "weight_sum": lambda x, s: route(x, 2, activation="sigmoid", weight_sum=s).weights,
+    "weight_factor": lambda x, s: route(x, 2, activation="softmax", weight_factor=s).weights,
+    "fill_value": lambda x, s: topk(x, 5, mask=odd(x), fill_value=s).values,
+    "fill_value of select": lambda x, s: select(x, 9, fill_value=s).values,
+}
+
+
+@pytest.mark.parametrize("name", OF_A_NUMBER)
+def test_the_tangent_of_another_argument_is_refused(kind, name):
+    x, s = distinct(kind, 3, 8), kind.put(0.5, "float32")
+    call = partial(OF_A_NUMBER[name], x)
+    for transformed in (
+        forward(call),
+        jacfwd(call),
+        lambda s: forward(call)(s.clone().requires_grad_()),
+        # The inner transform hides the tangent.
+        jacfwd(lambda s: jacrev(lambda factor: factor * call(s))(torch.ones_like(s))),
+    ):
+        with pytest.raises(TypeError, match=f"no gradient for {name.split()[0]}, which has a tangent"):
+            transformed(s)
+    # Without a tangent it is a constant, in both modes.
+    assert_close(jacfwd(lambda factor: factor * call(s))(s), call(0.5))
+    assert_close(call(torch.nn.Parameter(s)), call(0.5))
+
+
+@pytest.mark.parametrize(
+    "composition", ["jacfwd within compiled", "jacfwd around exported", "forward around make_fx", "forward around vmap"]
+)
+def test_no_program_loses_the_tangent_of_a_temperature(kind, composition):
+    x = distinct(kind, 3, 8)
+    skip_unless_torch_has(composition, x)
+    with refused("no gradient for temperature"):
+        composed(composition, lambda x: scored(x.detach(), temperature=x[:, 0].abs() + 1), x)
+
+
+def test_an_argument_that_only_selects_may_have_a_tangent(kind):
+    x, s = distinct(kind, 3, 8), kind.put(0.5, "float32")
+    for call in (
+        lambda s: route(x, 2, activation="sigmoid", bias=s * x[0]).weights,
+        lambda s: filter_logits(x, temperature=s, top_p=s).clamp(min=GONE),
+        lambda s: sample(x, temperature=s, **DRAW).tokens,
+        lambda s: select(x, 9, values=False, fill_value=s).indices,
+    ):
+        assert_close(jacfwd(lambda s, call=call: s * call(s))(s), call(s).float())
+
+
+@pytest.mark.parametrize("transform", [jacrev, jacfwd])
+@pytest.mark.parametrize("factor", [None, -2.0])
+def test_an_infinite_weight_has_its_derivative(kind, transform, factor):
+    x = kind.put([torch.inf, 1, 2], "float32")
+    found = transform(lambda x: route(x, 2, activation="identity", weight_factor=factor).weights)(x)
+    assert_close(found, transform(lambda x: x.topk(2).values * (factor or 1))(x))
 
 
 def test_a_traced_program_without_a_gradient_runs_forward_for_any_input(kind):

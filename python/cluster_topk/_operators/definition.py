@@ -19,6 +19,7 @@ def define(
     fake: _Function,
     batched: _Function,
     differentiable: _Function,
+    check_tangents: _Function | None = None,
 ) -> None:
     """Defines `torch.ops.cluster_topk.<name>`. Exported programs name it, so its parameters can only be added to.
 
@@ -29,7 +30,8 @@ def define(
         fake: Makes results without memory, for a trace.
         batched: The rule for `vmap`.
         differentiable: The form with derivatives, which `gradients.py` describes.
+        check_tangents: Refuses a tangent of another argument than the first.
     """
     torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema).register_fake(fake)
     register_rule(name, batched)
-    register_gradient(name, differentiable)
+    register_gradient(name, differentiable, check_tangents)

@@ -13,7 +13,10 @@ from typing import Any
 
 import torch
 from torch import Tensor
+from torch.autograd import forward_ad
 from torch.fx.experimental.symbolic_shapes import statically_known_true
+
+from .._frameworks.conversions import leaves_of
 
 _LIBRARY = torch.library.Library("cluster_topk", "IMPL")
 
@@ -36,15 +39,18 @@ def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) ->
         return operator(x, *arguments, **options)
 
 
-def register_gradient(name: str, differentiable: Callable[..., Any]) -> None:
+def register_gradient(name: str, differentiable: Callable[..., Any], check: Callable[..., None] | None) -> None:
     """Has an operator call `differentiable` if its first argument has a derivative.
 
     The first argument of `differentiable` is the operator without any derivative, and the operator's own follow.
+    `check` gets the operator's arguments before that, whichever of them has a derivative.
     """
     operator = getattr(torch.ops.cluster_topk, name).default
 
     # torch calls it once for each transform, and `x` then shows what that one needs. Outside, `vmap` may hide it.
     def kernel(x: Tensor, *arguments: Any, **options: Any) -> Any:
+        if check is not None:
+            check(x, *arguments, **options)
         if _needs_backward(x) or _has_tangent(x):
             return differentiable(partial(below_autograd, operator), x, *arguments, **options)
         with torch._C._AutoDispatchBelowAutograd():
@@ -76,7 +82,8 @@ def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
 def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
     """`result`, bit for bit, with the derivatives of a `formula` that is equal to it but for rounding."""
     zeros = (formula.detach() - formula).nan_to_num(0)
-    return result - zeros
+    # `nan_to_num` has cut the derivatives of an infinity, which needs no rounding.
+    return formula.where(formula.isinf() & (formula == result), result - zeros)
 
 
 class _Refusal(torch.autograd.Function):  # type: ignore[misc]
@@ -105,3 +112,43 @@ def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
     """Refuses at the call, and not only in `backward`, where the caller's tensor shows that it needs a gradient."""
     if _needs_backward(x):
         raise TypeError(_no_gradient(name, results))
+
+
+def refuse_tangent(name: str, x: Tensor, results: str) -> None:
+    """For an argument that the results depend on, but have no derivative for. It sees only the innermost transform."""
+    if _has_tangent(x):
+        raise TypeError(_no_derivative(name, results))
+
+
+def _no_derivative(name: str, results: str) -> str:
+    return f"{results} have no gradient for {name}, which has a tangent: pass {name}.detach()"
+
+
+class _TangentRefusal(torch.autograd.Function):  # type: ignore[misc]
+    """torch calls `jvp` if `x` has a tangent in any of the transforms around the call."""
+
+    generate_vmap_rule = True
+
+    @staticmethod
+    def forward(x: Tensor, text: str) -> Tensor:
+        return x.clone()
+
+    @staticmethod
+    def setup_context(ctx: Any, inputs: tuple[Tensor, str], output: Tensor) -> None:
+        ctx.text = inputs[1]
+
+    @staticmethod
+    def jvp(ctx: Any, *tangents: Any) -> None:
+        raise TypeError(ctx.text)
+
+
+def expect_no_tangent(name: str, value: Any, results: str) -> None:
+    """As `refuse_tangent`, for a number, list or tensor of the caller, whose conversion would drop the tangent."""
+    for leaf in leaves_of(value):
+        if not isinstance(leaf, Tensor) or forward_ad._current_level < 0:
+            continue
+        # The compiler cannot trace a function with a `jvp`.
+        if not torch.compiler.is_dynamo_compiling():
+            _TangentRefusal.apply(leaf, _no_derivative(name, results))
+        elif forward_ad.unpack_dual(leaf).tangent is not None:
+            raise TypeError(_no_derivative(name, results))

@@ -11,7 +11,7 @@ from .. import _native
 from .._frameworks.torch import TORCH
 from .batching import InDims, batch_first, one_by_one, stacked
 from .definition import define
-from .gradients import with_derivatives_of
+from .gradients import expect_no_tangent, with_derivatives_of
 from .operands import (
     array,
     computed,
@@ -179,6 +179,8 @@ def _routed(
     rule["groups"] = integer("groups", groups)
     rule["best_groups"] = integer("best_groups", best_groups)
     k = integer("k", k)
+    for name in ("weight_sum", "weight_factor"):
+        expect_no_tangent(name, rule[name], "the weights")
     scales = {name: number(name, rule[name]) for name in ("weight_sum", "weight_factor") if rule[name] is not None}
 
     def routed(**scales: Any) -> Any:

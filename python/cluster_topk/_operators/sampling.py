@@ -10,7 +10,7 @@ from .. import _native
 from .._frameworks.torch import TORCH
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
-from .gradients import expect_no_gradient, refusing_gradient
+from .gradients import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
 from .operands import (
     array,
     bits,
@@ -119,6 +119,15 @@ def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
     ]
 
 
+def _check_tangents_of_sample(*arguments: Any, **options: Any) -> None:
+    """A traced program calls the operator without the checks of `sample`."""
+    if options.get("survivors") or options.get("log_probabilities"):
+        # The arrays of floats come last. torch leaves out trailing arguments that have their default.
+        for name, numbers in zip(_FLOATS, arguments[6:], strict=False):
+            if numbers is not None:
+                refuse_tangent(name, numbers, "the probabilities")
+
+
 def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
     kept = plain(logits, *arguments, **options)
     return logits.where(kept > -torch.inf, kept).contiguous()
@@ -138,7 +147,14 @@ def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: 
     return operator(*batched, **options), 0
 
 
-define("sample", _sample, fake=_fake_sample, batched=partial(_batched, "sample"), differentiable=_sample_with_gradient)
+define(
+    "sample",
+    _sample,
+    fake=_fake_sample,
+    batched=partial(_batched, "sample"),
+    differentiable=_sample_with_gradient,
+    check_tangents=_check_tangents_of_sample,
+)
 define(
     "filter_logits",
     _filter_logits,
@@ -186,6 +202,8 @@ def sample(
         log_probabilities = word(log_probabilities)
     if survivors or log_probabilities:
         expect_no_gradient("logits", logits, "the probabilities")
+        for name in _FLOATS:
+            expect_no_tangent(name, parameters[name], "the probabilities")
     if k is not None:
         k = integer("k", k)
     operator = torch.ops.cluster_topk.sample.default

@@ -16,7 +16,7 @@ from .._frameworks import is_compiling
 from .._frameworks.torch import TORCH
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
-from .gradients import below_autograd, expect_no_gradient, gathered, refusing_gradient
+from .gradients import below_autograd, expect_no_gradient, expect_no_tangent, gathered, refusing_gradient
 from .operands import (
     array,
     bits,
@@ -338,6 +338,8 @@ def select(
             given.setdefault("index_dtype", _index_dtype(name, out[name]))
     if wanted["kth_values"]:
         expect_no_gradient("x", x, "kth_values")
+    if wanted["values"] or wanted["kth_values"]:
+        expect_no_tangent("fill_value", options.get("fill_value"), "the values")
 
     # A fill value that varies between compiled calls is applied afterwards, where the counts say that it belongs.
     varying_fill = None
@@ -377,6 +379,7 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
             remember(values, largest, options.get("by_magnitude"), options.get("nans"))
             return [values, indices]
 
+    expect_no_tangent("fill_value", options.get("fill_value"), "the values")
     given = _checked_options(x, options)
     k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
     if out is not None:
