@@ -83,3 +83,24 @@ def test_a_check_compares_on_the_gpu_but_not_in_a_graph(kind, monkeypatch):
             gate(x, None, 2)
     (complaint,) = complaints(lines)
     assert "cannot compare in a CUDA graph" in complaint
+
+
+@pytest.mark.skipif(torch.cuda.device_count() < 2, reason="it needs two GPUs")
+def test_the_gpu_of_the_scores_tells_whether_a_call_is_recorded(kind, monkeypatch):
+    x, lengths, longer = scores(3, 256), ints(40, 0, 9), ints(256, 130, 17)
+    on_gpu, out = (x.to("cuda:1"), lengths.to("cuda:1")), torch.empty(3, K, dtype=torch.int32, device="cuda:1")
+    arguments = SELECTOR, *on_gpu, 1, out, K, 40
+    vllm.forward(*arguments)
+    checked = _replacement.replaced("the indexer", vllm.forward, lambda *arguments: None)
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    beside, stream, graph = x.to("cuda:0"), torch.cuda.Stream(1), torch.cuda.CUDAGraph()
+    with logged() as lines, torch.cuda.device(1), torch.cuda.graph(graph, stream=stream):
+        assert not _replacement.is_recorded(beside)
+        with torch.cuda.device(0):
+            vllm.forward(*arguments)
+            checked(*arguments)
+    (complaint,) = complaints(lines)
+    assert "cannot compare in a CUDA graph" in complaint
+    on_gpu[1].copy_(longer)
+    graph.replay()
+    assert as_sets(out.cpu()) == best_places(x, longer).tolist()

@@ -34,16 +34,17 @@ class _Tally:
 _tallies: defaultdict[str, _Tally] = defaultdict(_Tally)
 
 
-def _now() -> float:
-    if torch.cuda.is_initialized():
-        torch.cuda.synchronize()
+def _now(tensors: list[Tensor]) -> float:
+    # The current GPU may be another one, and to wait for it would end the capture of a graph there.
+    for gpu in {tensor.device for tensor in tensors if tensor.is_cuda}:
+        torch.cuda.synchronize(gpu)
     return perf_counter()
 
 
-def timed(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> tuple[Any, float]:
-    """The result of a call, and the seconds until the GPU has done its work."""
-    began = _now()
-    return function(*args, **kwargs), _now() - began
+def timed(tensors: list[Tensor], function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> tuple[Any, float]:
+    """The result of a call, and the seconds until the GPUs of its `tensors` have done their work."""
+    began = _now(tensors)
+    return function(*args, **kwargs), _now(tensors) - began
 
 
 def compare(name: str, ours: Keys, theirs: Keys, seconds: tuple[float, float]) -> None:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import torch
 
 from .. import _native, set_dependent_launches
+from .._frameworks.torch import TORCH
 from . import _log, _table
 from ._comparison import Keys, compare, timed
 
@@ -82,11 +83,9 @@ def _is_checking() -> bool:
 is_checking: Callable[[], bool] = torch.compiler.assume_constant_result(_is_checking)
 
 
-def is_recorded() -> bool:
-    """Whether the call goes into compiled code or a CUDA graph, where it will run with other contents."""
-    return bool(
-        torch.compiler.is_compiling() or (torch.cuda.is_initialized() and torch.cuda.is_current_stream_capturing())
-    )
+def is_recorded(x: torch.Tensor) -> bool:
+    """Whether a call with `x` goes into compiled code or a CUDA graph, where it will run with other contents."""
+    return bool(torch.compiler.is_compiling() or TORCH.is_capturing(x))
 
 
 def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -96,8 +95,10 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
             result = ours(*args, **kwargs).result
             _announce(name)
             return result
-        expect(not is_recorded(), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
-        checked = None if _is_within_original.get() else timed(ours, *args, **kwargs)
+        tensors = [each for each in (*args, *kwargs.values()) if isinstance(each, torch.Tensor)]
+        for tensor in tensors:
+            expect(not is_recorded(tensor), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
+        checked = None if _is_within_original.get() else timed(tensors, ours, *args, **kwargs)
     except REFUSALS as refusal:
         # torch's compiler cannot format an exception.
         leave_to_original(name, ours, refusal.args[0] if refusal.args else type(refusal))
@@ -109,7 +110,7 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
     expected = served.reference and served.reference(found)
     before = _is_within_original.set(True)
     try:
-        result, their_seconds = timed(original, *args, **kwargs)
+        result, their_seconds = timed(tensors, original, *args, **kwargs)
     finally:
         _is_within_original.reset(before)
     compare(name, found, expected or served.keys(result), (our_seconds, their_seconds))

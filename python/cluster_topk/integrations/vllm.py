@@ -111,7 +111,7 @@ def forward(
     rows = logits.shape[0]
     out = _indices(self._backend, rows, topk_indices, topk_tokens)
     # A graph will see other lengths than this step has.
-    options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded() else max_seq_len or 0}
+    options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded(logits) else max_seq_len or 0}
     # There may be a length for each row whatever `next_n` is.
     if next_n != 1 and seq_lens.numel() != rows:
         options["next_n"] = next_n
