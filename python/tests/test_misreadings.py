@@ -166,3 +166,10 @@ def test_what_has_one_meaning_gives_no_warning(kind):
     route(x, 1, activation="softmax", groups=2, best_groups=1, padding=[True, False])
     route(x, 1, activation="softmax", groups=1)
     merge([topk(x, 1)], 1)
+
+
+@pytest.mark.parametrize("flag", [True, False, [True]], ids=str)
+def test_an_array_of_a_bool_is_no_number_of_tokens(kind, flag):
+    array = kind.put if kind.is_torch else np.array
+    with pytest.raises(TypeError, match=r"min_tokens_to_keep .*: it must be an integer"):
+        filter_logits(kind.put([9, 2, 2], "float32"), 1, min_tokens_to_keep=array(flag))

@@ -34,6 +34,12 @@ def is_symbol(value: Any) -> bool:
     return torch is not None and isinstance(value, torch.SymInt)
 
 
+def is_bool_tensor(value: Any) -> bool:
+    """Unlike NumPy, torch lets a tensor of one bool pass for an integer."""
+    torch = sys.modules.get("torch")
+    return torch is not None and isinstance(value, torch.Tensor) and value.dtype == torch.bool
+
+
 def plain_integer(value: Any) -> Any:
     """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
     if value is None or isinstance(value, (int, float)) or is_symbol(value) or is_bool(value):

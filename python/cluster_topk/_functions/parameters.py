@@ -3,7 +3,7 @@
 from typing import Any
 
 from .._frameworks import Framework, is_compiling
-from .._frameworks.conversions import is_bool, is_symbol, leaves_of, plain_integer
+from .._frameworks.conversions import is_bool, is_bool_tensor, is_symbol, leaves_of, plain_integer
 from .._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
@@ -70,6 +70,8 @@ def _is_integer(value: Any) -> bool:
 def checked_min_tokens(given: Any) -> Any:
     if given is None:
         return 0
+    if is_bool_tensor(given):
+        raise TypeError(f"min_tokens_to_keep has the dtype {given.dtype}: it must be an integer")
     given = plain_integer(given)
     if not _is_integer(given):
         raise TypeError(f"min_tokens_to_keep is of {type(given)}: it must be an integer")
