@@ -50,7 +50,8 @@ impl Counters {
         // SAFETY: the memory is zeroed before anything reads it.
         let address = unsafe { result::malloc_sync(BYTES as usize) }.map_err(failed("cuMemAlloc"))?;
         let context = gpu.stream.context().clone();
-        let counters = Self(Arc::new(Allocation { address, context, launchers: Launchers::default() }));
+        let launchers = Launchers::new(&context);
+        let counters = Self(Arc::new(Allocation { address, context, launchers }));
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(failed("cuStreamCreate"))?;
         // SAFETY: the stream and the memory are this function's own, here and below.

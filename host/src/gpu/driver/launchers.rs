@@ -14,8 +14,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(in crate::gpu) struct Launcher(Arc<Mutex<Launches>>);
 
 /// The launchers that have had some kernels or counters.
-#[derive(Debug, Default)]
-pub(in crate::gpu) struct Launchers(Mutex<Vec<Arc<Mutex<Launches>>>>);
+#[derive(Debug)]
+pub(in crate::gpu) struct Launchers {
+    all: Mutex<Vec<Arc<Mutex<Launches>>>>,
+    /// It outlives their events, which are dropped first.
+    _context: Arc<CudaContext>,
+}
 
 /// Where the launches of a [`Launcher`] are.
 #[derive(Debug)]
@@ -29,11 +33,12 @@ enum Launches {
     OutOfReach,
 }
 
-/// Not cudarc's, whose methods take the older errors that a context keeps for its user.
+/// Not cudarc's, whose methods take the older errors that a context keeps for its user. That one would also
+/// hold the handle of an engine's context after the engine is gone. Here the [`Launchers`] keep the context
+/// alive, and an engine drops its launcher before its modules, which have such a list.
 #[derive(Debug)]
 struct Event {
     raw: CUevent,
-    _context: Arc<CudaContext>,
 }
 
 // SAFETY: the handle of an event may be used from any thread; the driver locks.
@@ -55,8 +60,13 @@ impl Drop for Launcher {
 }
 
 impl Launchers {
+    /// For launchers in this context.
+    pub(in crate::gpu) fn new(context: &Arc<CudaContext>) -> Self {
+        Self { all: Mutex::default(), _context: context.clone() }
+    }
+
     pub(in crate::gpu) fn add(&self, launcher: &Launcher) {
-        let mut all = locked(&self.0);
+        let mut all = locked(&self.all);
         if !all.iter().any(|known| Arc::ptr_eq(known, &launcher.0)) {
             // A program may make engines for as long as it runs.
             all.retain(|launches| !locked(launches).are_known_to_be_done());
@@ -68,7 +78,7 @@ impl Launchers {
     /// then never be released.
     #[must_use]
     pub(in crate::gpu) fn wait(&self) -> bool {
-        locked(&self.0).iter().all(|launches| locked(launches).wait())
+        locked(&self.all).iter().all(|launches| locked(launches).wait())
     }
 }
 
@@ -99,7 +109,7 @@ impl Launches {
             return Ok(Self::OutOfReach);
         }
         let raw = result::event::create(CUevent_flags::CU_EVENT_DISABLE_TIMING)?;
-        let event = Event { raw, _context: stream.context().clone() };
+        let event = Event { raw };
         // SAFETY: both handles are live, and of one context.
         unsafe { result::event::record(event.raw, stream.cu_stream()) }?;
         // Another thread may have begun a capture meanwhile. To wait for an event of that would invalidate

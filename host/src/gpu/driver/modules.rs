@@ -77,7 +77,7 @@ impl Modules {
             context: context.clone(),
             edit,
             slots: Mutex::default(),
-            launchers: Launchers::default(),
+            launchers: Launchers::new(context),
         })
     }
 
