@@ -1,4 +1,4 @@
-//! The keyword arguments. `Options` in `_functions/options.py` describes them.
+//! The keyword arguments. `Options` in `_options.py` describes them.
 
 use crate::argument::Argument;
 use crate::array::Dims;
