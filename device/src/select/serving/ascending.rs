@@ -116,7 +116,7 @@ impl<const THREADS: u32> Buckets<THREADS> {
     /// The word with the bit of `index`, which lies in that dense `bucket`.
     #[inline(always)]
     fn word_of(self, bucket: Bucket, index: u32) -> u32 {
-        bucket.first() + (index / 32 & self.last_word)
+        bucket.first() + ((index / 32) & self.last_word)
     }
 
     /// Groups the items, whose indices `index_of` gives.
