@@ -66,6 +66,12 @@ const SAMPLES_OF_LONG: &[&str] = &[
     "work::the_usual_path",
 ];
 
+/// The entries of these lists with which none of `tests` begins.
+pub(crate) fn unknown_names(tests: &[&str]) -> Vec<&'static str> {
+    let is_unknown = |begin: &&str| !tests.iter().any(|name| name.starts_with(begin));
+    [SMALL, LONG, SAMPLES_OF_LONG].concat().into_iter().filter(is_unknown).collect()
+}
+
 /// Whether a test takes long on the emulated driver.
 pub(crate) fn is_long(name: &str) -> bool {
     LONG.iter().any(|begin| name.starts_with(begin)) && !SAMPLES_OF_LONG.contains(&name)

@@ -79,7 +79,12 @@ impl Tests {
         self.trials.push(trial.with_ignored_flag(emulated::is_long(name)));
     }
 
-    pub(crate) fn into_trials(self) -> Vec<Trial> {
+    /// The tests, and one which checks that the lists of [`emulated`] name them.
+    pub(crate) fn into_trials(mut self) -> Vec<Trial> {
+        let unknown = emulated::unknown_names(&Vec::from_iter(self.trials.iter().map(Trial::name)));
+        self.trials.push(Trial::test("emulated::the_lists_name_tests", move || {
+            if unknown.is_empty() { Ok(()) } else { Err(format!("no test begins with {unknown:?}").into()) }
+        }));
         self.trials
     }
 }

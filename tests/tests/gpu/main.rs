@@ -120,10 +120,28 @@ fn main() -> ExitCode {
     machines::add(&mut tests);
     nccl::add(&mut tests);
 
+    let filters = take_filters(&mut arguments);
     let mut arguments = Arguments::from_iter(arguments);
     // On a GPU tests share a stream, and what they print should stand beside their names.
     if !emulated::is_used() {
         arguments.test_threads.get_or_insert(1);
     }
-    libtest_mimic::run(&arguments, tests.into_trials()).exit_code()
+    let mut trials = tests.into_trials();
+    let matches =
+        |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };
+    trials.retain(|trial| filters.is_empty() || filters.iter().any(|filter| matches(trial.name(), filter)));
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Removes the names of tests from a command line. libtest-mimic takes only one, Rust's own test programs any
+/// number.
+fn take_filters(arguments: &mut Vec<String>) -> Vec<String> {
+    const WITH_VALUE: [&str; 6] = ["--skip", "--test-threads", "--color", "--format", "--logfile", "-Z"];
+    let mut is_value = false;
+    let is_filter = |argument: &mut String| {
+        let is_filter = !is_value && !argument.starts_with('-');
+        is_value = WITH_VALUE.contains(&argument.as_str());
+        is_filter
+    };
+    arguments.extract_if(1.., is_filter).collect()
 }

@@ -54,10 +54,11 @@ const SCRIPTS: [(&str, &str); 2] =
 /// A profile of its own, so that these builds and ordinary release builds leave each other's results alone.
 /// Debug information is left out; the thousands of instances in the tests need no more than light
 /// optimisation.
-const PROFILE: [&str; 4] = [
+const PROFILE: [&str; 5] = [
     "profile.gathered.inherits='release'",
     "profile.gathered.debug=false",
     "profile.gathered.strip='symbols'",
+    "profile.gathered.package.cluster-topk-test-support.opt-level=1",
     "profile.gathered.package.cluster-topk-tests.opt-level=1",
 ];
 

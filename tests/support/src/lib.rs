@@ -28,9 +28,9 @@ pub mod worked_example;
 // The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain
 // them.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/guide.md")]
+#[doc = include_str!("../../../docs/guide.md")]
 struct Guide;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/gpu.md")]
+#[doc = include_str!("../../../docs/gpu.md")]
 struct Gpu;
