@@ -1,7 +1,8 @@
 //! Which estimates hold for a call.
 //!
-//! An estimate is *trusted* if it was fitted to calls like this one, or was put in order with its rivals by
-//! such calls. Any other may be far off, so the planner takes it only if no trusted variant serves the call.
+//! An estimate is *trusted* if it was made for calls like this one. That does not mean that it was measured:
+//! the costs of short rows, streamed rows and divided launches are guesses. An estimate for another kind of
+//! call may be far off, so the planner takes it only if no trusted variant serves the call.
 
 use super::call::{Call, CallKind};
 use super::{Launch, Variant};

@@ -2,7 +2,8 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`] | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | [`CostModel`]: long segments, the usual path | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | [`CostModel`]: streamed rows, divided launches | guessed, until that file has such calls |
 //! | `guessed.rs`: short segments, options, lengths that vary | guessed |
 
 mod guessed;
@@ -170,6 +171,7 @@ pub struct Time {
 }
 
 impl CostModel {
-    /// Fitted to an H200, and taken for all devices: no other was measured.
+    /// Fitted to an H200, except for the guessed costs of streamed rows and divided launches. It is taken for
+    /// all devices: no other was measured.
     pub const H200: Self = h200::MODEL;
 }
