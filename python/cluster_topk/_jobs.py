@@ -1,14 +1,12 @@
 """The results of `sample`, `route` and `merge`, and the `Accumulator`. `_pickles.py` says why they are here."""
 
-from __future__ import annotations
-
 from threading import RLock
 from typing import Any, NamedTuple
 
 from . import _native
 from ._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from ._frameworks import Framework, is_compiling, looked_up
-from ._options import UNSAID
+from ._options import UNSAID, Nans
 from ._warn import warn
 
 
@@ -84,7 +82,7 @@ class Accumulator:
     # For pickles that lack it.
     _is_nans_unsaid = False
 
-    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = UNSAID, by_magnitude: bool = UNSAID) -> None:
+    def __init__(self, k: int, *, largest: bool = UNSAID, nans: Nans = UNSAID, by_magnitude: bool = UNSAID) -> None:
         self.best: Merged | None = None
         self._is_largest_unsaid = largest is UNSAID
         self._is_magnitude_unsaid = by_magnitude is UNSAID

@@ -2,10 +2,14 @@
 
 from typing import Any, Literal, TypedDict
 
-# The default of a parameter that is needed, unless the call gives it in another way.
+# The default of a parameter that is needed, unless the call gives it in another way. See `shown_as_required`.
 REQUIRED: Any = None
 # The default of a parameter for which leaving it out differs from passing any value, for example by a warning.
 UNSAID: Any = ...
+
+Nans = Literal["largest", "smallest", "last", "by_sign_and_payload"]
+TieBreak = Literal["prefer_smaller_index", "prefer_larger_index", "unspecified"]
+Order = Literal["stable_sorted", "sorted", "unsorted", "sorted_by_index"]
 
 
 class Options(TypedDict, total=False):
@@ -32,7 +36,7 @@ class Options(TypedDict, total=False):
     fill_value: float | None
     fill_index: int | None
     index_dtype: Any
-    nans: Literal["largest", "smallest", "last", "by_sign_and_payload"] | None
+    nans: Nans | None
     determinism: Literal["gpu_to_gpu", "run_to_run", "not_guaranteed"] | None
-    tie_break: Literal["prefer_smaller_index", "prefer_larger_index", "unspecified"] | None
-    order: Literal["stable_sorted", "sorted", "unsorted", "sorted_by_index"] | None
+    tie_break: TieBreak | None
+    order: Order | None

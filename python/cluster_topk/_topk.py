@@ -1,7 +1,5 @@
 """The results of `topk` and `select`. `_pickles.py` says why they are here."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 

@@ -124,8 +124,11 @@ def test_names():
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_signatures(name):
-    released, today = parse(CALLS[name]), parameters(attrgetter(name)(cluster_topk))
+def test_signatures(name, monkeypatch):
+    call = attrgetter(name)(cluster_topk)
+    # What the call takes counts, and not what `help` shows.
+    monkeypatch.delattr(call, "__signature__", raising=False)
+    released, today = parse(CALLS[name]), parameters(call)
     for parameter, (kind, default, place) in released.items():
         now, default = today.pop(parameter), MARKERS.get((name, parameter), default)
         # One that was required may get a default.

@@ -1,7 +1,5 @@
 """The filters of sampling, without the draw."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from .._frameworks import framework_of

@@ -1,18 +1,50 @@
 """Merges the results of several selections."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, overload
 
 from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from .._jobs import Merged
-from .._options import REQUIRED, UNSAID
+from .._options import REQUIRED, UNSAID, Nans
 from .._sparse import Packed
 from .dispatch import run
 from .parts import joined
+from .signatures import shown_as_required
 
 
+@overload
+def merge(
+    values: Any,
+    ids: Any,
+    k: int,
+    *,
+    largest: bool = ...,
+    id_offsets: Any = None,
+    nans: Nans = ...,
+    by_magnitude: bool = ...,
+) -> Merged: ...
+@overload
+def merge(
+    values: Sequence[tuple[Any, ...]],
+    k: int,
+    /,
+    *,
+    largest: bool = ...,
+    id_offsets: Any = None,
+    nans: Nans = ...,
+    by_magnitude: bool = ...,
+) -> Merged: ...
+@overload
+def merge(
+    values: Sequence[tuple[Any, ...]],
+    *,
+    k: int,
+    largest: bool = ...,
+    id_offsets: Any = None,
+    nans: Nans = ...,
+    by_magnitude: bool = ...,
+) -> Merged: ...
+@shown_as_required("ids", "k")
 def merge(
     values: Any,
     ids: Any = REQUIRED,
@@ -20,7 +52,7 @@ def merge(
     *,
     largest: bool = UNSAID,
     id_offsets: Any = None,
-    nans: str = UNSAID,
+    nans: Nans = UNSAID,
     by_magnitude: bool = UNSAID,
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.

@@ -1,8 +1,6 @@
 """Routes tokens to experts."""
 
-from __future__ import annotations
-
-from typing import Any
+from typing import Any, Literal
 
 from .._jobs import Routed
 from .dispatch import run
@@ -11,15 +9,17 @@ from .parameters import (
     checked_best_groups,
 )
 
+Activation = Literal["softmax", "sigmoid", "sqrt_softplus", "identity"]
+
 
 def route(
     logits: Any,
     k: int,
     *,
-    activation: str,
+    activation: Activation,
     groups: int = 1,
     best_groups: int | None = None,
-    group_score: str = "best_two",
+    group_score: Literal["best_two", "best"] = "best_two",
     bias: Any = None,
     weight_sum: float | None = None,
     weight_factor: float | None = None,

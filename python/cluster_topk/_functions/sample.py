@@ -1,8 +1,6 @@
 """Draws tokens from logits."""
 
-from __future__ import annotations
-
-from typing import Any, overload
+from typing import Any, Literal, overload
 
 from .._jobs import Sampled, Scored
 from .dispatch import run
@@ -10,6 +8,8 @@ from .parameters import (
     check_for_zeros,
     filter_arguments,
 )
+
+Among = Literal["survivors", "vocabulary"]
 
 
 @overload
@@ -40,7 +40,7 @@ def sample(
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
-    log_probabilities: str,
+    log_probabilities: Among,
 ) -> Scored: ...
 def sample(
     logits: Any,
@@ -54,7 +54,7 @@ def sample(
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
-    log_probabilities: str | None = None,
+    log_probabilities: Among | None = None,
 ) -> Sampled | Scored:
     """Draws a token from each row of logits, after applying mask, top-k, temperature, min-p and top-p in this order.
 

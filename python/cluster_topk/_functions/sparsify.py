@@ -3,7 +3,7 @@
 from typing import Any
 
 from .._frameworks import direct
-from .._options import UNSAID
+from .._options import UNSAID, Nans, TieBreak
 from .._sparse_calls import run_sparsify
 
 
@@ -16,8 +16,8 @@ def sparsify(
     by_magnitude: bool = False,
     ks: Any = None,
     flags: bool = False,
-    nans: str = "largest",
-    tie_break: str = "prefer_smaller_index",
+    nans: Nans = "largest",
+    tie_break: TieBreak = "prefer_smaller_index",
     out: Any = None,
     mask: Any = None,
     axis: int | None = UNSAID,

@@ -1,8 +1,7 @@
 """The selection."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, TextIO
+import sys
+from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
 from .._direction import RECORDS, remember
@@ -10,9 +9,14 @@ from .._frameworks import direct, looked_up
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
 from .._warn import warn
+from .signatures import shown_as_required
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    # pdoc runs this block, and should not need typing_extensions.
+    if sys.version_info >= (3, 11):
+        from typing import Unpack
+    else:
+        from typing_extensions import Unpack
 
 
 # Makes a `TopK` in half the time of its constructor.
@@ -33,6 +37,31 @@ def _resolve_aliases(x: Any, dim: int, input: Any, axis: int | None) -> tuple[An
     return x, axis
 
 
+@overload
+def topk(
+    x: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    axis: int | None = ...,
+    **options: "Unpack[Options]",
+) -> TopK: ...
+@overload
+def topk(
+    *,
+    input: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    out: tuple[Any, Any] | None = None,
+    axis: int | None = ...,
+    **options: "Unpack[Options]",
+) -> TopK: ...
+@shown_as_required("x", "k")
 def topk(
     x: Any = REQUIRED,
     k: int = REQUIRED,
@@ -43,7 +72,7 @@ def topk(
     out: tuple[Any, Any] | None = None,
     input: Any = None,
     axis: int | None = UNSAID,
-    **options: Unpack[Options],
+    **options: "Unpack[Options]",
 ) -> TopK:
     """The `k` largest or smallest elements of each row along `dim`, and their indices, as by `torch.topk`.
 
@@ -147,7 +176,7 @@ def select(
     better_counts: Any = False,
     tie_counts: Any = False,
     axis: int | None = UNSAID,
-    **options: Unpack[Options],
+    **options: "Unpack[Options]",
 ) -> Selected:
     """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
 
@@ -185,6 +214,47 @@ def select(
     return _new_tuple(Selected, results)
 
 
+@overload
+def plan(
+    x: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    file: TextIO | None = None,
+    axis: int | None = ...,
+    values: Any = None,
+    indices: Any = None,
+    raw_indices: Any = None,
+    item_counts: Any = None,
+    kth_values: Any = None,
+    better_counts: Any = None,
+    tie_counts: Any = None,
+    **options: "Unpack[Options]",
+) -> str: ...
+@overload
+def plan(
+    *,
+    input: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    out: tuple[Any, Any] | None = None,
+    file: TextIO | None = None,
+    axis: int | None = ...,
+    values: Any = None,
+    indices: Any = None,
+    raw_indices: Any = None,
+    item_counts: Any = None,
+    kth_values: Any = None,
+    better_counts: Any = None,
+    tie_counts: Any = None,
+    **options: "Unpack[Options]",
+) -> str: ...
+@shown_as_required("x", "k")
 def plan(
     x: Any = REQUIRED,
     k: int = REQUIRED,
@@ -203,7 +273,7 @@ def plan(
     kth_values: Any = None,
     better_counts: Any = None,
     tie_counts: Any = None,
-    **options: Unpack[Options],
+    **options: "Unpack[Options]",
 ) -> str:
     """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output.
 

@@ -5,6 +5,7 @@ from typing import Any
 from .._direction import remember
 from .._frameworks import direct, framework_of
 from .._frameworks.conversions import is_bool
+from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
 from .._sparse_calls import run_topk_packed
 
@@ -23,9 +24,9 @@ def topk_packed(
     global_indices: bool = False,
     size: int | None = None,
     max_length: int | None = None,
-    nans: str = "largest",
-    tie_break: str = "prefer_smaller_index",
-    order: str | None = None,
+    nans: Nans = "largest",
+    tie_break: TieBreak = "prefer_smaller_index",
+    order: Order | None = None,
     sorted: bool = True,
     mask: Any = None,
     index_dtype: Any = None,
