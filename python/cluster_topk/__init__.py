@@ -1,4 +1,19 @@
-"""Top-k of torch, NumPy and CuPy arrays, on NVIDIA GPUs and CPUs, with reproducible ties."""
+"""Top-k of torch, NumPy and CuPy arrays, on NVIDIA GPUs and CPUs, with reproducible ties.
+
+| to | call |
+| --- | --- |
+| select the best elements of each row | `topk`; `select` for a choice of results; `plan` to see what would run |
+| draw tokens, or only filter their logits | `sample`, `filter_logits` |
+| route tokens to experts | `route` |
+| join the results of shards or chunks | `merge`, `Accumulator` |
+| get sparse or packed results | `sparsify`, `topk_packed` |
+| make a mask | `pack_mask`, `token_mask` |
+| set a GPU up | `prepare`, `set_dependent_launches`, `tuning` |
+
+Results are arrays of the kind of the input, and on its device. `topk` describes the options and the exceptions that the
+functions share. Where a signature shows the default `Ellipsis`, the description says what leaving the argument out
+means.
+"""
 
 import os
 
@@ -18,32 +33,33 @@ from ._sparse import Packed
 from ._topk import Selected, TopK
 from ._tuning import tuning
 
-__all__ = [
+__all__ = [  # noqa: RUF022 (this is the order of the reference)
+    "topk",
+    "select",
+    "plan",
+    "sample",
+    "filter_logits",
+    "route",
+    "merge",
     "Accumulator",
-    "Merged",
+    "sparsify",
+    "topk_packed",
+    "pack_mask",
+    "token_mask",
+    "prepare",
+    "set_dependent_launches",
+    "tuning",
     "Options",
-    "Packed",
-    "Routed",
+    "TopK",
+    "Selected",
     "Sampled",
     "Scored",
-    "Selected",
-    "TopK",
-    "filter_logits",
-    "merge",
-    "pack_mask",
-    "plan",
-    "prepare",
-    "route",
-    "sample",
-    "select",
-    "set_dependent_launches",
-    "sparsify",
-    "token_mask",
-    "topk",
-    "topk_packed",
-    "tuning",
+    "Routed",
+    "Merged",
+    "Packed",
 ]
 __version__ = _native.VERSION
+__docformat__ = "google"
 
 _pickles.keep_names()
 

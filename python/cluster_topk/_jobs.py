@@ -14,31 +14,42 @@ class Sampled(NamedTuple):
     """The drawn tokens. With `survivors=True` also the tokens that passed the filters, and their probabilities."""
 
     tokens: Any
+    """int32, one for each row. A row without any token to draw has -1."""
     survivors: Any = None
+    """The tokens that have passed all filters, of shape `(*rows, k)` and padded with -1."""
     probabilities: Any = None
+    """Those of the survivors, padded with 0."""
 
 
 class Scored(NamedTuple):
     """What `Sampled` holds, and the log-probability of each token."""
 
     tokens: Any
+    """As in `Sampled`."""
     log_probabilities: Any
+    """float32, one for each row: the natural logarithm of its token's probability."""
     survivors: Any = None
+    """As in `Sampled`."""
     probabilities: Any = None
+    """As in `Sampled`."""
 
 
 class Routed(NamedTuple):
     """The experts of each token, best first, and their weights."""
 
     experts: Any
+    """int32 of shape `(*tokens, k)`. Tokens that are padding have -1."""
     weights: Any
+    """float32 of the same shape. Tokens that are padding have 0."""
 
 
 class Merged(NamedTuple):
     """The best values of each row, best first, and their ids."""
 
     values: Any
+    """Of shape `(*rows, k)`."""
     indices: Any
+    """The ids, as int64. An empty place has -1."""
 
 
 def _with_signed_padding(framework: Framework, ids: Any) -> Any:
@@ -66,8 +77,11 @@ def _expect_like(best: Any, x: Any) -> None:
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
 
-    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults. Calls of `add` from several threads
-    take turns. One that is interrupted has added all of its chunk, or nothing.
+    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults. If chunks are results of calls that
+    had one of them, pass it here, too: leaving it out gives a warning.
+
+    Calls of `add` from several threads take turns; on a GPU they must use one stream. One that is interrupted has added
+    all of its chunk, or nothing.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)

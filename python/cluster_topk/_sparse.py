@@ -7,5 +7,8 @@ class Packed(NamedTuple):
     """The items of all rows. Those of row `i` lie in `offsets[i]:offsets[i + 1]`."""
 
     values: Any
+    """The selected elements, in one dimension."""
     indices: Any
+    """Their places in their rows, or with `global_indices` in `x`."""
     offsets: Any
+    """int64, one more than there are rows."""

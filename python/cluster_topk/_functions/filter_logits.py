@@ -39,12 +39,13 @@ def filter_logits(
         logits: As for `sample`.
         k: How many of the best tokens are candidates. None turns top-k off. A 0 keeps only `min_tokens_to_keep`
             tokens, and warns if that leaves none.
-        ks: A separate `k` for each row. One that is negative or above `k` means `k`.
+        ks: A separate `k` for each row. One that is negative or above `k` means `k`. A 0 does not turn top-k off: it
+            keeps only `min_tokens_to_keep` tokens, and by default none.
         temperature: As for `sample`. With 0 a row keeps one token.
         min_p: As for `sample`. It applies before `top_p`.
         top_p: As for `sample`. If it ends among equal logits, it keeps the tokens with the smaller indices.
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
-        mask: As for `topk`. It applies first.
+        mask: As for `topk`. It applies first, and takes a further pass over the logits.
         min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. A
             smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
         out: The array to write to. It may be `logits`.

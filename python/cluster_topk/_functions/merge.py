@@ -9,7 +9,7 @@ from .._options import REQUIRED, UNSAID, Nans
 from .._sparse import Packed
 from .dispatch import run
 from .parts import joined
-from .signatures import shown_as_required
+from .signatures import _shown_as_required
 
 
 @overload
@@ -44,7 +44,7 @@ def merge(
     nans: Nans = ...,
     by_magnitude: bool = ...,
 ) -> Merged: ...
-@shown_as_required("ids", "k")
+@_shown_as_required("ids", "k")
 def merge(
     values: Any,
     ids: Any = REQUIRED,
@@ -56,6 +56,9 @@ def merge(
     by_magnitude: bool = UNSAID,
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
+
+    Call it as `merge(values, ids, k)`, or as `merge(results, k)` with a list of what `topk` has returned for each part.
+    Results of `topk_packed` with several rows are refused, since their rows cannot be told apart.
 
     Ids are returned as int64. A row with fewer than `k` items is padded with the dtype's worst number and the id -1.
 
@@ -69,8 +72,8 @@ def merge(
             results of a `topk` for each part; `ids` is then left out.
         ids: int64, int32 or uint32, in the same form as `values`. The id -1, or 2**32 - 1 in uint32, marks an empty
             place, whose value is ignored. Values without an id are ignored too, but some part must have as many ids
-            as the longest has values. Ids without a value must be empty places; a trace, `vmap` or a CUDA graph
-            cannot check that, and ignores them.
+            as the longest has values. Ids without a value must be empty places. To check that, the call waits for a
+            GPU; a trace, `vmap` or a CUDA graph cannot, and ignores them.
         k: The length of the results.
         largest: As for `topk`, and True by default. Leaving it out for arrays that a call with `largest=False` has
             returned is a ValueError. It is only a warning for the values of `topk_packed`, and for arrays that may

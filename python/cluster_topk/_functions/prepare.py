@@ -39,7 +39,8 @@ def prepare(dtype: Any, device: Any) -> None:
     """Compiles every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
 
     No later call on that device then waits for the driver's compiler, and any can be captured into a CUDA graph
-    without a warm-up. On the CPU it starts the threads.
+    without a warm-up. With a cold driver cache expect it to take minutes; a warm-up call compiles only its own kernels.
+    On the CPU it starts the threads.
 
     Args:
         dtype: One of torch, NumPy or CuPy, or its name.

@@ -65,6 +65,9 @@ def sample(
     rows, or an array or list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32;
     other dtypes are converted. None turns temperature, min-p or top-p off.
 
+    A bool in place of a number gives a warning. It is a TypeError where the number would do the opposite of what the
+    bool suggests: `top_p=False` is 0, which would leave one token instead of turning top-p off.
+
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
     array([1], dtype=int32)
@@ -74,7 +77,8 @@ def sample(
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
-        k: How many of the best tokens are candidates, at most the vocabulary. None turns top-k off.
+        k: How many of the best tokens are candidates, at most the vocabulary. None turns top-k off. A 0 does not: it
+            gives the token -1, and a warning.
         seed: The random number of a row depends only on its seed and position. With one seed for all rows, equal
             rows draw the same token. So give each sequence its own, as in the example.
         position: Which token of the sequence is drawn. Advance it with each token.

@@ -7,7 +7,8 @@ from typing import Any, TypeVar
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
-def shown_as_required(*names: str) -> Callable[[_Function], _Function]:
+# Without the underscore pdoc would print the decorator above each function.
+def _shown_as_required(*names: str) -> Callable[[_Function], _Function]:
     """Hides the defaults of parameters that have one only because a call may give them in another way.
 
     The function itself is returned, since a wrapper would show in the time of a call. Type checkers need overloads.

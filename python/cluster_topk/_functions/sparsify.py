@@ -26,6 +26,9 @@ def sparsify(
 
     With torch the gradient flows to the elements that are kept. Arguments that are not listed here are as for `topk`.
 
+    The CPU needs little memory beyond the result for long rows, however many elements they keep. A GPU's workspace
+    holds the elements that are kept, and their indices.
+
     >>> import numpy as np
     >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2).tolist()
     [[1, 0, 3], [3, 3, 0]]

@@ -1,6 +1,5 @@
 """The selection."""
 
-import sys
 from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
@@ -9,14 +8,10 @@ from .._frameworks import direct, looked_up
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
 from .._warn import warn
-from .signatures import shown_as_required
+from .signatures import _shown_as_required
 
 if TYPE_CHECKING:
-    # pdoc runs this block, and should not need typing_extensions.
-    if sys.version_info >= (3, 11):
-        from typing import Unpack
-    else:
-        from typing_extensions import Unpack
+    from typing_extensions import Unpack
 
 
 # Makes a `TopK` in half the time of its constructor.
@@ -61,7 +56,7 @@ def topk(
     axis: int | None = ...,
     **options: "Unpack[Options]",
 ) -> TopK: ...
-@shown_as_required("x", "k")
+@_shown_as_required("x", "k")
 def topk(
     x: Any = REQUIRED,
     k: int = REQUIRED,
@@ -84,17 +79,21 @@ def topk(
     TopK(values=array([9, 9, 4]), indices=array([1, 3, 2]))
 
     Args:
-        x: An array of torch, NumPy or CuPy, of integers or floats. All other arrays are of its kind and on its device,
-            or are lists.
+        x: An array of torch, NumPy or CuPy, of integers of 8 to 64 bits, float16, bfloat16, float32 or float64. It may
+            be any view. It is read in place if its rows are evenly spaced and no stride is negative; `plan` says if it
+            is copied. All other arrays are of its kind and on its device, or are lists.
         k: The length of the results along `dim`; at most that of `x`.
         dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
         largest: Whether the largest elements are selected, or the smallest.
         sorted: Whether the best comes first, or the order is unspecified.
-        out: The arrays to write values and indices to, in the shape of the results. Slices of wider arrays are written
-            in place if both have the same distance between their rows, and there are no `ks`.
+        out: The arrays to write values and indices to. Unlike in torch they are not resized: they must have the shape
+            of the results. Slices of wider buffers, such as `buffer[:, :k]`, are written in place if both are such
+            slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
+            computed elsewhere and copied into the slices.
         input: Another name of `x`.
         axis: Another name of `dim`. Unlike in NumPy, None does not flatten `x`.
-        lengths: Integers of shape `rows`: only so many elements at the front of each row count.
+        lengths: Integers of shape `rows`: only so many elements at the front of each row count. A length above its
+            bound is a ValueError on the CPU. A GPU clamps it, since a check would wait for the stream.
         starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
             mask count from there.
         next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
@@ -106,12 +105,16 @@ def topk(
         ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted as `starts` are.
         max_length: An upper bound on the lengths that `lengths`, `offsets` or `ends` give. A GPU chooses its kernel
             by it, so make it tight.
-        ks: Integers of shape `rows`: how many items each row gives, at most `k`. A negative one is a ValueError on
-            the CPU, and counts as 0 on a GPU.
+        ks: Integers of shape `rows`: how many items each row gives, at most `k`. One that is negative or above `k` is a
+            ValueError on the CPU, and counts as 0 or `k` on a GPU.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
-            word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
-            Words count from where a row begins, but booleans always line up with the elements of `x`. With `offsets`
-            or `begins`, booleans make the call wait for a GPU unless you pass `max_length`.
+            word `i // 32` is set. Or booleans in the shape of `x`, or of one row. Words count from where a row
+            begins, but booleans always line up with the elements of `x`. With `offsets` or `begins`, booleans make the
+            call wait for a GPU unless you pass `max_length`.
+
+            Integers are always read as words, so an attention mask of 0s and 1s is a TypeError: pass `mask != 0`. For
+            a list of ids use `token_mask`. If a mask has exactly one integer for each element of a row, its shape may
+            not show which of the two it is. The call then reads it, which waits for a GPU.
         mask_rows: Integers of shape `rows`: which row of a two-dimensional `mask` each row uses. A negative one allows
             all elements.
         skip_negative_infinity: Treats elements equal to -inf as masked.
@@ -179,6 +182,9 @@ def select(
     **options: "Unpack[Options]",
 ) -> Selected:
     """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
+
+    Arguments that are not listed here are as for `topk`. Slices of wider buffers are written in place only if every
+    result is one. So if you give a slice for `indices` alone, also pass `values=False`.
 
     `item_counts`, `kth_values`, `better_counts` and `tie_counts` have one element for each row; counts are int32. The
     last three ignore elements that are masked or always selected. In a row with fewer than `k` items the worst of them
@@ -254,7 +260,7 @@ def plan(
     tie_counts: Any = None,
     **options: "Unpack[Options]",
 ) -> str: ...
-@shown_as_required("x", "k")
+@_shown_as_required("x", "k")
 def plan(
     x: Any = REQUIRED,
     k: int = REQUIRED,
