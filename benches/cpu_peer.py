@@ -1,97 +1,219 @@
-"""The CPU engine against ONNX Runtime's TopK on the same f32 keys.
+"""The CPU engine against ONNX Runtime's TopK and NumPy's top_k, on the same keys.
 
-Both write sorted keys and indices, and use all cores. The fastest of 30 calls counts.
+    pip install onnx onnxruntime 'numpy>=2.6'
+    python3 benches/cpu_peer.py [OPTION ...] [SEGMENTSxKEYSxK ...]
 
-    pip install onnx onnxruntime
-    python3 benches/cpu_peer.py [--columns] [SEGMENTSxKEYSxK ...]
-
-The segments are the rows of a matrix, or with --columns its columns.
-Times are for normally distributed keys. The ratios are ONNX Runtime's time divided by cluster-topk's, for each distribution.
+Each library allocates and writes the largest keys and their 64-bit indices, and all must select the same keys.
+A time is the fastest of 30 calls, or of as many as start within 0.2 s, but of at least 3.
+The ratio is the faster peer's time divided by cluster-topk's.
 """
 
 import argparse
 import os
 import subprocess
 import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 import onnxruntime
 from onnx import TensorProto, helper
 
 SHAPES = [
-    (65536, 8, 1), (65536, 8, 2), (65536, 16, 4), (65536, 32, 4), (16384, 60, 4), (16384, 64, 8),
-    (4096, 128, 1), (4096, 128, 6), (4096, 128, 32), (16384, 160, 6), (65536, 256, 8), (16384, 512, 10),
-    (4096, 1000, 5), (1024, 1024, 100), (1024, 4096, 16), (1024, 16384, 64), (256, 32000, 1),
-    (64, 131072, 64), (1, 151936, 50), (64, 131072, 4096),
+    (65536, 8, 1),
+    (65536, 16, 4),
+    (16384, 64, 8),
+    (4096, 128, 1),
+    (4096, 128, 32),
+    (65536, 256, 8),
+    (4096, 1000, 5),
+    (1024, 1024, 100),
+    (256, 32000, 1),
+    (64, 131072, 64),
+    (1, 151936, 50),
+    (64, 131072, 4096),
+    (1024, 1024, 512),
+    (8, 131072, 32768),
+    (1, 2000000, 100000),
+    (1, 2000000, 1000000),
 ]
 # Not `uniform-bits`, which has NaNs: ONNX does not define their order.
 DISTRIBUTIONS = ["normal", "sorted", "reversed", "all-equal", "clustered", "few-distinct"]
-COMMAND = "cargo run --quiet --release --package cluster-topk-benches --bin cpu_rows --".split()
+COMMAND = ["cargo", "run", "--quiet", "--release", "--package", "cluster-topk-benches", "--bin", "cpu_rows", "--"]
+TIMES = "\N{MULTIPLICATION SIGN}"
+
+# `cpu_rows` times the engine by the same three numbers.
+MIN_CALLS = 3
+MAX_CALLS = 30
+BUDGET_SECONDS = 0.2
 
 
-def session(shape, axis, k):
-    selected = [k if dimension == axis else size for dimension, size in enumerate(shape)]
+@dataclass(frozen=True)
+class Case:
+    distribution: str
+    rows: int
+    length: int
+    k: int
+    columns: bool
+    f64: bool
+    unsorted: bool
+    indices: bool
+    threads: int
 
-    def tensor(name, kind, shape):
-        return helper.make_tensor_value_info(name, kind, shape)
+    @property
+    def axis(self) -> int:
+        return 0 if self.columns else 1
 
+    def shape(self, length: int) -> tuple[int, int]:
+        """The shape of an array with `length` elements for each segment."""
+        return (length, self.rows) if self.columns else (self.rows, length)
+
+
+class Result(NamedTuple):
+    milliseconds: float
+    best: np.ndarray | None
+    indices: np.ndarray
+
+
+def milliseconds(call: Callable[[], object]) -> float:
+    fastest = float("inf")
+    deadline = time.perf_counter() + BUDGET_SECONDS
+    for calls in range(1, MAX_CALLS + 1):
+        started = time.perf_counter()
+        call()
+        fastest = min(fastest, time.perf_counter() - started)
+        if calls >= MIN_CALLS and time.perf_counter() > deadline:
+            break
+    return fastest * 1e3
+
+
+def time_ours(case: Case, command: list[str]) -> tuple[np.ndarray, float, Result]:
+    """Returns the keys, the milliseconds of a plain read of them, and the engine's result."""
+    words = [word for word in ("columns", "f64", "unsorted", "indices") if getattr(case, word)]
+    output = subprocess.run(
+        [*command, case.distribution, f"{case.rows}x{case.length}x{case.k}", *words],
+        env={**os.environ, "RAYON_NUM_THREADS": str(case.threads)},
+        check=True,
+        stdout=subprocess.PIPE,
+    ).stdout
+    times, _, data = output.partition(b"\n")
+    ours, read = map(float, times.split())
+
+    def array(dtype: type, length: int, offset: int) -> np.ndarray:
+        # The copy gives the peers an array as NumPy allocates it.
+        return np.frombuffer(data, dtype, case.rows * length, offset).reshape(case.shape(length)).copy()
+
+    dtype = np.float64 if case.f64 else np.float32
+    keys = array(dtype, case.length, 0)
+    indices = array(np.int64, case.k, keys.nbytes)
+    best = None if case.indices else array(dtype, case.k, keys.nbytes + indices.nbytes)
+    return keys, read, Result(ours, best, indices)
+
+
+def session(case: Case) -> onnxruntime.InferenceSession:
+    kind = TensorProto.DOUBLE if case.f64 else TensorProto.FLOAT
+    tensor = helper.make_tensor_value_info
+    node = helper.make_node(
+        "TopK", ["keys", "k"], ["best", "places"], axis=case.axis, largest=1, sorted=int(not case.unsorted)
+    )
     graph = helper.make_graph(
-        [helper.make_node("TopK", ["keys", "k"], ["best", "places"], axis=axis, largest=1, sorted=1)],
+        [node],
         "topk",
-        [tensor("keys", TensorProto.FLOAT, list(shape))],
-        [tensor("best", TensorProto.FLOAT, selected), tensor("places", TensorProto.INT64, selected)],
-        [helper.make_tensor("k", TensorProto.INT64, [1], [k])],
+        [tensor("keys", kind, case.shape(case.length))],
+        [tensor("best", kind, case.shape(case.k)), tensor("places", TensorProto.INT64, case.shape(case.k))],
+        [helper.make_tensor("k", TensorProto.INT64, [1], [case.k])],
     )
     model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
     options = onnxruntime.SessionOptions()
-    options.intra_op_num_threads = len(os.sched_getaffinity(0))
+    options.intra_op_num_threads = case.threads
     return onnxruntime.InferenceSession(model.SerializeToString(), options, providers=["CPUExecutionProvider"])
 
 
-def time_peer(keys, axis, k):
-    """Returns the milliseconds of a call, and the selected keys."""
-    run = session(keys.shape, axis, k)
+def time_onnx_runtime(case: Case, keys: np.ndarray) -> Result:
+    run = session(case)
     binding = run.io_binding()
     binding.bind_cpu_input("keys", keys)
-    fastest = float("inf")
-    for _ in range(30):
+
+    def call() -> None:
         binding.bind_output("best")
         binding.bind_output("places")
-        started = time.perf_counter()
         run.run_with_iobinding(binding)
-        fastest = min(fastest, time.perf_counter() - started)
-    return fastest * 1e3, binding.copy_outputs_to_cpu()[0]
+
+    return Result(milliseconds(call), *binding.copy_outputs_to_cpu())
 
 
-def measure(distribution, rows, length, k, columns):
-    """Returns the milliseconds of a plain read, of cluster-topk and of ONNX Runtime. Fails if the two select different keys."""
-    arguments = [distribution, f"{rows}x{length}x{k}", *(["columns"] if columns else [])]
-    output = subprocess.run(COMMAND + arguments, check=True, stdout=subprocess.PIPE).stdout
-    times, _, data = output.partition(b"\n")
-    ours, read = map(float, times.split())
-    keys, best = np.split(np.frombuffer(data, np.float32), [rows * length])
-    peer, best_of_peer = time_peer(keys.reshape(length, rows), 0, k) if columns else time_peer(keys.reshape(rows, length), 1, k)
-    np.testing.assert_array_equal(best, best_of_peer.ravel())
-    return read, ours, peer
+def time_numpy(case: Case, keys: np.ndarray) -> Result:
+    def top_k() -> tuple[np.ndarray, np.ndarray]:
+        return np.top_k(keys, case.k, axis=case.axis, sorted=not case.unsorted)
+
+    def argpartition() -> tuple[None, np.ndarray]:
+        order = np.argpartition(keys, case.k - 1, axis=case.axis, descending=True)
+        return None, order[: case.k] if case.columns else order[:, : case.k]
+
+    # For unsorted indices NumPy needs only the first step of `top_k`.
+    call = argpartition if case.indices and case.unsorted else top_k
+    return Result(milliseconds(call), *call())
 
 
-def print_row(cells):
+def selected_keys(case: Case, keys: np.ndarray, result: Result) -> np.ndarray:
+    """The keys at the result's indices, in an order that can be compared. Of tied keys a peer may take any."""
+    assert np.diff(np.sort(result.indices, case.axis), axis=case.axis).all(), f"an index is repeated: {case}"
+    selected = np.take_along_axis(keys, result.indices, case.axis)
+    if result.best is not None:
+        np.testing.assert_array_equal(result.best, selected, err_msg=str(case))
+    return np.sort(selected, case.axis) if case.unsorted else selected
+
+
+def measure(case: Case, command: list[str]) -> list[float]:
+    """Returns the milliseconds of a plain read, cluster-topk, ONNX Runtime and NumPy. Fails if their keys differ."""
+    keys, read, ours = time_ours(case, command)
+    peers = [time_onnx_runtime(case, keys), time_numpy(case, keys)]
+    selected = selected_keys(case, keys, ours)
+    for peer in peers:
+        np.testing.assert_array_equal(selected, selected_keys(case, keys, peer), err_msg=str(case))
+    return [read, ours.milliseconds, *(peer.milliseconds for peer in peers)]
+
+
+def print_row(cells: list[str]) -> None:
     print("| " + " | ".join(cells) + " |", flush=True)
 
 
-def main():
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--columns", action="store_true")
     parser.add_argument("shapes", nargs="*", default=SHAPES, type=lambda shape: tuple(map(int, shape.split("x"))))
+    parser.add_argument("--columns", action="store_true", help="the segments are a matrix's columns, not its rows")
+    parser.add_argument("--f64", action="store_true", help="the keys are f64, not f32")
+    parser.add_argument("--unsorted", action="store_true", help="the items may be in any order")
+    parser.add_argument("--indices", action="store_true", help="only indices are needed")
+    parser.add_argument(
+        "--threads",
+        type=int,
+        default=len(os.sched_getaffinity(0)),
+        help="of cluster-topk and ONNX Runtime (default: all cores); NumPy always uses one",
+    )
+    parser.add_argument("--distributions", type=lambda names: names.split(","), default=DISTRIBUTIONS, metavar="A,B")
+    parser.add_argument("--program", help="a build of `cpu_rows` to run in place of cargo's")
     arguments = parser.parse_args()
-    header = ["segments × keys, k", "read, ms", "cluster-topk, ms", f"ONNX Runtime {onnxruntime.__version__}, ms", *DISTRIBUTIONS]
+    if not hasattr(np, "top_k"):
+        parser.error(f"NumPy {np.__version__} has no top_k: install 2.6 or newer")
+    return arguments
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    command = [arguments.program] if arguments.program else COMMAND
+    options = {name: getattr(arguments, name) for name in ("columns", "f64", "unsorted", "indices", "threads")}
+    timed = ["read", "cluster-topk", f"ONNX Runtime {onnxruntime.__version__}", f"NumPy {np.__version__}"]
+    header = [f"segments {TIMES} keys, k", "distribution", *(f"{name}, ms" for name in timed), "ratio"]
     print_row(header)
     print_row(["---"] * len(header))
     for rows, length, k in arguments.shapes:
-        results = [measure(distribution, rows, length, k, arguments.columns) for distribution in DISTRIBUTIONS]
-        times = [f"{milliseconds:.2f}" for milliseconds in results[0]]
-        ratios = [f"{peer / ours:.1f}" for _, ours, peer in results]
-        print_row([f"{rows:,} × {length:,}, {k:,}", *times, *ratios])
+        shape = f"{rows:,} {TIMES} {length:,}, {k:,}"
+        for distribution in arguments.distributions:
+            times = measure(Case(distribution, rows, length, k, **options), command)
+            _, ours, *peers = times
+            print_row([shape, distribution, *(f"{one:.3f}" for one in times), f"{min(peers) / ours:.2f}"])
 
 
 if __name__ == "__main__":
