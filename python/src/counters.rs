@@ -13,7 +13,7 @@ use cluster_topk::{Error, Gpu};
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-/// A capture cannot allocate counters. So each call outside a capture refills a stock of so many.
+/// Counters are made only outside a capture: each call there refills a stock of so many.
 const SPARE: usize = 5;
 
 #[derive(Default)]
