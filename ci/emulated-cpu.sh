@@ -2,7 +2,7 @@
 # Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. CONTRIBUTING.md lists the packages to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-tests=(--features forced-level --lib --test instruction_sets)
+tests=(--features forced-level --lib --test calls --test instruction_sets)
 
 # The standard library is built from source, so that no target has to be installed.
 neon() { # neon CARGO_TEST_ARGUMENT...
@@ -31,7 +31,7 @@ avx512() { # avx512 KERNEL_IMAGE
         ldd "$program" | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory root
     done
     cp "$(command -v busybox)" root/
-    printf '#!/busybox sh\nfor test in /test-*; do $test --show-output --color never cpu:: instruction_set; done\n/busybox sleep 1\n/busybox poweroff -f\n' >root/init
+    printf '#!/busybox sh\nfor test in /test-*; do $test --show-output --color never cpu:: batches:: short:: streamed:: instruction_set; done\n/busybox sleep 1\n/busybox poweroff -f\n' >root/init
     chmod +x root/init
     (cd root && find . | cpio --quiet --create --format newc) >iso/initrd
     cp /usr/lib/ISOLINUX/isolinux.bin /usr/lib/syslinux/modules/bios/ldlinux.c32 iso/

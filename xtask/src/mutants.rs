@@ -47,7 +47,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "host-validate",
         files: &["host/src/args/*.rs", "host/src/segments.rs", "host/src/validate/*.rs"],
-        tests: &["--lib"],
+        tests: &["--lib", "--test", "calls"],
     },
     Suite {
         name: "host-plan",

@@ -109,7 +109,9 @@ fn take<K: Key, I: Iterator<Item = K::Ordered>>(
 mod tests {
     use super::*;
     use crate::cpu::ranks::Order;
-    use crate::{Env, max_indices};
+    use crate::cpu::rules::{Rules, Ties};
+    use crate::cpu::runtime::workers::Workers;
+    use crate::cpu::segment::select::select_indices;
 
     const LEN: usize = 1 << 17;
     const K: usize = 1000;
@@ -146,7 +148,8 @@ mod tests {
             let mut expected = indices.clone();
             expected.sort_by_key(|&i| !keys[i as usize]);
             let mut found = [0u32; K];
-            max_indices(&keys, K, &mut found).run(&Env::cpu()).expect("it is served");
+            let rules = Rules { ties: Ties::First, ordered: true, by_index: false };
+            select_indices(Ranks::new(&keys, Order::PLAIN), rules, Workers::One, &mut found);
             assert_eq!(found, expected[..K]);
         }
     }

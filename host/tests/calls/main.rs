@@ -1,0 +1,10 @@
+//! Tests that run the CPU engine through the public calls. As unit tests they would have it compiled a second
+//! time, which takes minutes.
+
+#[cfg(feature = "ndarray")]
+mod array;
+mod batches;
+mod owned;
+mod pitch;
+mod short;
+mod streamed;
