@@ -59,7 +59,8 @@ fn mismatch(prebuilt: &Path, workspace: Option<&Path>) -> Option<String> {
     if !states("modules_hash", &source_hash::hash_of(prebuilt, &["modules"]).unwrap_or_default()) {
         return Some(format!("the modules are not those that the manifest states; {RENEW}"));
     }
-    if !states("abi_hash", &env::var("DEP_CLUSTER_TOPK_ABI_SOURCE_HASH").unwrap_or_default()) {
+    let abi = PathBuf::from(env::var_os("DEP_CLUSTER_TOPK_ABI_ROOT").unwrap_or_default());
+    if !states("abi_hash", &source_hash::hash_of(&abi, &["src"]).unwrap_or_default()) {
         return Some(format!("the modules were built with another `abi` crate; {RENEW}"));
     }
     let workspace = workspace?;

@@ -1,5 +1,5 @@
 //! A hash over sources, by which what was built from them is told from what was not. It stands alone, so that
-//! build scripts can include it.
+//! the build script and `xtask` can include it.
 
 use std::fs;
 use std::io;

@@ -140,6 +140,6 @@ static_assertions::assert_impl_all!(Env<env::Cpu>: Send, Sync);
 static_assertions::assert_impl_all!(Plan: Send, Sync);
 static_assertions::assert_impl_all!(Error: Send, Sync);
 
-#[cfg(all(doctest, feature = "gpu"))]
+#[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

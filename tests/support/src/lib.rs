@@ -25,8 +25,12 @@ pub mod sampling;
 pub mod sparse;
 pub mod worked_example;
 
-// The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain
-// them.
+// The Rust code of README and of the pages in `docs/` runs from here, since the package `cluster-topk` does
+// not contain them.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;
+
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide.md")]
 struct Guide;

@@ -1,1 +1,0 @@
-../host/source_hash.rs

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# portable.sh [CHECKOUT]: clones the last commit as Git does on Windows, without symbolic links and with CRLF. From that clone the library must
+# compile for Windows, with all its device code. Nothing is linked or run.
+# Needs stable Rust, and either its target for Windows or micromamba, which fetches that target's standard library.
+set -euo pipefail
+root=$(realpath "$(dirname "$0")/..")
+checkout=$(realpath "${1:-$root}") work=$root/target/portable target=x86_64-pc-windows-msvc
+export RUSTUP_TOOLCHAIN=stable CARGO_TARGET_DIR=$work CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 RUSTFLAGS="--deny warnings"
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+clone=$(mktemp -d)
+trap 'rm -rf "$clone"' EXIT
+git clone --quiet --shared --config core.symlinks=false --config core.autocrlf=true --config advice.detachedHead=false "$checkout" "$clone"
+cd "$clone"
+
+if [[ ! -d $(rustc --print sysroot)/lib/rustlib/$target ]]; then
+    version=$(rustc --version | cut -d ' ' -f 2)
+    [[ -d $work/$version/lib/rustlib/$target ]] ||
+        micromamba create --yes --quiet --prefix "$work/$version" --channel conda-forge "rust-std-$target=$version" ||
+        fail "no standard library for Windows: rustup target add --toolchain stable $target"
+    RUSTFLAGS+=" --sysroot $work/$version"
+fi
+
+# Every feature with code of its own but `cust`, which needs a CUDA toolkit.
+generated=$(cargo check --quiet --locked --package cluster-topk --features nccl,ndarray,serde --target "$target" --message-format json-render-diagnostics |
+    sed -n '/"build-script-executed".*host#cluster-topk@/ s/.*"out_dir":"\([^"]*\)".*/\1/p')
+modules=(host/prebuilt/modules/*)
+embedded=$(grep --count 'Embedded {' "$generated/modules.rs" || true)
+[[ $embedded == "${#modules[@]}" ]] || fail "$embedded of ${#modules[@]} device modules are embedded"
+
+links=$(git ls-files --stage | sed -n 's/^120000.*\t//p')
+[[ -z $links ]] || fail "these are symbolic links: $links"
+# So each published package has copies.
+for file in {abi,candle,host,python}/LICENSE-{APACHE,MIT}; do
+    cmp "${file#*/}" "$file"
+done
+echo "without symbolic links the library compiles for $target, with $embedded device modules"
