@@ -11,7 +11,9 @@ mod passed;
 mod plan;
 mod plot;
 mod process;
+mod release;
 mod results;
+mod scratch;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
 mod sweep;
@@ -50,6 +52,9 @@ enum Command {
     Plan(plan::Command),
     /// Plot the measurements in a CSV file.
     Plot(plot::Plot),
+    /// Build the wheels, the source package and the crates, and run each outside the checkout. Uploads
+    /// nothing.
+    Release(release::Release),
     /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and
     /// the cost model.
     Results(results::Results),
@@ -70,6 +75,7 @@ fn main() -> Result<()> {
         Command::Package(arguments) => package::run(&arguments),
         Command::Plan(command) => plan::run(&command),
         Command::Plot(arguments) => plot::run(&arguments),
+        Command::Release(arguments) => release::run(&arguments),
         Command::Results(arguments) => results::run(&arguments),
         Command::Sweep(arguments) => sweep::run(&arguments),
         Command::Tables(arguments) => tables::run(&arguments),

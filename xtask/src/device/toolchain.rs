@@ -15,7 +15,7 @@ const TESTED_COMMIT: &str = "e50aa6fba4e63ab34c72bf9acfd2c307c1155d1a";
 /// Names a toolchain to use in its place, for those who try another.
 const OVERRIDE: &str = "CLUSTER_TOPK_DEVICE_TOOLCHAIN";
 
-/// A nightly toolchain.
+/// A toolchain of rustup.
 #[derive(Debug)]
 pub(crate) struct Toolchain {
     /// The name by which rustup knows it.
@@ -56,7 +56,7 @@ impl Toolchain {
     }
 
     /// The toolchain that rustup knows as `name`.
-    fn named(name: String) -> Result<Self> {
+    pub(crate) fn named(name: String) -> Result<Self> {
         let run = |arguments: &[&str]| {
             let mut rustc = clean(Command::new("rustup"));
             process::stdout(rustc.args(["run", &name, "rustc"]).args(arguments))

@@ -5,6 +5,7 @@ mod trial;
 use crate::{device, process, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,41 +24,45 @@ pub(crate) struct Package {
 }
 
 /// In the order of publication.
-const PACKAGES: [&str; 2] = ["cluster-topk-abi", "cluster-topk"];
+pub(crate) const PACKAGES: [&str; 2] = ["cluster-topk-abi", "cluster-topk"];
 
 /// What crates.io accepts, in bytes.
 const LARGEST: u64 = 10 << 20;
 
 pub(crate) fn run(arguments: &Package) -> Result<()> {
-    ensure!(device::is_current()?, "the device modules are stale: `cargo xtask device build`");
     fs::create_dir_all(&arguments.out)?;
     let out = fs::canonicalize(&arguments.out)?;
     let modules = fs::read_dir(workspace::root().join("host/prebuilt/modules"))?.count();
     let files = package(&out, &arguments.toolchain)?;
     for file in &files {
-        let bytes = fs::metadata(file)?.len();
-        println!("{}: {:.2} MB", file.display(), bytes as f64 / 1e6);
-        ensure!(bytes <= LARGEST, "crates.io takes no more than {LARGEST} bytes");
+        println!("{}: {:.2} MB", file.display(), fs::metadata(file)?.len() as f64 / 1e6);
     }
     trial::run(&files, modules, &arguments.toolchain, arguments.trial_target.as_deref())?;
-    println!("{modules} device modules; publish, in this order:");
-    for name in PACKAGES {
-        println!("  cargo +{} publish --package {name}", arguments.toolchain);
-    }
-    // Outside the workspace, and not tried above.
-    println!("  cargo +{} publish --manifest-path candle/Cargo.toml", arguments.toolchain);
+    println!("{modules} device modules");
+    print_publication(&arguments.toolchain);
     Ok(())
 }
 
+/// Prints the commands that publish the crates.
+pub(crate) fn print_publication(toolchain: &str) {
+    println!("publish, in this order:");
+    for name in PACKAGES {
+        println!("  cargo +{toolchain} publish --package {name}");
+    }
+    // Outside the workspace, and tried only by `cargo xtask release`.
+    println!("  cargo +{toolchain} publish --manifest-path candle/Cargo.toml");
+}
+
 /// The version of the packages.
-fn version() -> Result<String> {
+pub(crate) fn version() -> Result<String> {
     let manifest: toml::Table = toml::from_str(&fs::read_to_string(workspace::root().join("Cargo.toml"))?)?;
     let version = manifest.get("workspace").and_then(|w| w.get("package")?.get("version")?.as_str());
     Ok(version.context("the workspace has no version")?.to_owned())
 }
 
 /// Makes the package files.
-fn package(out: &Path, toolchain: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn package(out: &Path, toolchain: &str) -> Result<Vec<PathBuf>> {
+    ensure!(device::is_current()?, "the device modules are stale: `cargo xtask device build`");
     let version = version()?;
     let target = out.join("cargo");
     let mut cargo = cargo(toolchain);
@@ -76,20 +81,39 @@ fn package(out: &Path, toolchain: &str) -> Result<Vec<PathBuf>> {
     let files = PACKAGES.map(|name| format!("{name}-{version}.crate"));
     let place = |name: &String| {
         let to = out.join(name);
-        fs::copy(target.join("package").join(name), &to).with_context(|| format!("no {name}"))?;
+        let bytes = fs::copy(target.join("package").join(name), &to).with_context(|| format!("no {name}"))?;
+        ensure!(bytes <= LARGEST, "{name} has {bytes} bytes, and crates.io takes no more than {LARGEST}");
         Ok(to)
     };
     files.iter().map(place).collect()
 }
 
-/// The cargo of a toolchain, in an environment that this one and CUDA have left no mark on.
-fn cargo(toolchain: &str) -> Command {
-    let mut cargo = Command::new("rustup");
-    cargo.args(["run", toolchain, "cargo"]);
+/// Fails unless an unpacked package has both licences.
+pub(crate) fn check_licences(package: &Path) -> Result<()> {
+    for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
+        ensure!(package.join(file).is_file(), "{} lacks {file}", package.display());
+    }
+    Ok(())
+}
+
+/// The arguments by which cargo takes an unpacked package for that of the registry.
+pub(crate) fn patch(name: &str, package: &Path) -> [String; 2] {
+    ["--config".to_owned(), format!("patch.crates-io.{name}.path='{}'", package.display())]
+}
+
+/// The cargo of a toolchain.
+pub(crate) fn cargo(toolchain: &str) -> Command {
+    with_toolchain(toolchain, "cargo")
+}
+
+/// A program that uses a toolchain, in an environment that this cargo and CUDA have left no mark on.
+pub(crate) fn with_toolchain(toolchain: &str, program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("rustup");
+    command.args(["run", toolchain]).arg(program);
     for name in
         ["CARGO", "CARGO_TARGET_DIR", "RUSTUP_TOOLCHAIN", "RUSTFLAGS", "CUDA_HOME", "CUDA_PATH", "CUDA_ROOT"]
     {
-        cargo.env_remove(name);
+        command.env_remove(name);
     }
-    cargo
+    command
 }

@@ -1,31 +1,14 @@
 //! Whether the packages do for a user what they should: built from their files alone, away from the
 //! workspace.
 
-use super::{PACKAGES, cargo};
-use crate::{process, workspace};
+use super::{PACKAGES, cargo, check_licences, patch};
+use crate::process;
+use crate::scratch::Scratch;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-
-/// A folder that goes away with this value.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new() -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("cluster-topk-packages-{}", std::process::id()));
-        fs::create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // Nothing depends on it.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
 
 /// The unpacked packages, and a program that depends on them.
 struct Trial<'a> {
@@ -41,17 +24,12 @@ pub(super) fn run(files: &[PathBuf], modules: usize, toolchain: &str, target: Op
     let scratch = Scratch::new()?;
     let target = match target {
         Some(target) => std::path::absolute(target)?,
-        None => scratch.0.join("target"),
+        None => scratch.join("target"),
     };
-    let unpacked = files.iter().map(|file| unpack(file, &scratch.0)).collect::<Result<_>>()?;
-    let program = workspace::root().join("ci/packaged");
-    for file in ["Cargo.toml", "src/main.rs"] {
-        let to = scratch.0.join("program").join(file);
-        fs::create_dir_all(to.parent().context("a file lies in a folder")?)?;
-        fs::copy(program.join(file), to)?;
-    }
+    let unpacked = files.iter().map(|file| scratch.unpack(file)).collect::<Result<_>>()?;
+    scratch.copy_program("ci/packaged")?;
     let trial = Trial { scratch, unpacked, toolchain, target };
-    trial.licences()?;
+    trial.unpacked.iter().try_for_each(|package| check_licences(package))?;
     trial.expect("the packages as they are", modules)?;
     trial.examples()?;
     let [abi, host] = &trial.unpacked[..] else { bail!("there are {} packages", trial.unpacked.len()) };
@@ -60,11 +38,6 @@ pub(super) fn run(files: &[PathBuf], modules: usize, toolchain: &str, target: Op
     trial.with_fault("a module that is not whole", &module, "// one line more\n")?;
     trial.with_fault("another `abi`", &abi.join("src/lib.rs"), "// one line more\n")?;
     trial.expect("both put right", modules)
-}
-
-fn unpack(file: &Path, scratch: &Path) -> Result<PathBuf> {
-    process::run(Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(scratch))?;
-    Ok(scratch.join(file.file_stem().context("a package file has a name")?))
 }
 
 fn some_module(directory: &Path) -> Result<PathBuf> {
@@ -82,20 +55,11 @@ struct Message {
 }
 
 impl Trial<'_> {
-    fn licences(&self) -> Result<()> {
-        for package in &self.unpacked {
-            for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
-                ensure!(package.join(file).is_file(), "{} lacks {file}", package.display());
-            }
-        }
-        Ok(())
-    }
-
     /// A cargo that takes the packages for those of the registry.
     fn cargo(&self) -> Command {
         let mut cargo = cargo(self.toolchain);
         for (name, path) in PACKAGES.iter().zip(&self.unpacked) {
-            cargo.arg("--config").arg(format!("patch.crates-io.{name}.path='{}'", path.display()));
+            cargo.args(patch(name, path));
         }
         cargo.env("CARGO_TARGET_DIR", &self.target).stdin(Stdio::null());
         cargo
@@ -106,14 +70,14 @@ impl Trial<'_> {
         let [abi, host] = &self.unpacked[..] else { bail!("there are {} packages", self.unpacked.len()) };
         let mut cargo = cargo(self.toolchain);
         cargo.current_dir(host).args(["check", "--quiet", "--lib", "--examples"]);
-        cargo.arg("--config").arg(format!("patch.crates-io.{}.path='{}'", PACKAGES[0], abi.display()));
+        cargo.args(patch(PACKAGES[0], abi));
         process::run(cargo.env("CARGO_TARGET_DIR", &self.target))
     }
 
     /// Builds the program and runs it; fails unless exactly `modules` modules are embedded.
     fn expect(&self, what: &str, modules: usize) -> Result<()> {
         let mut cargo = self.cargo();
-        cargo.current_dir(self.scratch.0.join("program")).args(["build", "--quiet"]);
+        cargo.current_dir(self.scratch.join("program")).args(["build", "--quiet"]);
         cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
         let report = process::stdout(&mut cargo)?;
         let messages: Vec<Message> =

@@ -1,0 +1,64 @@
+//! The emulated driver of a platform, and the proof that a program has run a kernel on it.
+
+use super::glibc;
+use super::tools::{Platform, Tools};
+use crate::scratch::Scratch;
+use crate::{process, workspace};
+use anyhow::{Result, ensure};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(super) struct Driver {
+    /// It holds `libcuda.so`.
+    pub(super) folder: PathBuf,
+    gpu: &'static str,
+}
+
+impl Driver {
+    /// Builds it for the oldest glibc. It runs few kernels, so optimising it would cost more than it saves.
+    pub(super) fn build(tools: &Tools, platform: &Platform) -> Result<Self> {
+        println!("=== the emulated driver for {}", platform.arch);
+        let directory = tools.work.join(format!("driver-{}", platform.arch));
+        let mut cargo = tools.builder("cargo-zigbuild", platform)?;
+        cargo.current_dir(workspace::root()).env("CARGO_PROFILE_DEV_DEBUG", "false");
+        cargo.args(["zigbuild", "--locked", "--package", "cluster-topk-emulated-driver", "--target"]);
+        cargo.arg(format!("{}.{}", platform.target(), glibc::OLDEST));
+        process::run(cargo.arg("--target-dir").arg(&directory))?;
+
+        let folder = directory.join("lib");
+        fs::create_dir_all(&folder)?;
+        let library = directory.join(platform.target()).join("debug/libemulated_driver.so");
+        fs::copy(library, folder.join("libcuda.so"))?;
+        Ok(Self { folder, gpu: platform.gpu })
+    }
+
+    /// Runs `program` with the argument `cpu` and then `gpu`. It checks its answer itself; the driver's
+    /// record shows which engine gave it. Returns what the program says.
+    pub(super) fn run_on_both_engines(
+        &self,
+        program: impl Fn() -> Result<Command>,
+        scratch: &Scratch,
+    ) -> Result<String> {
+        let mut said = String::new();
+        for engine in ["cpu", "gpu"] {
+            let profile = scratch.join("profile");
+            fs::create_dir(&profile)?;
+            let mut command = program()?;
+            command.arg(engine).env("LD_LIBRARY_PATH", &self.folder);
+            said = process::stdout(command.env("EMULATED_GPU", self.gpu).env("EMULATED_PROFILE", &profile))?;
+            // Without a launch there is no record.
+            let record = fs::read_to_string(profile.join("work.csv")).unwrap_or_default();
+            fs::remove_dir_all(profile)?;
+
+            let names = record.lines().filter_map(|line| line.split(',').next());
+            let kernels: Vec<&str> = names.filter(|name| *name != "memset").collect();
+            ensure!(kernels.is_empty() == (engine == "cpu"), "the engine {engine} has launched {kernels:?}");
+            match engine {
+                "cpu" => print!("on the CPU: {said}"),
+                _ => print!("on the emulated {}, by {}: {said}", self.gpu, kernels.join(", ")),
+            }
+        }
+        Ok(said)
+    }
+}

@@ -1,0 +1,122 @@
+//! `release`: the files of a release, built and then run away from the checkout.
+
+mod crates;
+mod driver;
+mod glibc;
+mod python;
+mod readme;
+mod tools;
+
+use crate::scratch::Scratch;
+use crate::{package, workspace};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use driver::Driver;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tools::{AARCH64, Tools, X86_64};
+
+#[derive(Args)]
+pub(crate) struct Release {
+    /// The folder that gets the files, in place of those of an earlier release, once all have passed.
+    #[arg(long, default_value = "dist")]
+    out: PathBuf,
+    /// The folder for tools and target directories, which make a second run faster.
+    #[arg(long, default_value = "target/release-work")]
+    work: PathBuf,
+    /// The toolchain that builds everything.
+    #[arg(long, default_value = "stable")]
+    toolchain: String,
+}
+
+pub(crate) fn run(arguments: &Release) -> Result<()> {
+    check_versions()?;
+    let tools = Tools::install(std::path::absolute(&arguments.work)?, &arguments.toolchain)?;
+    let scratch = Scratch::new()?;
+    let made = scratch.join("made");
+    fs::create_dir(&made)?;
+
+    // What takes seconds comes first.
+    println!("=== the files of sources");
+    let crates = crates::package(&tools, &made)?;
+    let source = python::source_package(&tools, &made)?;
+    let unpacked = crates.iter().map(|file| unpack_and_check(file, &scratch)).collect::<Result<Vec<_>>>()?;
+    unpack_and_check(&source, &scratch)?;
+    let mut files = crates;
+
+    let drivers = [Driver::build(&tools, &X86_64)?, Driver::build(&tools, &AARCH64)?];
+    for (platform, driver) in [X86_64, AARCH64].iter().zip(&drivers) {
+        println!("=== the wheel for {}", platform.arch);
+        let wheel = python::wheel(&tools, platform, &made)?;
+        let contents = scratch.unpack(&wheel)?;
+        readme::check(&contents)?;
+        glibc::check(&contents)?;
+        python::try_wheel(&tools, platform, &wheel, driver, &scratch)?;
+        files.push(wheel);
+    }
+    let [native_driver, _] = &drivers;
+    println!("=== the source package");
+    python::try_source_package(&tools, &source, native_driver, &scratch)?;
+    files.push(source);
+    println!("=== the crates");
+    crates::try_them(&tools, &unpacked, native_driver, &scratch)?;
+
+    println!("=== all have passed");
+    deliver(&files, &arguments.out)?;
+    package::print_publication(&arguments.toolchain);
+    println!("  maturin upload {0}/*.whl {0}/*.tar.gz", arguments.out.display());
+    Ok(())
+}
+
+/// The packages outside the workspace state their versions themselves.
+fn check_versions() -> Result<()> {
+    let version = package::version()?;
+    for file in ["candle/Cargo.toml", "python/Cargo.toml"] {
+        let manifest: toml::Table = fs::read_to_string(workspace::root().join(file))?.parse()?;
+        let stated = manifest.get("package").and_then(|package| package.get("version")?.as_str());
+        ensure!(stated == Some(&version), "{file} does not have the workspace's version, {version}");
+    }
+    Ok(())
+}
+
+/// Gives the folder of a crate or of the source package, whose licences and READMEs are in order.
+fn unpack_and_check(file: &Path, scratch: &Scratch) -> Result<PathBuf> {
+    let folder = scratch.unpack(file)?;
+    package::check_licences(&folder)?;
+    readme::check(&folder)?;
+    Ok(folder)
+}
+
+/// Puts `files` into `out`. Earlier ones go, since a pattern would upload them too.
+fn deliver(files: &[PathBuf], out: &Path) -> Result<()> {
+    fs::create_dir_all(out)?;
+    for entry in fs::read_dir(out)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().replace('_', "-");
+        if name.starts_with("cluster-topk-")
+            && [".crate", ".whl", ".tar.gz"].iter().any(|end| name.ends_with(end))
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    for file in files {
+        let to = out.join(file.file_name().context("a package file has a name")?);
+        let bytes = fs::copy(file, &to)?;
+        println!("{}: {:.2} MB", to.display(), bytes as f64 / 1e6);
+    }
+    Ok(())
+}
+
+/// The files in `folder` and below it.
+fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(files_under(&path)?);
+        } else {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,97 @@
+//! The wheels and the source package: made, installed and run.
+
+use super::driver::Driver;
+use super::tools::{OLDEST_PYTHON, Platform, Tools};
+use super::{files_under, glibc};
+use crate::scratch::Scratch;
+use crate::{process, workspace};
+use anyhow::{Context, Result, ensure};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(super) fn source_package(tools: &Tools, out: &Path) -> Result<PathBuf> {
+    made_by(tools.command("maturin")?.arg("sdist"), &out.join("source"))
+}
+
+pub(super) fn wheel(tools: &Tools, platform: &Platform, out: &Path) -> Result<PathBuf> {
+    let mut maturin = tools.builder("maturin", platform)?;
+    maturin.args([
+        "build",
+        "--release",
+        "--zig",
+        "--compatibility",
+        &manylinux(),
+        "--target",
+        &platform.target(),
+    ]);
+    // One for each platform: with and without the standard library's build, the macros are compiled
+    // differently.
+    maturin.arg("--target-dir").arg(tools.work.join(format!("wheel-{}", platform.arch)));
+    made_by(&mut maturin, &out.join(platform.arch))
+}
+
+/// The wheels' tag, without the processor.
+fn manylinux() -> String {
+    format!("manylinux_{}", glibc::OLDEST.replace('.', "_"))
+}
+
+/// Runs `maturin`, and gives the file that it writes to the new folder `out`.
+fn made_by(maturin: &mut Command, out: &Path) -> Result<PathBuf> {
+    process::run(maturin.current_dir(workspace::root().join("python")).arg("--out").arg(out))?;
+    files_under(out)?.pop().context("maturin has made no file")
+}
+
+/// Installs the wheel for the oldest Python and glibc, and runs it with them.
+pub(super) fn try_wheel(
+    tools: &Tools,
+    platform: &Platform,
+    wheel: &Path,
+    driver: &Driver,
+    scratch: &Scratch,
+) -> Result<()> {
+    let site = scratch.join(platform.arch);
+    let mut pip = tools.pip_install()?;
+    pip.args(["--only-binary", ":all:", "--python-version", OLDEST_PYTHON]);
+    // NumPy's wheels for that Python have the older tag.
+    for tag in [manylinux().as_str(), "manylinux2014"] {
+        pip.arg("--platform").arg(format!("{tag}_{}", platform.arch));
+    }
+    let script = install(&mut pip, wheel, &site)?;
+    let python = || Ok(isolated(tools.oldest_python(platform, &driver.folder)?, &script));
+    let said = driver.run_on_both_engines(python, scratch)?;
+    let wanted = format!("glibc {} on {}", glibc::OLDEST, platform.arch);
+    ensure!(said.contains(&wanted), "the wheel has not run with {wanted}");
+    Ok(())
+}
+
+/// Has pip build and install the source package, unoptimised, and runs it.
+pub(super) fn try_source_package(
+    tools: &Tools,
+    source: &Path,
+    driver: &Driver,
+    scratch: &Scratch,
+) -> Result<()> {
+    let mut pip = tools.pip_install()?;
+    pip.args(["--no-cache-dir", "--config-settings", "maturin.build-args=--profile dev"]);
+    // This cargo has set the second from `.cargo/config.toml`, which the package's users lack.
+    pip.env("CARGO_TARGET_DIR", tools.work.join("source")).env_remove("CUDARC_CUDA_VERSION");
+    let script = install(&mut pip, source, &scratch.join("source"))?;
+    driver.run_on_both_engines(|| Ok(isolated(tools.command("python")?, &script)), scratch)?;
+    Ok(())
+}
+
+/// Installs `package` and NumPy into `site`, and gives the script there that tries them.
+fn install(pip: &mut Command, package: &Path, site: &Path) -> Result<PathBuf> {
+    process::run(pip.arg("--target").arg(site).arg(package).arg("numpy"))?;
+    fs::copy(workspace::root().join("python/tests/emulated.py"), site.join("emulated.py"))?;
+    let script = site.join("selection.py");
+    fs::copy(workspace::root().join("ci/release/selection.py"), &script)?;
+    Ok(script)
+}
+
+/// `python` runs `script`, and finds no packages but those beside it.
+fn isolated(mut python: Command, script: &Path) -> Command {
+    python.args(["-E", "-S"]).arg(script);
+    python
+}

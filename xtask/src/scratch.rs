@@ -1,0 +1,53 @@
+//! A folder outside the checkout, in which packages are tried.
+
+use crate::{process, workspace};
+use anyhow::{Context, Result};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The folder goes away with this value.
+pub(crate) struct Scratch(PathBuf);
+
+impl Scratch {
+    pub(crate) fn new() -> Result<Self> {
+        let path = std::env::temp_dir().join(format!("cluster-topk-packages-{}", std::process::id()));
+        fs::create_dir_all(&path)?;
+        Ok(Self(path))
+    }
+
+    pub(crate) fn join(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.0.join(name)
+    }
+
+    /// Unpacks a crate, a source package or a wheel, and gives the folder of its files.
+    pub(crate) fn unpack(&self, file: &Path) -> Result<PathBuf> {
+        let folder = self.join(file.file_stem().context("a package file has a name")?);
+        fs::create_dir_all(&folder)?;
+        if file.extension().is_some_and(|extension| extension == "whl") {
+            process::run(
+                Command::new("python3").args(["-m", "zipfile", "--extract"]).arg(file).arg(&folder),
+            )?;
+        } else {
+            let mut tar = Command::new("tar");
+            process::run(tar.args(["--strip-components=1", "-xzf"]).arg(file).arg("-C").arg(&folder))?;
+        }
+        Ok(folder)
+    }
+
+    /// Copies a Rust program of one source file from that folder of the workspace to `program`.
+    pub(crate) fn copy_program(&self, from: &str) -> Result<()> {
+        fs::create_dir_all(self.join("program/src"))?;
+        for file in ["Cargo.toml", "src/main.rs"] {
+            fs::copy(workspace::root().join(from).join(file), self.join("program").join(file))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // Nothing depends on it.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
