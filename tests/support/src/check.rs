@@ -81,6 +81,9 @@ pub fn check_untouched<K: TestKey>(request: &Request, out: &Outputs<K>) -> Resul
 ///
 /// The first element that differs.
 pub fn check_inputs<K: TestKey>(request: &Request, before: &[K], after: &[K]) -> Result<(), Mismatch> {
+    if bytemuck::cast_slice::<K, u8>(before) == bytemuck::cast_slice::<K, u8>(after) {
+        return Ok(());
+    }
     for (slot, (b, a)) in before.iter().zip(after).enumerate() {
         let bits = |key: &K| Slot { key: key.bits(), value: 0, index: 0 };
         At { request, segment: 0, slot }.same(Fault::InputChanged, bits(b), bits(a))?;

@@ -4,6 +4,7 @@ use crate::check::{self, Mismatch};
 use crate::generators::{self, Distribution};
 use crate::harness::{self, Answer, Failure, Run};
 use crate::layout::Layout;
+use crate::oracle::Selection;
 use crate::request::Request;
 use crate::runner::gpu::{self, GpuRunner};
 use crate::runner::{Inputs, Outputs, cpu, requirements};
@@ -30,10 +31,13 @@ pub trait TestKey: cluster_topk::Key + Default {
     fn order(self, other: Self) -> Ordering;
 
     // What follows belongs to other modules. It is here so that it is compiled once for each key type, with
-    // this crate, and not again with every test program.
+    // this crate, and not again with every test program, which is not optimised.
 
     /// [`generators::keys`].
     fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self>;
+
+    /// [`Selection::of`].
+    fn selection(request: &Request, segment: usize, keys: &[Self], k: usize) -> Selection;
 
     /// [`check_layout`](crate::check::check_layout).
     ///
@@ -153,6 +157,9 @@ macro_rules! test_keys {
             }
             fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self> {
                 generators::generate(rng, distribution, n)
+            }
+            fn selection(request: &Request, segment: usize, keys: &[Self], k: usize) -> Selection {
+                Selection::find(request, segment, keys, k)
             }
             fn check(
                 request: &Request,

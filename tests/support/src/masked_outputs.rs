@@ -6,7 +6,7 @@ use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 
 /// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys
-/// with indices, which [`check`](crate::check) holds against a full sort.
+/// with indices, which [`check`](crate::check) holds against the oracle.
 ///
 /// # Panics
 ///

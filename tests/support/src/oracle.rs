@@ -1,7 +1,7 @@
-//! The oracle: a full stable sort, and nothing of the library.
+//! The oracle: the standard library's selection and sort in a total order, and nothing of ours.
 
 use crate::key::{TestKey, is_nan, magnitude, negative_infinity};
-use crate::request::{Direction, Request, Tie};
+use crate::request::{Direction, Order, Pair, Request, Requirement, Tie};
 use cluster_topk::NanOrder;
 use core::cmp::Ordering;
 
@@ -74,17 +74,20 @@ impl KeyOrder {
 
     /// Sorts indices of `keys`: best first, equal keys by ascending index.
     pub fn sort<K: TestKey>(self, keys: &[K], indices: &mut [usize]) {
-        indices.sort_by(|&l, &r| self.best_first(keys[l], keys[r]).then(l.cmp(&r)));
+        indices.sort_unstable_by(|&l, &r| self.best_first(keys[l], keys[r]).then(l.cmp(&r)));
     }
 
-    /// The best `k` of some ascending indices of `keys`, [sorted](Self::sort).
+    /// The best `k` of some indices of `keys`, [sorted](Self::sort).
     fn best<K: TestKey>(self, keys: &[K], mut indices: Vec<usize>, k: usize, tie: Tie) -> Vec<usize> {
-        if tie == Tie::Larger {
-            indices.reverse();
+        if k < indices.len() {
+            indices.select_nth_unstable_by(k, |&l, &r| {
+                self.best_first(keys[l], keys[r]).then(match tie {
+                    Tie::Smaller => l.cmp(&r),
+                    Tie::Larger => r.cmp(&l),
+                })
+            });
+            indices.truncate(k);
         }
-        // Stable: equal keys stay in the order that the tie rule prefers.
-        indices.sort_by(|&l, &r| self.best_first(keys[l], keys[r]));
-        indices.truncate(k);
         self.sort(keys, &mut indices);
         indices
     }
@@ -106,6 +109,11 @@ impl Selection {
     /// Up to `k` items from `keys`, which are those of segment `segment`.
     #[must_use]
     pub fn of<K: TestKey>(request: &Request, segment: usize, keys: &[K], k: usize) -> Self {
+        K::selection(request, segment, keys, k)
+    }
+
+    /// [`Self::of`], which [`TestKey`] has compiled once for each key type.
+    pub(crate) fn find<K: TestKey>(request: &Request, segment: usize, keys: &[K], k: usize) -> Self {
         let options = &request.options;
         let len = keys.len();
         let first = options.always_first.min(len);
@@ -142,7 +150,9 @@ impl Selection {
 /// ascending index.
 #[must_use]
 pub fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, tie: Tie) -> Vec<usize> {
-    KeyOrder::usual(direction).best(keys, (0..keys.len()).collect(), k, tie)
+    let pair = if tie == Tie::Larger { Pair::Larger } else { Pair::Smaller };
+    let requirement = Requirement::of(pair, Order::StableSorted);
+    Selection::of(&Request { direction, requirement, ..Request::single(k) }, 0, keys, k).best
 }
 
 #[cfg(test)]
@@ -156,6 +166,23 @@ mod tests {
         assert_eq!(selected(&keys, 3, Direction::Largest, Tie::Larger), [0, 2, 3]);
         assert_eq!(selected(&keys, 4, Direction::Smallest, Tie::Larger), [5, 4, 2, 3]);
         assert_eq!(selected(&keys, 9, Direction::Smallest, Tie::Smaller), [5, 4, 1, 2, 3, 0]);
+    }
+
+    #[test]
+    fn it_selects_what_a_stable_sort_does() {
+        let keys: Vec<u8> = (0..300u32).map(|i| (i * i % 23) as u8).collect();
+        for (tie, k) in
+            [Tie::Smaller, Tie::Larger].into_iter().flat_map(|tie| (0..=301).map(move |k| (tie, k)))
+        {
+            let mut sorted: Vec<usize> = (0..keys.len()).collect();
+            if tie == Tie::Larger {
+                sorted.reverse();
+            }
+            sorted.sort_by_key(|&index| keys[index]);
+            sorted.truncate(k);
+            sorted.sort_by_key(|&index| (keys[index], index));
+            assert_eq!(selected(&keys, k, Direction::Smallest, tie), sorted, "{k}, {tie:?}");
+        }
     }
 
     #[test]

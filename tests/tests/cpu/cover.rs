@@ -1,5 +1,6 @@
 //! The cover of the GPU matrix, on the CPU engine: its cases are what they claim to be.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk_tests::cover::{
     CaseVisitor, Cover, MAX_LENGTH, Matrix, PAIRS, STAGE_CAPS, WIDTH_CAPS, cover, visit,
@@ -33,18 +34,19 @@ impl CaseVisitor for OnTheCpu {
     }
 }
 
-#[test]
-fn its_cases_are_valid() {
+fn its_cases_are_valid(portion: Portion) {
     let matrix = Matrix::default();
     let Cover { rows, covered, left_out } = cover(&matrix);
     println!("{} cases cover {covered} pairs; {left_out} pairs cannot meet", rows.len());
     assert!((600..2000).contains(&rows.len()), "{} cases", rows.len());
-    for (number, row) in rows.iter().enumerate() {
-        visit(&matrix, row, number, &mut OnTheCpu { longest: MAX_LENGTH, seen: Vec::new() });
+    for number in portion.of(0..rows.len() as u64).map(|number| number as usize) {
+        visit(&matrix, &rows[number], number, &mut OnTheCpu { longest: MAX_LENGTH, seen: Vec::new() });
     }
 }
+in_two_portions!(its_cases_are_valid);
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn cases_for_clusters_are_valid() {
     let matrix = Matrix::of_clusters();
     let Cover { rows, covered, left_out } = cover(&matrix);

@@ -1,5 +1,6 @@
 //! Masks, items that are always selected, the place of NaNs and the options of an indexer, on the CPU engine.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Direction, MaskBits};
@@ -51,27 +52,26 @@ macro_rules! agrees {
 each_key_type!(agrees);
 
 /// Threads share the copy of a long segment.
-#[test]
-fn long_segments() {
+fn long_segments(portion: Portion) {
     let runner = CpuRunner::with_threads(3);
-    let cases = (0..60).map(|seed| Case::<f32>::with_options(seed, 270_000..=400_000, 1));
-    for (number, mut case) in cases.enumerate() {
+    for seed in portion.of(0..60) {
+        let mut case = Case::<f32>::with_options(seed, 270_000..=400_000, 1);
         // Nine of ten words are zero, so the copy is shorter than the segment.
-        if let (Some(mask), 0) = (&mut case.request.options.mask, number % 4) {
+        if let (Some(mask), 0) = (&mut case.request.options.mask, seed % 4) {
             mask.words.chunks_mut(10).for_each(|words| words[1..].fill(0));
         }
         run(&runner, &case.request, &case.keys);
-        if number % 3 == 0 {
+        if seed % 3 == 0 {
             run_by_magnitude(&runner, case);
         }
     }
 }
+in_two_portions!(long_segments);
 
 /// Without items a large `k` takes another method. It finds what the selection does, whose results are judged
 /// above, to the sign of a zero.
-#[test]
-fn kth_keys_alone() {
-    for seed in 0..400 {
+fn kth_keys_alone(portion: Portion) {
+    for seed in portion.of(0..400) {
         let (rng, len) = (&mut rng(seed), 30_000 + seed as usize);
         let distribution = Distribution::random(rng);
         let (keys, k) =
@@ -98,6 +98,7 @@ fn kth_keys_alone() {
         assert_eq!(found!(kth => select(direction, rows, k).kth(&mut kth)), expected, "seed {seed}");
     }
 }
+in_two_portions!(kth_keys_alone);
 
 #[test]
 fn outputs() {

@@ -15,6 +15,7 @@ mod no_panic;
 mod option_table;
 mod pitches;
 mod planner;
+mod portion;
 mod random;
 mod released;
 mod routing;

@@ -1,5 +1,6 @@
 //! Garbage arguments: every safe call ends in a result, and one that is refused has written nothing.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::sparsity::{sparsify, sparsify_in_place};
@@ -278,18 +279,18 @@ fn sparse(Garbage { seed, keys, out, .. }: Garbage) -> bool {
     ran.is_ok()
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 300_000, ..ProptestConfig::default() })]
-    #[test]
-    fn garbage_arguments(seed: u64, keys in 0usize..70, values in 0usize..70, out in 0usize..90) {
+fn garbage_arguments(portion: Portion) {
+    let config = ProptestConfig { cases: portion.of(0..300_000).count() as u32, ..ProptestConfig::default() };
+    proptest!(config, |(seed: u64, keys in 0usize..70, values in 0usize..70, out in 0usize..90)| {
         let garbage = Garbage { seed, keys, values, out };
         call(garbage);
         call_with_methods(garbage);
         call_as_indexer(garbage);
         route(garbage);
         sparse(garbage);
-    }
+    });
 }
+in_two_portions!(garbage_arguments);
 
 /// Garbage that is always refused would test little.
 #[test]

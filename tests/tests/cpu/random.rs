@@ -1,5 +1,6 @@
 //! Random requests over random keys: at least ten thousand per key type.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{case, log_uniform, rng, short_segments, skewed, with_mapped_indices};
 use cluster_topk_tests::harness::run;
@@ -11,9 +12,9 @@ const CASES: u64 = 10_000;
 /// for hours.
 const LONG_EVERY: u64 = 20;
 
-fn agree<K: TestKey>() {
+fn agree<K: TestKey>(portion: Portion) {
     let runner = CpuRunner::default();
-    for i in 0..cluster_topk_tests::generators::some(CASES) {
+    for i in portion.of(0..cluster_topk_tests::generators::some(CASES)) {
         let seed = u64::from(K::BITS) << 40 | u64::from(K::NAME.as_bytes()[0]) << 32 | i;
         let max = if i % LONG_EVERY == 0 { 1 << 20 } else { 1 << 11 };
         let case = case::<K>(seed, max);
@@ -24,9 +25,9 @@ fn agree<K: TestKey>() {
 
 /// Batches of short segments, which are searched 16 at a time, with sizes on both sides of each limit of that
 /// method.
-fn short_segments_agree<K: TestKey>() {
+fn short_segments_agree<K: TestKey>(portion: Portion) {
     let runner = CpuRunner::default();
-    for seed in 0..1260 {
+    for seed in portion.of(0..1260) {
         // The lists have coprime lengths, so all combinations occur.
         let of = |list: &[usize]| list[seed as usize % list.len()];
         let (count, longest) = (of(&[15, 16, 17, 47, 150]), of(&[17, 33, 65, 129, 256, 257, 500]));
@@ -34,7 +35,7 @@ fn short_segments_agree<K: TestKey>() {
         run(&runner, &with_mapped_indices(case.request, case.keys.len()), &case.keys);
     }
     // Around the lengths at which the trees of a batch get larger nodes.
-    for seed in 0..210 {
+    for seed in portion.of(0..210) {
         let of = |list: &[usize]| list[seed as usize % list.len()];
         let longest = of(&[512, 513, 1024, 1025, 2100, 4096, 4097]);
         let case = short_segments::<K>(seed, of(&[16, 21]), longest, of(&[3, 16, 32]));
@@ -43,9 +44,9 @@ fn short_segments_agree<K: TestKey>() {
 }
 
 /// Long segments whose keys mislead a sample, or the maxima of groups.
-fn skewed_segments_agree<K: TestKey>() {
+fn skewed_segments_agree<K: TestKey>(portion: Portion) {
     let runner = CpuRunner::default();
-    for i in 0..300 {
+    for i in portion.of(0..300) {
         let seed = (K::TYPE as u64) << 32 | i;
         let len = 500 + log_uniform(&mut rng(seed), 1 << 17);
         let case = skewed::<K>(seed, len);
@@ -53,14 +54,15 @@ fn skewed_segments_agree<K: TestKey>() {
     }
 }
 
+fn all_agree<K: TestKey>(portion: Portion) {
+    agree::<K>(portion);
+    short_segments_agree::<K>(portion);
+    skewed_segments_agree::<K>(portion);
+}
+
 macro_rules! agrees {
     ($name:ident, $t:ty) => {
-        #[test]
-        fn $name() {
-            agree::<$t>();
-            short_segments_agree::<$t>();
-            skewed_segments_agree::<$t>();
-        }
+        in_two_portions!($name, all_agree::<$t>);
     };
 }
 each_key_type!(agrees);

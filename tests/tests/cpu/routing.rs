@@ -1,14 +1,14 @@
 //! Group-limited expert routing on the CPU engine, against a full sort.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::{ArgumentName, BufferName, Error};
 use cluster_topk_tests::routing::Case;
 
-#[test]
-fn tokens_go_to_the_best_experts_of_the_best_groups() {
+fn tokens_go_to_the_best_experts_of_the_best_groups(portion: Portion) {
     let env = Env::cpu();
-    for seed in 0..3000 {
+    for seed in portion.of(0..3000) {
         let case = Case::random(seed);
         let items = case.tokens * case.router.k;
         let (mut experts, mut weights) = (vec![0; items], vec![0.0; items]);
@@ -23,6 +23,7 @@ fn tokens_go_to_the_best_experts_of_the_best_groups() {
         case.check(&experts, &weights);
     }
 }
+in_two_portions!(tokens_go_to_the_best_experts_of_the_best_groups);
 
 #[test]
 fn weights_stay_finite_where_their_sum_vanishes() {

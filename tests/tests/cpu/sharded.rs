@@ -1,6 +1,7 @@
 //! Sharded calls on the CPU engine, a thread for each rank: the oracle judges the answer for the whole
 //! segments, which every rank must have.
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::env::Cpu;
 use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
@@ -284,16 +285,16 @@ fn samples_are_exchanged_where_they_save_enough() {
 }
 
 /// Every contract over keys that all tie, the zeros with both signs, cut everywhere.
-#[test]
-fn ties_across_shards() {
+fn ties_across_shards(portion: Portion) {
     let keys = [0.0f32, -0.0, -0.0, 0.0, f32::NAN, -f32::NAN, 0.0, -0.0, 0.0];
     for (i, requirement) in Requirement::meanings().enumerate() {
-        for (seed, k) in (0..40).flat_map(|seed| (0..11).map(move |k| (seed, k))) {
+        for (seed, k) in portion.of(0..40).flat_map(|seed| (0..11).map(move |k| (seed, k))) {
             let request = Request { seed, requirement, ..Request::single(k) };
             run(&Ranks(i % 4 + 2), &request, &keys);
         }
     }
 }
+in_two_portions!(ties_across_shards);
 
 #[test]
 fn an_agreement_serves_many_calls() {

@@ -4,6 +4,7 @@
 #[allow(unreachable_pub, reason = "it is the root of a library, too")]
 mod nearest;
 
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::{cluster, thread};
 use cluster_topk_device::top_k::{BlockTopK, WarpTopK};
@@ -15,9 +16,8 @@ use rand::RngExt;
 const THREADS: u32 = 64;
 
 /// Small integers, so that sums are exact in any order and many scores tie.
-#[test]
-fn the_vectors_of_the_largest_inner_product() {
-    for seed in 0..40 {
+fn the_vectors_of_the_largest_inner_product(portion: Portion) {
+    for seed in portion.of(0..40) {
         let rng = &mut rng(seed);
         let (queries, dimensions) = (rng.random_range(1..4u32), rng.random_range(1..50u32));
         let count = rng.random_range(0..2000u32);
@@ -63,6 +63,7 @@ fn the_vectors_of_the_largest_inner_product() {
         }
     }
 }
+in_two_portions!(the_vectors_of_the_largest_inner_product);
 
 /// Items of all threads, in rounds, and who keeps the best of them.
 struct Inserted {
@@ -138,10 +139,9 @@ fn a_warp_keeps_the_best_items() {
 }
 
 /// Which items are selected is unspecified, but there are `k` of them, in places of their own.
-#[test]
-fn items_of_one_key_and_number() {
+fn items_of_one_key_and_number(portion: Portion) {
     type Best = BlockTopK<u32, 64, 128, 4>;
-    for seed in 0..120 {
+    for seed in portion.of(0..120) {
         let width = [1, 2, 3, 8][seed as usize % 4];
         let items = Inserted::random(seed, 64 * width, Best::MAX_K);
         let shape =
@@ -168,11 +168,11 @@ fn items_of_one_key_and_number() {
         assert!(width > 1 || found.is_sorted(), "{found:?}, seed {seed}");
     }
 }
+in_two_portions!(items_of_one_key_and_number);
 
-#[test]
-fn a_cluster_keeps_the_best_items() {
+fn a_cluster_keeps_the_best_items(portion: Portion) {
     type Best = BlockTopK<u32, 64, 128, 4>;
-    for seed in 0..120 {
+    for seed in portion.of(0..120) {
         let width = [1, 2, 3, 8][seed as usize % 4];
         let items = Inserted::random(seed, 64 * width, Best::MAX_K);
         let shape =
@@ -194,3 +194,4 @@ fn a_cluster_keeps_the_best_items() {
         assert_eq!(found, items.best(), "k {k}, {width} blocks, seed {seed}");
     }
 }
+in_two_portions!(a_cluster_keeps_the_best_items);

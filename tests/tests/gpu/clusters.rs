@@ -3,14 +3,13 @@
 
 use super::device::Device;
 use super::harness::{Outcome, Tests};
-use super::ties::normal;
 use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
 use cluster_topk::prelude::*;
 use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{

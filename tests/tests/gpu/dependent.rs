@@ -4,7 +4,6 @@
 use super::device::Device;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
-use super::ties::normal;
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};

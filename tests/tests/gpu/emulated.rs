@@ -50,6 +50,7 @@ const LONG: &[&str] = &[
     "hard_keys::",
     "hostile::",
     "small::draws_without_a_sort",
+    "small::many_filters",
     "small::many_short_segments",
     "streamed::",
     "tuning::",

@@ -2,7 +2,6 @@
 
 use super::device::{Device, SERVED, untracked};
 use super::harness::Tests;
-use super::ties::normal;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaContext, CudaGraph, CudaSlice, CudaStream};
 use cluster_topk::env::{BackendOverride, Env};
@@ -11,7 +10,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
 use cluster_topk::{Error, Gpu};
 use cluster_topk_tests::check::check;
-use cluster_topk_tests::generators::rng;
+use cluster_topk_tests::generators::{normal, rng};
 use cluster_topk_tests::request::{Form, Number, Request, Requirement};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use cluster_topk_tests::runner::{Outputs, PayloadOut};

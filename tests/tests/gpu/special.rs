@@ -4,7 +4,7 @@
 use super::device::{Device, SERVED};
 use super::harness::Tests;
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{Distribution, keys, rng, specials};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng, specials};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Form, IndexType, Int, Number, Request, Written};
 use half::{bf16, f16};
@@ -217,7 +217,7 @@ fn rows_of_nan(device: &'static Device) {
     let (rows, len) = (400, 1243);
     for share in [0.0, 0.5, 0.83, 1.0] {
         let rng = &mut rng(5);
-        let mut keys = super::ties::normal(5, rows * len);
+        let mut keys = normal(5, rows * len);
         keys.iter_mut().filter(|_| rng.random_bool(share)).for_each(|key| *key = nan(0x7FC0_0000));
         let form = Form::Rows { count: rows, size: Number::plain(len), pitch: None };
         let request = Request { form, requirement: SERVED, ..Request::single(512) };
@@ -248,7 +248,7 @@ fn every_pattern<K: TestKey>(device: &Device) {
 fn nans_among_others(device: &'static Device) {
     for n in [64, 1024, 16_000] {
         let rng = &mut rng(10);
-        let mut keys = super::ties::normal(10, n);
+        let mut keys = normal(10, n);
         for key in &mut keys {
             match rng.random_range(0..100) {
                 0..10 => *key = f32::from_bits(0x7FC0_0000 | rng.random::<u32>() & 0x803F_FFFF),

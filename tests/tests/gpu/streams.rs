@@ -3,12 +3,11 @@
 use super::device::{Device, SERVED, untracked};
 use super::graphs::{Batch, How};
 use super::harness::{Outcome, Skip, Tests};
-use super::ties::normal;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::prelude::*;
 use cluster_topk_tests::check::check;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::request::{Form, IndexType, Number, Request, Written};
 use cluster_topk_tests::runner::Outputs;

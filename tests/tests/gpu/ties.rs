@@ -5,7 +5,7 @@ use super::device::{Device, SERVED};
 use super::harness::Tests;
 use super::special::{DIRECTIONS, both_ways, everywhere};
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Bound, Direction, Form, IndexType, Int, Number, Request, Written};
 use half::bf16;
@@ -45,12 +45,6 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("sizes::al1_al3_strides_and_pitches", strides);
     tests.add("sizes::vl1_trivial_rows_between_real_ones", trivial_rows);
     tests.add("sizes::vl3_negative_sizes", negative_sizes);
-}
-
-/// Normally distributed `f32`s (Irwin–Hall of twelve, which is plenty here).
-pub(crate) fn normal(seed: u64, n: usize) -> Vec<f32> {
-    let rng = &mut rng(seed);
-    (0..n).map(|_| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0).collect()
 }
 
 fn repeated(device: &'static Device) {

@@ -3,10 +3,9 @@
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
-use super::ties::normal;
 use cluster_topk_tests::check::check_layout;
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, Segment};
 use cluster_topk_tests::request::{Bound, Form, IndexType, Int, Number, Request, Written};

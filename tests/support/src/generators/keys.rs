@@ -111,6 +111,13 @@ pub fn keys<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: us
     K::keys(rng, distribution, n)
 }
 
+/// Normally distributed keys (Irwin–Hall of twelve, which is plenty here).
+#[must_use]
+pub fn normal(seed: u64, n: usize) -> Vec<f32> {
+    let rng = &mut super::rng(seed);
+    (0..n).map(|_| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0).collect()
+}
+
 pub(crate) fn generate<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {
     let specials = specials::<K>();
     let any = |rng: &mut ChaCha12Rng| K::from_bits64(rng.random());

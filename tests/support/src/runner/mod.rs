@@ -156,7 +156,8 @@ impl<K: TestKey> Outputs<K> {
     /// Whether two outputs are the same, bit for bit.
     #[must_use]
     pub fn same_bits(&self, other: &Self) -> bool {
-        self.len == other.len && (0..self.len).all(|slot| self.slot(slot) == other.slot(slot))
+        let keys = [self, other].map(|outputs| bytemuck::cast_slice::<K, u8>(&outputs.keys));
+        self.len == other.len && keys[0] == keys[1] && self.payload == other.payload
     }
 
     /// Overwrites a slot; for tests of the checks.

@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 static GIGABYTES: Mutex<()> = Mutex::new(());
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn sz5_two_to_the_31_minus_one_keys() {
     let _turn = GIGABYTES.lock().unwrap_or_else(PoisonError::into_inner);
     let limit = i32::MAX as usize;
@@ -41,14 +42,16 @@ fn sz5_two_to_the_31_minus_one_keys() {
     assert_eq!((error, out), (Error::OutOfBounds { argument, segment, lo: 0, hi, value }, [9]));
     drop(keys);
 
-    let mut keys = vec![half::f16::ZERO; limit];
+    let mut zeros = vec![0u16; limit];
+    let keys: &mut [half::f16] = bytemuck::cast_slice_mut(&mut zeros);
     keys[limit - 3..].fill(half::f16::ONE);
     let mut place = [0i32; 5];
-    max_indices(&keys, 5, &mut place).run(&Env::cpu()).unwrap();
+    max_indices(&*keys, 5, &mut place).run(&Env::cpu()).unwrap();
     assert_eq!(place, [i32::MAX - 3, i32::MAX - 2, i32::MAX - 1, 0, 1]);
 }
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn sz6_more_than_two_to_the_32_elements() {
     let _turn = GIGABYTES.lock().unwrap_or_else(PoisonError::into_inner);
     let (rows, len) = (70_000, 65_536);

@@ -23,7 +23,7 @@ mod shapes;
 mod special;
 mod ties;
 
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{
@@ -90,11 +90,4 @@ fn both_ways<K: TestKey>(row: &[K], ks: &[usize]) {
             }
         }
     }
-}
-
-/// Normally distributed `f32`s (Irwin–Hall of twelve, which is plenty here).
-fn normal(seed: u64, n: usize) -> Vec<f32> {
-    use rand::RngExt;
-    let rng = &mut rng(seed);
-    (0..n).map(|_| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0).collect()
 }

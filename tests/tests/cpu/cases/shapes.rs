@@ -82,6 +82,7 @@ fn boundaries<K: TestKey>(max_exponent: u32) {
 }
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn sz2_either_side_of_powers_of_two() {
     boundaries::<f32>(21);
     boundaries::<i64>(18);
@@ -168,6 +169,7 @@ fn vl3_negative_lengths() {
 }
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn pf4_large_segments() {
     let long = normal(4, 2_000_000);
     selected(&long, 1000, LARGEST, SMALLER);

@@ -95,6 +95,7 @@ fn sf4_a_row_of_nan() {
 }
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn sf5_rows_mostly_nan() {
     use rand::RngExt;
     let (rows, len) = (4869, 1243);

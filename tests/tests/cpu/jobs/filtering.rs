@@ -1,4 +1,5 @@
 use super::{outside, too_short};
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
 use cluster_topk::{ArgumentName, BufferName, Error, Mask};
@@ -7,11 +8,11 @@ use half::{bf16, f16};
 
 const GONE: f32 = f32::NEG_INFINITY;
 
-#[test]
-fn survivors_are_those_of_a_reference_in_f64() {
-    let small = (0..300).map(|seed| (seed, 1 + seed as usize % 90, seed as usize % 47));
-    let large =
-        (0..40).map(|seed| (seed, 4097 + 53 * seed as usize, [50, 4096, 4097, 9000][seed as usize % 4]));
+fn survivors_are_those_of_a_reference_in_f64(portion: Portion) {
+    let small = portion.of(0..300).map(|seed| (seed, 1 + seed as usize % 90, seed as usize % 47));
+    let large = portion
+        .of(0..40)
+        .map(|seed| (seed, 4097 + 53 * seed as usize, [50, 4096, 4097, 9000][seed as usize % 4]));
     for ((seed, length, k), keeps_ties) in small.chain(large).flat_map(|case| [(case, false), (case, true)]) {
         for case in Case::random(seed, 5, length, k.min(length)).without_and_with_mask() {
             let filtered = case.filtered_on_cpu(|logit| logit, keeps_ties);
@@ -21,6 +22,7 @@ fn survivors_are_those_of_a_reference_in_f64() {
         }
     }
 }
+in_two_portions!(survivors_are_those_of_a_reference_in_f64);
 
 #[test]
 fn it_leaves_the_survivors_of_a_draw() {

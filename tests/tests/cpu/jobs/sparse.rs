@@ -1,4 +1,5 @@
 use super::too_short;
+use crate::portion::{Portion, in_two_portions};
 use cluster_topk::Direction::Largest;
 use cluster_topk::env::Cpu;
 use cluster_topk::plan::{CpuStrategy, EnginePlan};
@@ -10,9 +11,10 @@ use cluster_topk_tests::generators::{Case, FormKind, Shape, log_uniform, rng};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
 
-fn agree<K: TestKey>() {
+fn agree<K: TestKey>(portion: Portion) {
     let cpu = Cpu::with_threads(3).unwrap();
-    for (seed, form) in (0..400).flat_map(|seed| [(seed, FormKind::Rows), (seed, FormKind::Ragged)]) {
+    for (seed, form) in portion.of(0..400).flat_map(|seed| [(seed, FormKind::Rows), (seed, FormKind::Ragged)])
+    {
         let rng = &mut rng(!seed);
         let row = log_uniform(rng, if seed % 20 == 0 { 40_000 } else { 500 });
         let shape = Shape {
@@ -39,7 +41,7 @@ fn check<K: TestKey>(cpu: &Cpu, case: Case<K>) {
 }
 
 /// Rows whose k-th key a selection finds, and long ones, for which histograms do.
-fn keep_many<K: TestKey>(seeds: std::ops::Range<u64>) {
+fn keep_many<K: TestKey>(seeds: impl Iterator<Item = u64>) {
     let cpu = Cpu::with_threads(3).unwrap();
     for seed in seeds {
         let (segments, row) = [(300, 301), (1, 270_001), (4, 20_000), (2, 1 << 18)][seed as usize % 4];
@@ -48,13 +50,13 @@ fn keep_many<K: TestKey>(seeds: std::ops::Range<u64>) {
     }
 }
 
-#[test]
-fn rows_that_keep_many_keys_are_those_of_a_sort() {
-    keep_many::<f32>(0..16);
-    keep_many::<bf16>(16..24);
-    keep_many::<i8>(24..32);
-    keep_many::<i64>(32..40);
+fn rows_that_keep_many_keys_are_those_of_a_sort(portion: Portion) {
+    keep_many::<f32>(portion.of(0..16));
+    keep_many::<bf16>(portion.of(16..24));
+    keep_many::<i8>(portion.of(24..32));
+    keep_many::<i64>(portion.of(32..40));
 }
+in_two_portions!(rows_that_keep_many_keys_are_those_of_a_sort);
 
 #[test]
 fn a_long_row_that_keeps_many_keys_lists_no_items() {
@@ -95,13 +97,13 @@ fn wrong_masks_are_refused_and_nothing_is_written() {
     assert_eq!((best, indices, offsets), ([9], [9], [9; 2]));
 }
 
-#[test]
-fn sparse_and_packed_rows_are_those_of_a_sort() {
-    agree::<f32>();
-    agree::<bf16>();
-    agree::<i8>();
-    agree::<i64>();
+fn sparse_and_packed_rows_are_those_of_a_sort(portion: Portion) {
+    agree::<f32>(portion);
+    agree::<bf16>(portion);
+    agree::<i8>(portion);
+    agree::<i64>(portion);
 }
+in_two_portions!(sparse_and_packed_rows_are_those_of_a_sort);
 
 #[test]
 fn wrong_arguments_are_refused_and_nothing_is_written() {

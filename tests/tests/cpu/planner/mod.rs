@@ -27,6 +27,7 @@ fn choice(planner: &Planner, demand: &Demand) -> Choice {
 
 /// Each family is forced in turn, on the GPUs with the most and with the least shared memory.
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
     let small =
         DeviceLimits { smem_per_block_optin_bytes: 99 << 10, multiprocessors: 20, ..DeviceLimits::H200 };

@@ -10,9 +10,11 @@ use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
 use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
 use cluster_topk_tests::sampling;
 use half::{bf16, f16};
+use std::ops::Range;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::filters", |device| filters(device.runner.gpu()));
+    tests.add("small::many_filters", |device| random_filters(device.runner.gpu(), 3..20));
     tests.add("small::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
     tests.add("small::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
 }
@@ -26,10 +28,14 @@ pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usi
     }
 }
 
-fn filters(gpu: &Gpu) {
+fn random_filters(gpu: &Gpu, seeds: Range<u64>) {
     // A `k` that the threads' best logits bound, and others; one tile, and several.
     let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
-    (0..20).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
+    seeds.for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
+}
+
+fn filters(gpu: &Gpu) {
+    random_filters(gpu, 0..3);
     // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly
     // `k` logits are within the bound.
     let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
