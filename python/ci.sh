@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # ci.sh [OPTION...]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
 # Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
-#   --torch          adds torch's tests, for which pip fetches gigabytes
+#   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy
 #   --newest         also runs torch's tests with the CUDA build that SGLang pins, on the emulated driver
 #   --transformers   also tests that adapter, which downloads distilgpt2
@@ -27,6 +27,10 @@ trap 'wait; rm -rf "$work"' EXIT
 # A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
 unset RUSTUP_TOOLCHAIN CARGO CARGO_TARGET_DIR PYTHONPATH
 export CARGO_INCREMENTAL=0 PATH=$work/env/bin:$PATH
+# Nothing is installed with bytecode. The first process that imports a module leaves it for the many that follow.
+unset PYTHONDONTWRITEBYTECODE
+# Inductor's workers would each import torch.
+export TORCHINDUCTOR_COMPILE_THREADS=1
 
 step() { # step COMMAND...: runs it, and takes the time
     local begin=$SECONDS
@@ -34,7 +38,9 @@ step() { # step COMMAND...: runs it, and takes the time
     echo "--- $*: passed in $((SECONDS - begin)) s"
 }
 
-install() { pip install --quiet --disable-pip-version-check --no-compile "$@"; }
+install() { # install ENVIRONMENT ARGUMENT...
+    UV_HTTP_TIMEOUT=600 uv pip install --quiet --cache-dir "$work/uv" --python "$work/$1/bin/python" "${@:2}"
+}
 
 # The workspace's profile for tests optimises the emulator and little else.
 driver() {
@@ -49,7 +55,7 @@ driver() {
 
 # What the wheel does not need is made beside it, since much of its build uses one core.
 beside() {
-    step install "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*'
+    step install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*'
     step cargo fmt --check
     step ruff check --no-cache
     step ruff format --no-cache --check
@@ -69,17 +75,16 @@ environments() {
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. SGLang pins this version, and vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.15.0' numpy) install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile --no-cache-dir)
+    local wanted=('torch==2.15.0' numpy)
     ((${#adapters[@]} == 0)) || wanted+=('transformers==5.27.*')
     ((${#adapters[@]} < 2)) || wanted+=(torchvision --requirement tests/servers.txt)
-    environment projects python=3.12 pip
-    "${install[@]}" "${wanted[@]}"
-    ((${#adapters[@]} < 2)) || "${install[@]}" --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
+    environment projects python=3.12
+    install projects "${wanted[@]}"
+    ((${#adapters[@]} < 2)) || install projects --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
 }
 
-# Several processes import torch, and SGLang's tests start a whole server. All but the first find the bytecode.
 in_projects() {
-    PATH=$work/projects/bin:$PATH PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' "$@"
+    PATH=$work/projects/bin:$PATH PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 "$@"
 }
 tested=(python3 -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider)
 
@@ -101,13 +106,13 @@ newest() {
 
 oldest() {
     # That build of torch finds its headers by the prefix.
-    CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' \
+    CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
         "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
 python3 -m venv "$work/env"
-install maturin
+pip install --quiet --disable-pip-version-check --no-compile maturin 'uv==0.14.*'
 beside &
 others=$!
 environments &
@@ -120,8 +125,8 @@ lints=$!
 wait "$others"
 wait "$environments"
 
-install --no-index "$work"/wheel/*.whl
-install --no-index --target "$work/site" "$work"/wheel/*.whl
+install env --no-index "$work"/wheel/*.whl
+install env --no-index --target "$work/site" "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
 cp "$package/../host/src/manual/options.md" "$work/tests"
 cd "$work"
