@@ -1,5 +1,7 @@
 """`--arrays` names the kinds of array to test, and `--adapter` a project. One that is not available fails."""
 
+import atexit
+import gc
 import importlib
 import os
 from dataclasses import dataclass
@@ -19,6 +21,8 @@ settings.register_profile(
     "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
 )
 settings.load_profile("tests")
+# torch and the servers make millions of objects that stay, and the collector would go through them again and again.
+gc.set_threshold(100_000)
 
 
 @dataclass
@@ -90,6 +94,13 @@ def pytest_collection_modifyitems(config, items):
         return name in config.getoption("arrays").split(",") and (only is None or name in only.args)
 
     items[:] = filter(is_wanted, items)
+
+
+def pytest_collection_finish():
+    """No collection, not even one that a test or torch asks for, needs to look at the imported modules."""
+    gc.freeze()
+    # Triton would report them as leaks.
+    atexit.register(gc.unfreeze)
 
 
 @pytest.fixture(params=KINDS, autouse=True)

@@ -7,6 +7,7 @@ capture goes to a pool instead, and from there to other arrays, as all of CuPy's
 
 import contextlib
 import ctypes
+import functools
 import operator
 import sys
 from ctypes import CFUNCTYPE, POINTER, byref, c_int, c_int32, c_int64, c_uint8, c_uint32, c_uint64, c_void_p
@@ -44,6 +45,12 @@ assert _name.value == b"emulated GPU", "LD_LIBRARY_PATH has no emulated driver"
 class Device:
     def __init__(self, id):
         self.id, self.context, self.before = id, made("cuDevicePrimaryCtxRetain", id), []
+
+    @functools.cached_property
+    def idle_stream(self):
+        """For allocations, which no capture may see. Each further stream slows all later calls of the driver."""
+        with self:
+            return made("cuStreamCreate", 1)
 
     def __enter__(self):
         self.before.append(made("cuCtxGetCurrent"))
@@ -142,7 +149,7 @@ class Block:
 
     def __init__(self, size):
         self.mirror, self.device = np.zeros(size, np.uint8), current_device()
-        self.address = made("cuMemAllocAsync", size, made("cuStreamCreate", 1)) if size else 0
+        self.address = made("cuMemAllocAsync", size, self.device.idle_stream) if size else 0
 
     def transfer(self, name, to, source):
         if self.address:

@@ -33,6 +33,10 @@ def protocol(request):
     emulated.use(_frameworks.CuPy)
 
 
+# The fixture does not reach another process, so a second run would be the same.
+in_another_process = pytest.mark.parametrize("protocol", [_frameworks.CuPy], indirect=True)
+
+
 def test_the_current_stream_gets_the_work_and_nothing_waits(kind):
     x = keys((2, 100))
     for _ in range(2):
@@ -55,6 +59,7 @@ def test_results_and_workspace_are_the_frameworks(kind):
     assert len(emulated.state.allocations) == 2 + 3
 
 
+@in_another_process
 def test_long_rows_are_divided_without_a_fill_in_streams_and_graphs(tmp_path):
     code = """
 import emulated, numpy as np, pathlib, sys
@@ -94,6 +99,7 @@ def call():
 """
 
 
+@in_another_process
 def test_new_counters_leave_the_capture_of_another_thread_alone():
     program = """
 call()
@@ -111,6 +117,7 @@ print(out.indices.get().item())
     assert run(WITH_LENGTHS + program).split() == ["called", "1"]
 
 
+@in_another_process
 def test_a_call_goes_without_counters_if_memory_lacks():
     program = """
 free = emulated.c_uint64()
@@ -293,6 +300,7 @@ def test_memory_that_no_engine_reaches(kind):
         topk(x, 1)
 
 
+@in_another_process
 def test_an_old_driver_is_named():
     program = "import cluster_topk, emulated; cluster_topk.topk(emulated.empty((2,), 'int32'), 1)"
     done = python("-c", program, EMULATED_DRIVER_VERSION="11040")

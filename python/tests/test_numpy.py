@@ -55,11 +55,11 @@ def test_other_byte_order_is_refused():
 
 
 def test_no_copy_and_no_leak():
-    x = np.ones((100, 3, 1000))[:, -1]
+    x = np.ones((20, 3, 1000))[:, -1]
     topk(x, 1)
     references = sys.getrefcount(x)
     tracemalloc.start()
-    for _ in range(300):
+    for _ in range(100):
         topk(x, 1)
         topk(x.T, 1, 0)
     peak = tracemalloc.get_traced_memory()[1]

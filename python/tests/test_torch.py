@@ -198,8 +198,18 @@ def test_opcheck(kind, case):
     assert set(torch.library.opcheck(torch.ops.cluster_topk.topk.default, arguments, options).values()) == {"SUCCESS"}
 
 
+@pytest.fixture
+def scalar_loops():
+    """Inductor would compile a probe for each set of vector instructions, and their headers for each of its loops."""
+    from torch._inductor import config
+
+    with config.patch({"cpp.vec_isa_ok": False}):
+        yield
+
+
 @pytest.mark.real_gpu("the compiler makes kernels of Triton")
 @pytest.mark.parametrize("dynamic", [False, True])
+@pytest.mark.usefixtures("scalar_loops")
 def test_compile_with_gradient(kind, dynamic):
     def loss(select, x, k):
         best = select(x * 2, k, dim=1)

@@ -2,7 +2,7 @@
 
 import re
 from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 
 import pytest
 import torch
@@ -261,13 +261,30 @@ def losses(calls):
     return lambda x: torch.stack([x.sum() + call(x).square().sum() for call in calls])
 
 
+OUR_LOSSES = losses([WITH_GRADIENT[name][0] for name in OF_EACH_OPERATOR])
+THEIR_LOSSES = losses([WITH_GRADIENT[name][1] for name in OF_EACH_OPERATOR])
+LOSS_OF_TORCHS_TOPK = losses([lambda x: x.topk(2).values])
+# These are traced from the example alone, so one trace serves all transforms around it.
+FIXED_PROGRAMS = ("exported", "exported and decomposed", "make_fx", "make_fx with a gradient")
+
+
+@cache
+def fixed_program(program, call, device):
+    return PROGRAMS[program](call, example_on(device))
+
+
+def example_on(device):
+    return (torch.arange(24.0, device=device).view(3, 8) - 11.25) / 4
+
+
 def composed(composition, call, x):
-    example = x.flip(0, 1).contiguous()
     if " around " in composition:
         transform, program = composition.split(" around ")
-        return TRANSFORMS[transform](PROGRAMS[program](call, example))(x)
+        if program in FIXED_PROGRAMS:
+            return TRANSFORMS[transform](fixed_program(program, call, x.device))(x)
+        return TRANSFORMS[transform](PROGRAMS[program](call, example_on(x.device)))(x)
     transform, program = composition.split(" within ")
-    return PROGRAMS[program](TRANSFORMS[transform](call), example)(x)
+    return PROGRAMS[program](TRANSFORMS[transform](call), example_on(x.device))(x)
 
 
 def eagerly(composition, call, x):
@@ -276,9 +293,8 @@ def eagerly(composition, call, x):
 
 def skip_unless_torch_has(composition, x):
     """That depends on its version."""
-    own = losses([lambda x: x.topk(2).values])
     try:
-        assert_close(composed(composition, own, x), eagerly(composition, own, x))
+        assert_close(composed(composition, LOSS_OF_TORCHS_TOPK, x), eagerly(composition, LOSS_OF_TORCHS_TOPK, x))
     except Exception as error:
         pytest.skip(f"torch cannot do this with its own topk: {type(error).__name__}")
 
@@ -287,8 +303,7 @@ def skip_unless_torch_has(composition, x):
 def test_every_transform_of_every_program(kind, composition):
     x = (distinct(kind, 3, 8) - 11.25) / 4
     skip_unless_torch_has(composition, x)
-    ours, theirs = zip(*(WITH_GRADIENT[name] for name in OF_EACH_OPERATOR), strict=True)
-    found, wanted = composed(composition, losses(ours), x), eagerly(composition, losses(theirs), x)
+    found, wanted = composed(composition, OUR_LOSSES, x), eagerly(composition, THEIR_LOSSES, x)
     assert_close(*(dict(zip(OF_EACH_OPERATOR, each, strict=True)) for each in (found, wanted)), rtol=1e-4, atol=1e-4)
 
 

@@ -5,7 +5,7 @@ import gc
 import pickle
 import sys
 import weakref
-from functools import partial
+from functools import lru_cache
 
 import pytest
 import torch
@@ -23,15 +23,23 @@ PROMPT = torch.tensor([[464, 3139, 286, 4881, 318]])
 
 @pytest.fixture(scope="module")
 def gpt2():
-    def by_rows(weight, bias, x):
-        return torch.stack([weight @ row + bias for row in x.flatten(0, -2)]).view(*x.shape[:-1], -1)
+    def by_rows(weight, bias):
+        # Each text is generated with the adapter and without, and the same row has the same product.
+        @lru_cache(maxsize=128)
+        def product(row):
+            return weight @ torch.frombuffer(bytearray(row), dtype=weight.dtype) + bias
+
+        def forward(x):
+            return torch.stack([product(row.tobytes()) for row in x.flatten(0, -2).numpy()]).view(*x.shape[:-1], -1)
+
+        return forward
 
     model = transformers.AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2").eval()
     # OpenBLAS takes three times as long for a matrix of one row as for a vector.
-    model.lm_head.forward = partial(by_rows, model.lm_head.weight, 0)
+    model.lm_head.forward = by_rows(model.lm_head.weight, 0)
     for layer in model.modules():
         if isinstance(layer, transformers.Conv1D):
-            layer.forward = partial(by_rows, layer.weight.T, layer.bias)
+            layer.forward = by_rows(layer.weight.T, layer.bias)
     return model
 
 
