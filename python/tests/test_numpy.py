@@ -55,17 +55,21 @@ def test_other_byte_order_is_refused():
 
 
 def test_no_copy_and_no_leak():
-    x = np.ones((20, 3, 1000))[:, -1]
+    x = np.ones((100, 3, 1000))[:, -1]
+    short = x[:, :10]
     topk(x, 1)
-    references = sys.getrefcount(x)
+    references = sys.getrefcount(x), sys.getrefcount(short)
     tracemalloc.start()
-    for _ in range(100):
-        topk(x, 1)
-        topk(x.T, 1, 0)
+    # A copy shows in one call with long rows, and a leak in many with any.
+    for rows in [x] + 300 * [short]:
+        topk(rows, 1)
+        topk(rows.T, 1, 0)
+    del rows
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < x.nbytes / 10
-    assert sys.getrefcount(x) == references
+    after = sys.getrefcount(x), sys.getrefcount(short)
+    assert after == references
 
 
 def test_other_threads_run_during_a_call():
