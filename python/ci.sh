@@ -55,7 +55,7 @@ driver() {
 
 # What the wheel does not need is made beside it, since much of its build uses one core.
 beside() {
-    step install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*'
+    step install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*' 'pdoc==16.0.*' 'typing_extensions==4.*'
     step cargo fmt --check
     step ruff check --no-cache
     step ruff format --no-cache --check
@@ -99,7 +99,7 @@ newest() {
     # The oldest torch runs the slow ones, too.
     local slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
     EMULATED_DEVICES=2 in_projects tests/emulated_cuda/run.sh "$work/driver/libcuda.so" \
-        "${tested[@]}" --arrays torch-cuda -k "not ($slow)" tests/test_torch*.py
+        "${tested[@]}" --arrays torch-cuda -k "not ($slow)" tests/test_torch*.py tests/test_manual.py
     # What cannot run there.
     in_projects "${tested[@]}" --arrays torch -k 'compile_with_gradient or first_call or an_exported_program' tests/test_{torch,stored}.py
 }
@@ -128,8 +128,9 @@ wait "$environments"
 install env --no-index "$work"/wheel/*.whl
 install env --no-index --target "$work/site" "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
-cp "$package/../host/src/manual/options.md" "$work/tests"
+cp "$package"/../{README.md,docs/getting-started.md,host/src/manual/options.md} "$work/tests"
 cd "$work"
+step "$package/reference.sh" "$work/reference"
 # Side by side, since each keeps one core busy.
 if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
 others=$! failed=0

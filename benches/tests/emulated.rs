@@ -87,6 +87,7 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
 /// If a call may select any of the ties, all threads of a block list a few. So the first thread takes no
 /// longer than it does for normal keys.
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn equal_keys_do_not_delay_the_first_thread() {
     let cycles = |shape, distribution| -> f64 {
         let text = benchmark(&["--stage-clock", "--distribution", distribution, shape]);

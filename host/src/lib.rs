@@ -41,7 +41,7 @@
 //! | --- | --- | --- | --- |
 //! | `gpu` | yes | the GPU engine with its device code, [`Gpu`], [`gpu`] | [`Env::best_available`] is the CPU engine |
 //! | `rayon` | yes | several threads for the CPU engine | the calling thread does the work |
-//! | `precompiled` | no | the CPU engine for all key types, compiled once with this crate | each crate that calls it compiles it, for its own key types |
+//! | `precompiled` | no | the CPU engine for all key types, compiled once with this crate | each crate that calls it compiles it, for its own key types and at its own optimisation level |
 //! | `ndarray` | no | arrays of the crate ndarray as segments | |
 //! | `serde` | no | a [`Plan`] can be serialized, a contract also deserialized | |
 //! | `nccl` | no | [`sharded`] calls through NCCL: `sharded::Nccl` | [`sharded`] connects threads, and GPUs through host memory |
