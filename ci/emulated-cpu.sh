@@ -52,7 +52,7 @@ END
     echo continue | TERM=xterm timeout --signal KILL 30m bochs -q -f bochsrc >bochs.log 2>&1 || true
     grep -v '^\[' console.log
     grep -q '^instruction sets: .*Avx512' console.log || { echo "AVX-512 was not used; the logs are in $work" >&2; return 1; }
-    [[ $(grep -c '^test result: ok' console.log) == 2 ]]
+    [[ $(grep -c '^test result: ok' console.log) == $(wc -w <<<"$programs") ]]
 }
 
 case ${1:-}:$# in

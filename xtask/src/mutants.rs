@@ -62,7 +62,7 @@ const SUITES: &[Suite] = &[
             "host/src/gpu/sort.rs",
             "host/src/plan/*.rs",
         ],
-        tests: &["--lib", "--features=serde"],
+        tests: &["--lib", "--test", "calls", "--features=serde"],
     },
 ];
 

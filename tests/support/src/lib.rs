@@ -28,7 +28,7 @@ pub mod worked_example;
 // The Rust code of README and of the pages in `docs/` runs from here, since the package `cluster-topk` does
 // not contain them.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../../README.md")]
 struct Readme;
 
 #[cfg(doctest)]

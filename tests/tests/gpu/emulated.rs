@@ -57,7 +57,7 @@ const LONG: &[&str] = &[
     "work::",
 ];
 
-/// Of each kind among these, one that is short.
+/// Some of these that are short, so that each kind of test runs without `--ignored`.
 const SAMPLES_OF_LONG: &[&str] = &[
     "fuzz::ascending_on_GB10",
     "fuzz::on_L4",

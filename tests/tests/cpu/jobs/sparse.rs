@@ -52,7 +52,7 @@ fn keep_many<K: TestKey>(seeds: impl Iterator<Item = u64>) {
 
 fn rows_that_keep_many_keys_are_those_of_a_sort(portion: Portion) {
     keep_many::<f32>(portion.of(0..16));
-    keep_many::<bf16>(portion.of(16..24));
+    keep_many::<bf16>(portion.of(13..24));
     keep_many::<i8>(portion.of(24..32));
     keep_many::<i64>(portion.of(32..40));
 }

@@ -87,6 +87,8 @@ fn draws_at_the_edges(gpu: &Gpu) {
         let kept = (-case.on_cpu(|logit| logit).3[0]).exp().round();
         assert_eq!(kept as usize, length / 5 * 4);
     }
+    // The shortest row of 16-bit logits that is drawn from without a sort.
+    draw(gpu, 1, (1, 4097, 4097));
 }
 
 /// The kernels that read whole rows follow starts, a stride and a row map as the selection does.
