@@ -105,6 +105,7 @@ fn equal_keys_do_not_delay_the_first_thread() {
 }
 
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "--fit-only=plain", "bf16,1,17000,10"]);

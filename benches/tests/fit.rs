@@ -132,6 +132,7 @@ fn the_model_is_the_fitted_one() {
 
 /// The search finds a way back from a model that is wrong.
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn a_wrong_model_gets_better() {
     let cases = plain_cases();
     let total = |costs| cases.iter().filter_map(|case| case.regret(costs)).sum::<f64>();
