@@ -14,7 +14,7 @@ use clap::Args;
 use driver::Driver;
 use std::fs;
 use std::path::{Path, PathBuf};
-use tools::{AARCH64, Tools, X86_64};
+use tools::{AARCH64, Platform, Tools, X86_64};
 
 #[derive(Args)]
 pub(crate) struct Release {
@@ -33,33 +33,26 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
     check_versions()?;
     let tools = Tools::install(std::path::absolute(&arguments.work)?, &arguments.toolchain)?;
     let scratch = Scratch::new()?;
-    let made = scratch.join("made");
-    fs::create_dir(&made)?;
+    let sources = scratch.join("sources");
+    fs::create_dir(&sources)?;
 
-    // What takes seconds comes first.
+    // The cheaper a step, the earlier it comes.
     println!("=== the files of sources");
-    let crates = crates::package(&tools, &made)?;
-    let source = python::source_package(&tools, &made)?;
+    let crates = crates::package(&tools, &sources)?;
+    let source = python::source_package(&tools, &sources)?;
     let unpacked = crates.iter().map(|file| unpack_and_check(file, &scratch)).collect::<Result<Vec<_>>>()?;
     unpack_and_check(&source, &scratch)?;
     let mut files = crates;
 
-    let drivers = [Driver::build(&tools, &X86_64)?, Driver::build(&tools, &AARCH64)?];
-    for (platform, driver) in [X86_64, AARCH64].iter().zip(&drivers) {
-        println!("=== the wheel for {}", platform.arch);
-        let wheel = python::wheel(&tools, platform, &made)?;
-        let contents = scratch.unpack(&wheel)?;
-        readme::check(&contents)?;
-        glibc::check(&contents)?;
-        python::try_wheel(&tools, platform, &wheel, driver, &scratch)?;
-        files.push(wheel);
-    }
-    let [native_driver, _] = &drivers;
-    println!("=== the source package");
-    python::try_source_package(&tools, &source, native_driver, &scratch)?;
-    files.push(source);
+    let driver = Driver::build(&tools, &X86_64)?;
     println!("=== the crates");
-    crates::try_them(&tools, &unpacked, native_driver, &scratch)?;
+    crates::try_them(&tools, &unpacked, &driver, &scratch)?;
+    println!("=== the source package");
+    python::try_source_package(&tools, &source, &driver, &scratch)?;
+    files.push(source);
+    files.push(checked_wheel(&tools, &X86_64, &driver, &scratch)?);
+    let driver = Driver::build(&tools, &AARCH64)?;
+    files.push(checked_wheel(&tools, &AARCH64, &driver, &scratch)?);
 
     println!("=== all have passed");
     deliver(&files, &arguments.out)?;
@@ -85,6 +78,17 @@ fn unpack_and_check(file: &Path, scratch: &Scratch) -> Result<PathBuf> {
     package::check_licences(&folder)?;
     readme::check(&folder)?;
     Ok(folder)
+}
+
+/// Builds the wheel for `platform`, and gives its file once it has passed.
+fn checked_wheel(tools: &Tools, platform: &Platform, driver: &Driver, scratch: &Scratch) -> Result<PathBuf> {
+    println!("=== the wheel for {}", platform.arch);
+    let wheel = python::wheel(tools, platform, &scratch.join("wheels"))?;
+    let contents = scratch.unpack(&wheel)?;
+    readme::check(&contents)?;
+    glibc::check(&contents)?;
+    python::try_wheel(tools, platform, &wheel, driver, scratch)?;
+    Ok(wheel)
 }
 
 /// Puts `files` into `out`. Earlier ones go, since a pattern would upload them too.

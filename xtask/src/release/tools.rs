@@ -131,7 +131,8 @@ impl Tools {
             let mut create = Command::new("micromamba");
             create.args(["create", "--yes", "--quiet", "--no-pyc", "--channel", "conda-forge"]);
             create.args(["--platform", platform.conda, "--prefix"]).arg(&prefix);
-            create.arg(format!("python={OLDEST_PYTHON}"));
+            // NumPy needs the second, and the machine's own is built for a newer glibc.
+            create.arg(format!("python={OLDEST_PYTHON}")).arg("libstdcxx");
             process::run(create.arg(format!("sysroot_{}={}", platform.conda, glibc::OLDEST)))?;
         }
         let loader = glibc.join(platform.loader);
@@ -143,7 +144,7 @@ impl Tools {
             }
             None => Command::new(loader),
         };
-        let path = env::join_paths([&glibc, libraries])?;
+        let path = env::join_paths([&glibc, &prefix.join("lib"), libraries])?;
         command.arg("--library-path").arg(path).arg(python);
         Ok(command)
     }
