@@ -79,7 +79,7 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
 }
 
 /// The rows without a page table name the launches of the published run of the set `indexer`, as far as
-/// today's kernels have their paths.
+/// the present kernels have their paths.
 #[test]
 fn the_launches_of_the_indexer_are_estimated_within_a_fifth() {
     let rows = measurements();

@@ -34,6 +34,8 @@ pub(super) fn try_them(
     scratch.copy_program("ci/release")?;
     let target = tools.work.join("crates");
     let mut cargo = package::cargo(&tools.toolchain);
+    // This cargo has set it from `.cargo/config.toml`, which the crates' users lack.
+    cargo.env_remove("CUDARC_CUDA_VERSION");
     for (name, folder) in PACKAGES.into_iter().chain([CANDLE]).zip(unpacked) {
         cargo.args(package::patch(name, folder));
     }

@@ -57,7 +57,8 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
     println!("=== all have passed");
     deliver(&files, &arguments.out)?;
     package::print_publication(&arguments.toolchain);
-    println!("  maturin upload {0}/*.whl {0}/*.tar.gz", arguments.out.display());
+    let maturin = tools.work.join("tools/bin/maturin");
+    println!("  {0} upload {1}/*.whl {1}/*.tar.gz", maturin.display(), arguments.out.display());
     Ok(())
 }
 
