@@ -6,7 +6,7 @@ use super::ptx::Ptx;
 use super::source_hash::{hash_of, source_hash};
 use super::target::{TARGETS, Target};
 use super::toolchain::Toolchain;
-use super::{ptx, rust_src};
+use super::{fixed_version, ptx, rust_src};
 use crate::process;
 use crate::workspace;
 use anyhow::{Context, Result, bail};
@@ -43,7 +43,9 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     }
 
     let library = rust_src::find(&toolchain)?;
-    let compiled = each_target(|target| Ok((target, compile(&toolchain, &library, target, features)?)))?;
+    let sources = fixed_version::copy()?;
+    let compiled =
+        each_target(|target| Ok((target, compile(&toolchain, &library, &sources, target, features)?)))?;
 
     Manifest::remove()?;
     let mut modules = Vec::new();
@@ -67,13 +69,20 @@ fn each_target<T: Send>(work: impl Fn(&'static Target) -> Result<T> + Sync) -> R
         .collect()
 }
 
-/// Compiles the device crate for `target`; the PTX of all kernels.
-fn compile(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&str]) -> Result<String> {
+/// Compiles the device crate of the workspace `sources` for `target`; the PTX of all kernels.
+fn compile(
+    toolchain: &Toolchain,
+    library: &Path,
+    sources: &Path,
+    target: &Target,
+    features: &[&str],
+) -> Result<String> {
     let started = Instant::now();
     let mut cargo = cargo(toolchain, library, target, features, "rustc");
     let assembly = target_dir(target).join(format!("{}.ptx", target.name));
     process::run(
         cargo
+            .current_dir(sources)
             .args(["--lib", "--features", "entry-points", "--crate-type", "cdylib", "--"])
             .arg(format!("--emit=asm={}", assembly.display()))
             .args(optimisations(target)),

@@ -12,6 +12,7 @@ mod cuda_tools;
 mod debian;
 mod expected;
 mod faults;
+mod fixed_version;
 mod form;
 mod job;
 #[path = "../../../host/src/gpu/driver/kernel_text.rs"]
