@@ -7,6 +7,7 @@ use super::harness::{Outcome, Tests};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_tests::generators::normal;
 
 const ROWS: usize = 3;
 
