@@ -29,7 +29,8 @@ def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
     x, wanted = kind.put(X), expected(X, K)
     untuned = planned(x, K)
     assert "serving_32_t512" not in untuned
-    with emulated.stream(), tuning(file) as reports:
+    # On a busy machine the usual time would end before the last launch, and a later block would go on.
+    with emulated.stream(), tuning(file, seconds=250) as reports:
         for k in (K, K - 1, 0):
             assert_same(kind, topk(x, k), expected(X, k))
         topk(X, 5)

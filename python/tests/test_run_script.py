@@ -10,10 +10,12 @@ TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
 NOT_FOR_A_GPU = (
     "emulated",
     "main",
+    "manual",
     "numpy",
     "layers",
     "released",
     "run_script",
+    "signatures",
     "stored",
     "torch_cuda_adapters",
     *TUNING,

@@ -24,7 +24,7 @@ pub(super) fn package(tools: &Tools, out: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Builds `ci/release` with the `unpacked` files of [`package`], and runs it.
+/// Builds `ci/release` with the `unpacked` files of [`package()`], and runs it.
 pub(super) fn try_them(
     tools: &Tools,
     unpacked: &[PathBuf],
