@@ -11,7 +11,7 @@ use crate::cpu::ranks::{BLOCK, Ranks};
 use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
-use crate::key::{Key, KeyType, Ranked};
+use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 
 const GROUPS: usize = 32;
@@ -30,8 +30,8 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     rules: Rules,
     sink: &mut RowSink<'_, '_, K>,
 ) -> bool {
-    // LLVM 22.1 never finishes selecting the instructions for this instance.
-    if const { cfg!(target_arch = "aarch64") && matches!(K::TYPE, KeyType::F64) } {
+    // LLVM 22.1 never finishes selecting the instructions for these instances.
+    if const { cfg!(target_arch = "aarch64") && size_of::<K>() == 8 } {
         return false;
     }
     k <= MOST_ITEMS
