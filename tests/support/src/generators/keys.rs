@@ -111,11 +111,16 @@ pub fn keys<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: us
     K::keys(rng, distribution, n)
 }
 
-/// Normally distributed keys (Irwin–Hall of twelve, which is plenty here).
+/// A normally distributed number (Irwin–Hall of twelve, which is plenty here).
+pub fn standard_normal(rng: &mut ChaCha12Rng) -> f32 {
+    (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0
+}
+
+/// Normally distributed keys.
 #[must_use]
 pub fn normal(seed: u64, n: usize) -> Vec<f32> {
     let rng = &mut super::rng(seed);
-    (0..n).map(|_| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0).collect()
+    (0..n).map(|_| standard_normal(rng)).collect()
 }
 
 pub(crate) fn generate<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {

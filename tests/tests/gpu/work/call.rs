@@ -7,8 +7,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
 use cluster_topk_abi::plan::{Family, ServingMode};
-use cluster_topk_tests::generators::rng;
-use rand::RngExt;
+use cluster_topk_tests::generators::{rng, standard_normal};
 use std::sync::Arc;
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -35,7 +34,7 @@ impl Call<'_> {
     pub(super) fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
         let Self { rows, pitch, k, length, options, forced, mode } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
-        let mut normal = || (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
+        let mut normal = || standard_normal(rng);
         let mut host = vec![0.0; rows * pitch];
         host.chunks_mut(pitch).for_each(|row| (0..len).for_each(|index| row[index] = key(index, normal())));
         let (keys, lengths) =
@@ -111,6 +110,6 @@ impl Call<'_> {
 
 pub(super) fn logits(stream: &Arc<CudaStream>, count: usize) -> CudaSlice<f32> {
     let rng = &mut rng(3);
-    let normal = |_| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
+    let normal = |_| standard_normal(rng);
     stream.clone_htod(&Vec::from_iter((0..count).map(normal))).unwrap()
 }
