@@ -130,3 +130,18 @@ pub(crate) fn check_segments<K: TestKey>(
     extra::check_raw_indices(request, layout, out, &selected)?;
     Ok(selected)
 }
+
+/// Checks a call that a test has made itself: `indices` are distinct, and no other key of `row` is larger
+/// than theirs.
+///
+/// # Panics
+///
+/// If that is not so.
+pub fn assert_are_best(row: &[f32], indices: &[u32]) {
+    let mut is_selected = vec![false; row.len()];
+    for &index in indices {
+        assert!(!std::mem::replace(&mut is_selected[index as usize], true), "{index} is there twice");
+    }
+    let worst = indices.iter().map(|&index| row[index as usize]).min_by(f32::total_cmp).unwrap();
+    assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || key <= worst));
+}

@@ -16,22 +16,40 @@ fn keys_and_items<K: TestKey>(case: &Case<K>, layout: &Layout, segment: usize) -
     (keys, items)
 }
 
-/// The bits of rows with one element between them, which holds 9: what `kept` makes of each item, or else of
-/// each key what `dropped` does.
-#[must_use]
-pub fn sparse<K: TestKey>(case: &Case<K>, kept: fn(u64) -> u64, dropped: fn(u64) -> u64) -> Vec<u64> {
-    let layout = case.layout();
-    let mut rows = Vec::new();
-    for segment in 0..layout.segments.len() {
-        let (keys, items) = keys_and_items(case, &layout, segment);
-        let mut row: Vec<u64> = keys.iter().map(|key| dropped(key.bits())).collect();
-        for index in items {
-            row[index] = kept(keys[index].bits());
+/// The bits of a case's rows, with one element between them, which holds 9.
+#[derive(Debug, Default)]
+pub struct Rows {
+    /// All keys.
+    pub dense: Vec<u64>,
+    /// The keys of the items, and 0 for the others.
+    pub sparse: Vec<u64>,
+    /// 1 for the items, and 0 for the others.
+    pub flags: Vec<u64>,
+}
+
+impl Rows {
+    /// Those of `case`.
+    #[must_use]
+    pub fn of<K: TestKey>(case: &Case<K>) -> Self {
+        let layout = case.layout();
+        let mut rows = Self::default();
+        for segment in 0..layout.segments.len() {
+            let (keys, items) = keys_and_items(case, &layout, segment);
+            rows.push(keys.iter().map(|key| key.bits()).collect(), &items);
         }
-        rows.extend(row);
-        rows.push(9);
+        rows
     }
-    rows
+
+    fn push(&mut self, dense: Vec<u64>, items: &[usize]) {
+        let (mut sparse, mut flags) = (vec![0; dense.len()], vec![0; dense.len()]);
+        for &index in items {
+            (sparse[index], flags[index]) = (dense[index], 1);
+        }
+        for (rows, row) in [(&mut self.dense, dense), (&mut self.sparse, sparse), (&mut self.flags, flags)] {
+            rows.extend(row);
+            rows.push(9);
+        }
+    }
 }
 
 /// The bits of the packed keys, their indices, and the offsets. A 9 follows each.
@@ -60,7 +78,7 @@ macro_rules! check_sparse_jobs {
         use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
         use cluster_topk::{Direction, Env, Mask, Segments, select};
         use $crate::request::{Form, Number};
-        use $crate::sparse::{packed, sparse};
+        use $crate::sparse::{Rows, packed};
 
         let case = $case;
         let request = &case.request;
@@ -108,19 +126,19 @@ macro_rules! check_sparse_jobs {
                         .pitch(row * request.stride)
                         .element_stride(request.stride)
                 };
-                let dense = sparse(case, |key| key, |key| key);
+                let expected = Rows::of(case);
                 let mut out = $upload(&vec![nine; count * pitch][..]);
-                let mut in_place = $upload(&Vec::from_iter(dense.into_iter().map(<$K>::from_bits64))[..]);
+                let mut in_place =
+                    $upload(&Vec::from_iter(expected.dense.into_iter().map(<$K>::from_bits64))[..]);
                 let mut flags = $upload(&vec![9u8; count * pitch][..]);
                 run!(sparsify(direction, rows(), k(), &mut out).output_pitch(pitch));
                 run!(sparsify_in_place(direction, &mut in_place, [count, row], k()).output_pitch(pitch));
                 run!(flag_best(direction, rows(), k(), &mut flags).output_pitch(pitch));
 
-                let expected = sparse(case, |key| key, |_| 0);
-                assert_eq!(bits($download(&out)), expected, "{case:?}");
-                assert_eq!(bits($download(&in_place)), expected, "in place: {case:?}");
+                assert_eq!(bits($download(&out)), expected.sparse, "{case:?}");
+                assert_eq!(bits($download(&in_place)), expected.sparse, "in place: {case:?}");
                 let flags = Vec::from_iter($download(&flags).into_iter().map(u64::from));
-                assert_eq!(flags, sparse(case, |_| 1, |_| 0), "{case:?}");
+                assert_eq!(flags, expected.flags, "{case:?}");
             }
             Form::Ragged { offsets, max_length, .. } => {
                 let offsets = $upload(&narrow(offsets)[..]);

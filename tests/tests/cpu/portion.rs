@@ -10,7 +10,7 @@ pub(crate) enum Portion {
 }
 
 impl Portion {
-    /// Tests choose shapes by remainders of a seed. None divides by this, so the sample meets all remainders.
+    /// Tests choose shapes by remainders of a seed. This divides no modulus, so it favours no remainder.
     const EVERY: u64 = 13;
 
     /// Those of `seeds` that belong to this portion.

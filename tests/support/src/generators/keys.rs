@@ -116,6 +116,11 @@ pub fn standard_normal(rng: &mut ChaCha12Rng) -> f32 {
     (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0
 }
 
+/// A normally distributed number with the right tails (Box–Muller), for rows of which `k` is a small part.
+pub fn exact_normal(rng: &mut ChaCha12Rng) -> f32 {
+    (-2.0 * (1.0 - rng.random::<f32>()).ln()).sqrt() * rng.random_range(0.0..std::f32::consts::TAU).cos()
+}
+
 /// Normally distributed keys.
 #[must_use]
 pub fn normal(seed: u64, n: usize) -> Vec<f32> {

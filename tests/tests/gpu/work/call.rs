@@ -8,6 +8,7 @@ use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{rng, standard_normal};
+use cluster_topk_tests::oracle::largest;
 use std::sync::Arc;
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -91,14 +92,8 @@ impl Call<'_> {
             let mut indices = indices[..k.min(len)].to_vec();
             indices.sort_unstable();
             indices.dedup();
-            let [found, all] =
-                [indices.iter().map(|&index| row[index as usize]).collect(), row[..len].to_vec()].map(
-                    |mut keys: Vec<f32>| {
-                        keys.sort_by(|one, other| other.total_cmp(one));
-                        keys
-                    },
-                );
-            assert_eq!(found, all[..k.min(len)], "{self:?}");
+            let found = Vec::from_iter(indices.iter().map(|&index| row[index as usize]));
+            assert_eq!(largest(&found, k), largest(&row[..len], k), "{self:?}");
         }
         Work { workspace: bytes, ..work }
     }

@@ -6,8 +6,8 @@ use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Key, NanOrder, PageTable};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::generators::rng;
-use rand::RngExt;
+use cluster_topk_tests::check::assert_are_best;
+use cluster_topk_tests::generators::{exact_normal, rng};
 
 const PAGE: usize = 64;
 
@@ -41,13 +41,9 @@ impl<'a> Indexer<'a> {
         let stream = &stream();
         let rng = &mut rng(3);
         let rows = lengths.len();
-        let mut normal = || {
-            (-2.0 * (1.0 - rng.random::<f32>()).ln()).sqrt()
-                * rng.random_range(0.0..std::f32::consts::TAU).cos()
-        };
         let mut scores = vec![key_of(0, 0.0); rows * pitch];
         for (row, &len) in scores.chunks_mut(pitch).zip(lengths) {
-            (0..len).for_each(|index| row[index] = key_of(index, normal()));
+            (0..len).for_each(|index| row[index] = key_of(index, exact_normal(rng)));
         }
         let pages = pitch / PAGE;
         let keys = stream.clone_htod(&scores).unwrap();
@@ -73,13 +69,4 @@ impl<'a> Indexer<'a> {
         }
         work
     }
-}
-
-pub(crate) fn assert_are_best(row: &[f32], indices: &[u32]) {
-    let mut is_selected = vec![false; row.len()];
-    for &index in indices {
-        assert!(!std::mem::replace(&mut is_selected[index as usize], true), "{index} is there twice");
-    }
-    let worst = indices.iter().map(|&index| row[index as usize]).min_by(f32::total_cmp).unwrap();
-    assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || key <= worst));
 }
