@@ -60,17 +60,22 @@ pub(crate) fn is_current() -> Result<bool> {
     Ok(Statement::read().is_some_and(|statement| statement.source_hash == hash))
 }
 
-/// The compressed modules by file name.
-fn compressed(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
-    let modules = manifest.modules.par_iter();
-    let compress = |module: &super::manifest::Module| {
+/// The modules by file name, as they are stored, but not yet compressed.
+fn texts(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
+    let text = |module: &super::manifest::Module| {
         let ptx =
             fs::read_to_string(module.path()).with_context(|| format!("no {}", module.path().display()))?;
         let stored = numbering::relative(&ptx);
         ensure!(numbering::absolute(&stored) == ptx, "{} has a name that cannot be stored", module.name);
-        Ok((format!("{}.zst", module.name), zstd::bulk::compress(stored.as_bytes(), LEVEL)?))
+        Ok((format!("{}.zst", module.name), stored.into_bytes()))
     };
-    modules.map(compress).collect()
+    manifest.modules.par_iter().map(text).collect()
+}
+
+/// The compressed modules by file name.
+fn compressed(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
+    let compress = |(name, text): (String, Vec<u8>)| Ok((name, zstd::bulk::compress(&text, LEVEL)?));
+    texts(manifest)?.into_par_iter().map(compress).collect()
 }
 
 /// The modules that lie there, by file name.
@@ -81,6 +86,15 @@ fn stored() -> Result<BTreeMap<String, Vec<u8>>> {
         Ok((file.file_name().to_string_lossy().into_owned(), fs::read(file.path())?))
     };
     files.map(read).collect()
+}
+
+/// The same, unpacked. That takes far less time than to compress what they are compared with.
+fn stored_texts() -> Result<BTreeMap<String, Vec<u8>>> {
+    let unpack = |(name, bytes): (String, Vec<u8>)| {
+        let text = zstd::decode_all(&bytes[..]).with_context(|| format!("cannot unpack {name}"))?;
+        Ok((name, text))
+    };
+    stored()?.into_iter().map(unpack).collect()
 }
 
 /// Replaces the modules by those just compiled, if they differ.
@@ -121,6 +135,6 @@ pub(crate) fn fault(manifest: &Manifest) -> Result<Option<String>> {
         );
         return Ok(None);
     }
-    let same = statement == Statement::of(manifest)? && stored()? == compressed(manifest)?;
+    let same = statement == Statement::of(manifest)? && stored_texts()? == texts(manifest)?;
     Ok((!same).then(|| format!("these sources compile to other modules; {REMEDY}")))
 }

@@ -55,13 +55,14 @@ impl<'a> Ptx<'a> {
 
     /// A module of the entry points named, each with its launch bounds, and all that they refer to.
     pub(crate) fn module(&self, bounds: &[(&str, String)]) -> Result<String> {
+        let names: BTreeSet<&str> = self.items.iter().map(|item| item.name).collect();
         let mut needed: BTreeSet<&str> = BTreeSet::new();
         let mut new: Vec<&str> = bounds.iter().map(|(name, _)| *name).collect();
         while let Some(name) = new.pop() {
             if needed.insert(name) {
                 let texts = self.items.iter().filter(|item| item.name == name).map(|item| item.text);
                 let words = texts.flat_map(|text| text.split(|c| !is_word(c)));
-                new.extend(words.filter(|word| self.items.iter().any(|item| item.name == *word)));
+                new.extend(words.filter(|word| !word.is_empty() && names.contains(word)));
             }
         }
         let mut module = self.header.to_owned();
