@@ -5,6 +5,7 @@ use crate::passed::Record;
 use crate::{plan, plot, process, tables, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -59,7 +60,7 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     }
     if let Ok(table) = fs::read_to_string(unpacked.join(TUNING)) {
         ensure!(table.contains("H200"), "{TUNING} is not from an H200");
-        fs::write(workspace::root().join("host/tuning/h200.json"), table)?;
+        fs::write(workspace::root().join("host/tuning/h200.json"), decided_entries(&table)?)?;
     }
     // One does not depend on the other.
     let documented = document(&unpacked, &parts);
@@ -73,6 +74,17 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
         plan::run(&plan::Command::Fit)?;
     }
     documented
+}
+
+/// A table of the tuner without the classes in which it ran out of time before it found a winner. An entry
+/// that ships counts as finished, so these would keep users from tuning their classes.
+fn decided_entries(table: &str) -> Result<String> {
+    let table: Value = serde_json::from_str(table)?;
+    let entries = table["entries"].as_array().with_context(|| format!("{TUNING} has no entries"))?;
+    let is_decided =
+        |entry: &&Value| !entry["variant"].is_null() || entry["untried"].as_array().is_none_or(Vec::is_empty);
+    let lines = Vec::from_iter(entries.iter().filter(is_decided).map(|entry| format!("\n  {entry}")));
+    Ok(format!("{{\"version\": {}, \"entries\": [{}\n]}}\n", table["version"], lines.join(",")))
 }
 
 /// The measurements of the cost model after a run that may have been cut. It replaces all launches of each
@@ -144,7 +156,19 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::merged;
+    use super::{decided_entries, merged};
+
+    #[test]
+    fn an_unfinished_class_ships_only_with_a_winner() {
+        let [finished, unfinished, won] = [
+            r#"{"variant":null}"#,
+            r#"{"untried":["a"],"variant":null}"#,
+            r#"{"untried":["a"],"variant":"b"}"#,
+        ];
+        let table = format!(r#"{{"version": 2, "entries": [{finished}, {unfinished}, {won}]}}"#);
+        let expected = format!("{{\"version\": 2, \"entries\": [\n  {finished},\n  {won}\n]}}\n");
+        assert_eq!(decided_entries(&table).unwrap(), expected);
+    }
 
     #[test]
     fn a_run_replaces_the_calls_that_it_has_and_no_others() {
