@@ -6,7 +6,7 @@ from ._options import Options
 
 # With the options of `select` that give each. Without any the call is not sorted.
 ORDERS: dict[str, Options] = {"any": {}, "ascending": {"order": "sorted_by_index"}}
-DEFAULT_ORDER = "any"
+DEFAULT_ORDER = "ascending"
 
 
 def named_order() -> str | None:

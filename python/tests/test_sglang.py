@@ -220,7 +220,7 @@ def test_qwen_decodes_on_the_usual_path_also_by_the_function_of_its_prefills(mon
 
 @pytest.fixture
 def deterministic_server(monkeypatch):
-    ask_for_order(monkeypatch, "")
+    ask_for_order(monkeypatch, "any")
     with runtime_context.get_context().override_server_args(enable_deterministic_inference=True):
         yield
 

@@ -48,7 +48,6 @@ from vllm.v1.worker.gpu import model_runner
 from vllm.v1.worker.gpu.sample import states
 
 from cluster_topk import select
-from cluster_topk._indexer_orders import DEFAULT_ORDER
 from cluster_topk.integrations import _filter, _indexer, _log, _order
 
 pytestmark = pytest.mark.only("torch")
@@ -284,7 +283,7 @@ def test_the_log_says_what_does_not_repeat(monkeypatch, operators):
     assert "their order may change" in of_any
     ignored, default = said("ascendng")
     assert ignored == "CLUSTER_TOPK_ORDER is 'ascendng', and is ignored: it must be any or ascending"
-    assert (default.startswith("by default, "), _order.order()) == (True, DEFAULT_ORDER)
+    assert (default.startswith("by default, "), _order.order()) == (True, "ascending")
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
     assert said("ascending")[1] == f"with CLUSTER_TOPK_CHECK the server gets the original's result{MAY_NOT_REPEAT}"
 
