@@ -81,8 +81,12 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
 fn decided_entries(table: &str) -> Result<String> {
     let table: Value = serde_json::from_str(table)?;
     let entries = table["entries"].as_array().with_context(|| format!("{TUNING} has no entries"))?;
-    let is_decided =
-        |entry: &&Value| !entry["variant"].is_null() || entry["untried"].as_array().is_none_or(Vec::is_empty);
+    let is_decided = |entry: &&Value| {
+        let (variant, untried) =
+            (&entry["variant"], entry["untried"].as_array().map_or(&[][..], Vec::as_slice));
+        // A variant that is also untried has won with one kind of lengths, and was not reached with the next.
+        untried.is_empty() || !variant.is_null() && !untried.contains(variant)
+    };
     let lines = Vec::from_iter(entries.iter().filter(is_decided).map(|entry| format!("\n  {entry}")));
     Ok(format!("{{\"version\": {}, \"entries\": [{}\n]}}\n", table["version"], lines.join(",")))
 }
@@ -165,7 +169,9 @@ mod tests {
             r#"{"untried":["a"],"variant":null}"#,
             r#"{"untried":["a"],"variant":"b"}"#,
         ];
-        let table = format!(r#"{{"version": 2, "entries": [{finished}, {unfinished}, {won}]}}"#);
+        let unconfirmed = r#"{"untried":["b"],"variant":"b"}"#;
+        let table =
+            format!(r#"{{"version": 2, "entries": [{finished}, {unfinished}, {won}, {unconfirmed}]}}"#);
         let expected = format!("{{\"version\": 2, \"entries\": [\n  {finished},\n  {won}\n]}}\n");
         assert_eq!(decided_entries(&table).unwrap(), expected);
     }
