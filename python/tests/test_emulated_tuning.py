@@ -210,10 +210,11 @@ def test_the_ascending_order_is_tuned_apart_and_no_class_twice(file, monkeypatch
         return [FOLLOWED in planned(x, K, **shared, order=order) for order in ("unsorted", "sorted_by_index")]
 
     command = ["tune", str(file), "--indexer", "50,208", "--batches", "2,2", "--form", "plain", "--exact", *HURRIED]
-    monkeypatch.setenv("CLUSTER_TOPK_ORDER", "ascending")
+    monkeypatch.delenv("CLUSTER_TOPK_ORDER", raising=False)
     assert (main(command), verdicts()) == (0, [False, True])
     assert re.findall(r"plain +(full|is in the class)", capsys.readouterr().out) == ["full", "is in the class"]
-    assert (main([*command, "--order", "any"]), verdicts()) == (0, [True, True])
+    monkeypatch.setenv("CLUSTER_TOPK_ORDER", "any")
+    assert (main(command), verdicts()) == (0, [True, True])
     monkeypatch.setenv("CLUSTER_TOPK_ORDER", "ascendng")
     with pytest.raises(SystemExit, match="2"):
         main(command)

@@ -269,7 +269,9 @@ def test_the_check_finds_a_wrong_slot(module, monkeypatch):
     assert complaints(lines)[0].startswith("topk_transform_paged_v2 differs in 1 of 4 rows. Row 2 has")
 
 
-def test_a_decode_call_takes_the_usual_path(monkeypatch):
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_a_decode_call_takes_the_usual_path(monkeypatch, order):
+    monkeypatch.setattr(_order, "_chosen", order)
     # The last row ends within a vector, and the table is the front of a wider and longer one.
     x, lengths, out = scores(2, 8190, 8192), ints(8190, 5000), torch.empty(2, 2048).int()
     table = torch.randperm(600).int().view(3, 200)[:, :128]

@@ -10,7 +10,7 @@ import torch
 from adapters import as_sets, by_expert, complaints, ints, logged, scores
 from torch.testing import assert_close
 
-from cluster_topk.integrations import _draw, _filter, _replacement, sglang, vllm
+from cluster_topk.integrations import _draw, _filter, _order, _replacement, sglang, vllm
 
 pytestmark = pytest.mark.only("torch-cuda")
 K = 16
@@ -38,7 +38,9 @@ def test_a_graph_of_vllms_decode_serves_longer_rows(kind):
     assert as_sets(out.cpu()) == best_places(x, longer).tolist()
 
 
-def test_sglangs_pages_on_another_stream(kind):
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_sglangs_pages_on_another_stream(kind, monkeypatch, order):
+    monkeypatch.setattr(_order, "_chosen", order)
     x, lengths, table = scores(2, 256), ints(250, 9), ints([7, 2, 5, 0], [1, 3, 4, 6])
     with torch.cuda.stream(torch.cuda.Stream()):
         out = torch.empty(2, K, dtype=torch.int32, device="cuda")

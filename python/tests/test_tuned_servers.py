@@ -164,8 +164,8 @@ def untimed_command(file, monkeypatch):
 
 @pytest.mark.parametrize(
     ("k", "compression", "order"),
-    [(2048, 1, "any"), (512, 4, "any"), (512, 4, "ascending")],
-    ids=["DeepSeek-V3.2", "DeepSeek-V4 and Qwen", "ascending"],
+    [(2048, 1, "any"), (512, 4, "any"), (2048, 1, "ascending"), (512, 4, "ascending")],
+    ids=["DeepSeek-V3.2", "DeepSeek-V4 and Qwen", "DeepSeek-V3.2, ascending", "DeepSeek-V4 and Qwen, ascending"],
 )
 def test_the_documented_command_covers_every_call(file, untimed_command, servers, monkeypatch, k, compression, order):
     monkeypatch.setattr(_order, "_chosen", order)

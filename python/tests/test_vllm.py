@@ -297,7 +297,9 @@ def test_compiled_code_writes_ascending_indices(monkeypatch):
 
 
 @pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(8190, 4000), 1), (ints([8190]), 2), (ints([7001], [3]), 3)])
-def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n):
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n, order):
+    monkeypatch.setattr(_order, "_chosen", order)
     x = scores(len(seq_lens) * next_n, 8190, 8192)
     out = torch.empty(len(x), 2176).int()[:, :2048]
     with on_emulated_gpu(monkeypatch) as launches:
