@@ -203,7 +203,8 @@ def test_a_run_of_again_goes_on_from_where_it_was(file, monkeypatch, capsys):
     assert timed("--again", "--seconds", "0")[0] == ["1"]
 
 
-def test_the_ascending_order_is_tuned_apart_and_no_class_twice(file, monkeypatch, capsys):
+@pytest.mark.parametrize(("variable", "flag"), [("any", []), ("ascending", ["--order", "any"])])
+def test_the_ascending_order_is_tuned_apart_and_no_class_twice(file, monkeypatch, capsys, variable, flag):
     def verdicts():
         x, lengths = emulated.empty((2, 208), "float32"), emulated.full((2,), 9, "int32")
         shared = {"values": False, "index_dtype": np.int32, "lengths": lengths}
@@ -213,8 +214,8 @@ def test_the_ascending_order_is_tuned_apart_and_no_class_twice(file, monkeypatch
     monkeypatch.delenv("CLUSTER_TOPK_ORDER", raising=False)
     assert (main(command), verdicts()) == (0, [False, True])
     assert re.findall(r"plain +(full|is in the class)", capsys.readouterr().out) == ["full", "is in the class"]
-    monkeypatch.setenv("CLUSTER_TOPK_ORDER", "any")
-    assert (main(command), verdicts()) == (0, [True, True])
+    monkeypatch.setenv("CLUSTER_TOPK_ORDER", variable)
+    assert (main([*command, *flag]), verdicts()) == (0, [True, True])
     monkeypatch.setenv("CLUSTER_TOPK_ORDER", "ascendng")
     with pytest.raises(SystemExit, match="2"):
         main(command)
