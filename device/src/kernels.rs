@@ -81,7 +81,7 @@ macro_rules! kernels {
     (@is_serving $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
-    (@argument ServingParams, $params:ident, $name:expr) => { (crate::arch::parameter::of_kernel!($name), &$params.usual) };
+    (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::of_kernel!($name) }};
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
     (@key 16) => { u16 };

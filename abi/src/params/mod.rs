@@ -58,7 +58,7 @@ pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
 pub use serving::{Assignment, Handover, Sample, ServingParams, ServingPlan, Start};
 use static_assertions::{assert_impl_all, const_assert_eq};
-pub use usual::{UsualFlags, UsualRows};
+pub use usual::{LongRows, UsualFlags, UsualRows};
 pub use value::ValueKind;
 pub use word_order::WordOrder;
 

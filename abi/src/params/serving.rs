@@ -7,7 +7,7 @@ use crate::policy::ServingMemory;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingParams {
-    /// What its usual path is told.
+    /// What its usual paths are told.
     pub usual: UsualRows,
     /// The call.
     pub call: KernelParams,
@@ -61,7 +61,7 @@ pub enum Assignment {
 pub enum Start {
     /// On the general path.
     General = 0,
-    /// On the usual path if the call has [`UsualRows`]. It loads a row's length, and then its keys.
+    /// On a usual path if the call has [`UsualRows`]. It loads a row's length, and then its keys.
     AfterLength = 1,
     /// The same, but it loads both at once.
     Early = 2,
@@ -126,6 +126,8 @@ impl ServingPlan {
     pub const WARP_LEN: u32 = 1024;
     /// What a warp reads at a time.
     pub const TURN_BYTES: u32 = 2048;
+    /// The shared memory of a warp that streams: two turns.
+    pub const RING_BYTES: u32 = 2 * Self::TURN_BYTES;
     /// The most blocks of a divided launch.
     pub const MAX_BLOCKS: u32 = 1024;
     /// The most blocks of a split row.

@@ -39,6 +39,21 @@ pub fn push_not_less(marks: u32, values: [f32; 4], limit: f32) -> u32 {
     push!("setp.geu.f32", marks, values, limit)
 }
 
+/// Shifts the sign of `value` into `marks`: PTX `shf.l.wrap.b32`.
+#[inline(always)]
+pub fn push_sign(mut marks: u32, value: f32) -> u32 {
+    // SAFETY: an operation on registers.
+    unsafe {
+        asm!(
+            "shf.l.wrap.b32 {0}, {1}, {0}, 1;",
+            inout(reg32) marks,
+            in(reg32) value.to_bits(),
+            options(pure, nomem, nostack, preserves_flags)
+        );
+    }
+    marks
+}
+
 /// The number of the highest bit that is set, or `u32::MAX` if none is: PTX `bfind.u32`.
 #[inline(always)]
 pub fn highest_bit(bits: u32) -> u32 {

@@ -60,6 +60,13 @@ impl<T: Scalar> Global<T> {
         Self { address: self.address(start), len, of: PhantomData }
     }
 
+    /// The same bytes as elements of another width; the address is a multiple of it.
+    #[inline(always)]
+    pub fn cast<U: Scalar>(self) -> Global<U> {
+        let len = self.len.wrapping_mul(T::BYTES.into()) / u64::from(U::BYTES);
+        Global { address: self.address, len, of: PhantomData }
+    }
+
     /// How many elements lie before the first whose address is a multiple of 16; at most 15.
     #[inline(always)]
     pub fn elements_to_align16(self) -> u32 {
@@ -171,22 +178,47 @@ impl Global<u32> {
     /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler
     /// does not move it to where it is used. Any thread.
     #[inline(always)]
-    pub fn load_here_if(self, index: u64, is_wanted: bool, mut otherwise: u32) -> u32 {
+    pub fn load_here_if(self, index: u32, is_wanted: bool, mut otherwise: u32) -> u32 {
         // SAFETY: the promise made with the handle.
         unsafe {
             asm!(
                 "{{",
                 ".reg .pred wanted;",
+                ".reg .b64 address;",
                 "setp.ne.u32 wanted, {}, 0;",
-                "@wanted ld.global.u32 {}, [{}];",
+                "mad.wide.u32 address, {}, 4, {};",
+                "@wanted ld.global.u32 {}, [address];",
                 "}}",
                 in(reg32) u32::from(is_wanted),
+                in(reg32) index,
+                in(reg64) self.address(0),
                 inout(reg32) otherwise,
-                in(reg64) self.address(index),
                 options(readonly, nostack, preserves_flags)
             );
         }
         otherwise
+    }
+
+    /// Sets element `index` if that `is_wanted`, without a branch: PTX `st.global`. Any thread.
+    #[inline(always)]
+    pub fn store_if(self, index: u32, is_wanted: bool, value: u32) {
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            asm!(
+                "{{",
+                ".reg .pred wanted;",
+                ".reg .b64 address;",
+                "setp.ne.u32 wanted, {}, 0;",
+                "mad.wide.u32 address, {}, 4, {};",
+                "@wanted st.global.u32 [address], {};",
+                "}}",
+                in(reg32) u32::from(is_wanted),
+                in(reg32) index,
+                in(reg64) self.address(0),
+                in(reg32) value,
+                options(nostack, preserves_flags)
+            );
+        }
     }
 }
 

@@ -5,15 +5,15 @@
 //! gets a block for each whole share, and these blocks get nothing else. The remaining blocks take the other
 //! rows in turn, forwards and then backwards. So no row waits behind the selection of a split row.
 
+use super::extent::Extent;
 use super::group::Group;
-use super::place::{self, Method};
 use super::{Memory, lane, shared, split, thread_index};
-use crate::arch::parameter::Parameter;
+use crate::arch::float::{multiply_add, reciprocal};
+use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, block, warp};
-use crate::primitives::segment::{derived_size, read};
-use crate::primitives::{block_exclusive_sum, strided};
-use cluster_topk_abi::params::{Assignment, SegmentForm, ServingParams, ServingPlan};
+use crate::primitives::{strided, warp_inclusive_sum};
+use cluster_topk_abi::params::{Assignment, ServingParams, ServingPlan};
 
 /// Ends a list of rows that is not full.
 const END: u32 = u32::MAX;
@@ -35,48 +35,75 @@ impl Reader {
 #[derive(Clone, Copy)]
 pub(super) struct Job {
     pub(super) row: u32,
-    /// The row's length as it is given, if that has been loaded.
-    pub(super) len: u32,
+    /// Unknown unless it has been loaded. If the row is assigned by its length, one thread has done so, and
+    /// all agree about it even if lengths change.
+    pub(super) extent: Extent,
     pub(super) reader: Reader,
 }
 
 impl Job {
-    pub(super) const UNKNOWN_LEN: u32 = u32::MAX;
-    pub(super) const NONE: Self = Self { row: END, len: Self::UNKNOWN_LEN, reader: Reader::ALONE };
-
+    /// That of a block or a cluster that has the row of its own number.
     #[inline(always)]
-    pub(super) fn is_some(self) -> bool {
-        self.row != END
+    pub(super) fn own<const THREADS: u32, const IN_CLUSTER: bool>(extent: Extent) -> Self {
+        let Group { rank, size } = Group::<THREADS, IN_CLUSTER>::whole();
+        let row = Group::<THREADS, IN_CLUSTER>::number();
+        Self { row, extent, reader: Reader { rank, size } }
+    }
+
+    /// The present job of a block whose rows are assigned by length.
+    ///
+    /// # Safety
+    ///
+    /// [`list_jobs`] or [`next_job`] has returned true.
+    #[inline(always)]
+    pub(super) unsafe fn assigned() -> Self {
+        let Vec16([row, start, len, both]) = job_words().load16(0);
+        Self { row, extent: Extent { start, len }, reader: Reader { rank: both >> 16, size: both & 0xffff } }
+    }
+
+    /// Makes it the present job, which is the block's `nth`.
+    ///
+    /// # Safety
+    ///
+    /// One thread calls it, between two barriers.
+    #[inline(always)]
+    unsafe fn store(self, nth: u32) {
+        let Self { row, extent, reader } = self;
+        job_words().store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.size]));
+        job_words().store(NTH, nth);
     }
 }
 
-/// The block's first job in one of its threads, and none in the others. If it has none at all, its method is
-/// [`Method::NOTHING`].
-///
+/// The word behind those of the present job: how many the block has had before. No register is free for it.
+const NTH: u32 = 4;
+
 /// # Safety
 ///
-/// All threads of the block call it together.
+/// In a launch of the serving kernel.
 #[inline(always)]
-pub(super) unsafe fn first_job<const THREADS: u32, const IN_CLUSTER: bool>(
-    parameter: Parameter<ServingParams>,
-) -> Job {
-    if !IN_CLUSTER && parameter.get().plan.assignment != Assignment::Own {
-        return list_rows::<THREADS>(&parameter.get());
-    }
-    let Group { rank, size } = Group::<THREADS, IN_CLUSTER>::whole();
-    let row = if thread_index() == 0 { Group::<THREADS, IN_CLUSTER>::number() } else { END };
-    Job { row, reader: Reader { rank, size }, ..Job::NONE }
+unsafe fn job_words() -> Shared<u32> {
+    shared(Memory::JOB, NTH + 1)
 }
 
-/// Job `nth` of a block whose rows are assigned by length.
+/// Ends the job of a block whose rows are assigned by length, and stores the next. Returns false if there is
+/// none.
 ///
 /// # Safety
 ///
-/// A barrier has followed [`first_job`].
+/// All threads of the block call it together, after [`list_jobs`].
 #[inline(always)]
-pub(super) unsafe fn later_job(nth: u32) -> Job {
+pub(super) unsafe fn next_job(params: &ServingParams) -> bool {
+    let nth = job_words().load(NTH) + 1;
     let row = shared(Memory::ROWS, Memory::MAX_ROWS).load_below(nth, nth, Memory::MAX_ROWS, END);
-    Job { row, ..Job::NONE }
+    if row == END {
+        return false;
+    }
+    block::sync();
+    if thread_index() == 0 {
+        Job { row, extent: Extent::of_any_row(params, row), reader: Reader::ALONE }.store(nth);
+    }
+    block::sync();
+    true
 }
 
 /// The lengths of some rows, added up.
@@ -90,33 +117,27 @@ struct Totals {
 }
 
 impl Totals {
-    /// Those of all threads.
+    /// Those of all lanes.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// They call it together.
     #[inline(always)]
-    unsafe fn of_block<const THREADS: u32>(self) -> Self {
-        let of_warps = shared::<u32>(Memory::SUMS, 4 * THREADS / WARP);
-        let of_warp = |sums: [u32; 3]| sums.map(|sum| warp::reduce_add(warp::ALL, sum));
-        let [units, long_units, short_rows] = of_warp([self.units, self.long_units, self.short_rows]);
-        if lane() == 0 {
-            of_warps.store16(thread_index() / WARP * 4, Vec16([units, long_units, short_rows, 0]));
-        }
-        block::sync();
-        let Vec16([units, long_units, short_rows, _]) =
-            if lane() < THREADS / WARP { of_warps.load16(4 * lane()) } else { Vec16([0; 4]) };
-        let [units, long_units, short_rows] = of_warp([units, long_units, short_rows]);
+    unsafe fn of_warp(self) -> Self {
+        let [units, long_units, short_rows] =
+            [self.units, self.long_units, self.short_rows].map(|sum| warp::reduce_add(warp::ALL, sum));
         Self { units, long_units, short_rows }
     }
 
-    /// The units for which a long row gets a block, if these are the totals of all `rows`.
+    /// The blocks that a long row gets for each of its units, if these are the totals of all `rows`. Floats
+    /// spare three divisions, which every block would wait for.
     #[inline(always)]
-    fn share(self, rows: u32, blocks: u32) -> u32 {
+    fn blocks_of_unit(self, rows: u32, blocks: u32) -> f32 {
         // The lists of the blocks that split nothing must hold all rows but one.
         let kept = self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(Memory::MAX_ROWS));
-        let of_long_rows = self.long_units.div_ceil(blocks.saturating_sub(kept).max(1));
-        of_long_rows.max(self.units.div_ceil(blocks.max(1)))
+        let among_long_rows = blocks.saturating_sub(kept) as f32 * reciprocal(self.long_units as f32);
+        let among_all = blocks as f32 * reciprocal(self.units as f32);
+        if among_all < among_long_rows { among_all } else { among_long_rows }
     }
 }
 
@@ -140,97 +161,202 @@ impl JobCounts {
     }
 }
 
-/// Lists the rows of this block in shared memory. Returns what [`first_job`] does.
-///
-/// # Safety
-///
-/// All threads of the block call it together.
-#[inline(always)]
-unsafe fn list_rows<const THREADS: u32>(params: &ServingParams) -> Job {
-    let plan = &params.plan;
-    let block = thread::block_index();
-    let is_divided = plan.assignment == Assignment::Divided;
-    let list = shared::<u32>(Memory::ROWS, Memory::MAX_ROWS);
-    let claims = shared::<u32>(Memory::CLAIMS, 1);
-    if thread_index() < Memory::MAX_ROWS {
-        list.store(thread_index(), END);
-    }
-    if thread_index() == 0 {
-        claims.store(0, 0);
-        place::set_method(0, Method::NOTHING, Reader::ALONE);
-    }
-    let takes_ticket = is_divided && thread_index() >= THREADS - WARP;
-    let ticket = if takes_ticket { split::take_ticket(params) } else { 0 };
+/// A block's look at the lengths. Each thread takes adjacent rows. Warps without any only pass the barriers,
+/// and leave the schedulers to the others.
+#[derive(Clone, Copy)]
+struct Survey<'p, const THREADS: u32> {
+    params: &'p ServingParams,
+    /// The rows that the block looks at, and how many of them each thread does.
+    first: u32,
+    end: u32,
+    of_thread: u32,
+    /// See [`Totals::blocks_of_unit`]; 0 until that is known, and unless the launch is divided.
+    blocks_of_unit: f32,
+}
 
-    let (first, count) = if is_divided {
-        (thread_index() * plan.rows_at_once, plan.rows_at_once)
-    } else {
-        (block * plan.rows_at_once + thread_index(), (thread_index() < plan.rows_at_once).into())
-    };
-    let rows = || strided(first, (first + count).min(params.call.num_segments), 1);
-    let least_share = const { ServingPlan::LEAST_KEYS_OF_THREAD * THREADS / UNIT };
-    let is_long = |len: u32| len > plan.alone_len && len / UNIT >= 2 * least_share;
-    // Most threads have one row, whose length is loaded once.
-    let mut last = END;
-    let mut last_len = 0;
-    let mut totals = Totals::default();
-    for row in rows() {
-        (last, last_len) = (row, length(params, row));
-        totals.units += last_len / UNIT;
-        totals.long_units += if is_long(last_len) { last_len / UNIT } else { 0 };
-        totals.short_rows += u32::from(!is_long(last_len) && last_len >= plan.least_len);
-    }
-    if takes_ticket {
-        split::choose_tallies(params, ticket);
-    }
-    if is_divided {
-        totals = totals.of_block::<THREADS>();
+impl<'p, const THREADS: u32> Survey<'p, THREADS> {
+    /// The fewest units for each block of a split row.
+    const LEAST_SHARE: u32 = ServingPlan::LEAST_KEYS_OF_THREAD * THREADS / UNIT;
+
+    /// A block of a divided launch looks at all rows, and any other at its own.
+    #[inline(always)]
+    fn of(params: &'p ServingParams) -> Self {
+        let (at_once, rows) = (params.plan.rows_at_once, params.call.num_segments);
+        if params.plan.assignment == Assignment::Divided {
+            return Self { params, first: 0, end: rows, of_thread: at_once, blocks_of_unit: 0.0 };
+        }
+        let first = thread::block_index() * at_once;
+        Self { params, first, end: rows.min(first + at_once), of_thread: 1, blocks_of_unit: 0.0 }
     }
 
-    let length_of = |row| if row == last { last_len } else { length(params, row) };
-    let jobs_of = |len: u32| {
-        let share = || totals.share(params.call.num_segments, thread::blocks()).max(least_share);
-        let parts = if is_divided && is_long(len) { len / UNIT / share() } else { 0 };
-        if len < plan.least_len {
+    #[inline(always)]
+    fn has_rows(&self, warp: u32) -> bool {
+        self.first + warp * WARP * self.of_thread < self.end
+    }
+
+    /// Calls `each` with this thread's rows, and with the slot that has the extent of each, so that it is
+    /// loaded once.
+    #[inline(always)]
+    fn each_slot(&self, mut each: impl FnMut(u32, Shared<u64>)) {
+        let first = self.first + thread::index() * self.of_thread;
+        for row in strided(first, self.end.min(first + self.of_thread), 1) {
+            // SAFETY: the plan has made the slots so many, and no job has begun.
+            each(row, unsafe { Shared::carve(self.params.plan.memory.slots + 8 * (row - self.first), 1) });
+        }
+    }
+
+    /// # Safety
+    ///
+    /// This thread has [loaded the lengths](Self::load_lengths).
+    #[inline(always)]
+    unsafe fn each_row(&self, mut each: impl FnMut(u32, Extent)) {
+        self.each_slot(|row, slot| {
+            let word = slot.load(0);
+            each(row, Extent { start: (word >> 32) as u32, len: word as u32 });
+        });
+    }
+
+    #[inline(always)]
+    fn is_long(&self, len: u32) -> bool {
+        len > self.params.plan.alone_len && len / UNIT >= 2 * Self::LEAST_SHARE
+    }
+
+    /// Loads the extents of this thread's rows, and stores the totals of its warp's.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of a warp with rows call it together, and a barrier follows.
+    #[inline(always)]
+    unsafe fn load_lengths(&self) {
+        let mut totals = Totals::default();
+        self.each_slot(|row, slot| {
+            let Extent { start, len } = Extent::of_any_row(self.params, row);
+            slot.store(0, u64::from(start) << 32 | u64::from(len));
+            totals.units += len / UNIT;
+            totals.long_units += if self.is_long(len) { len / UNIT } else { 0 };
+            totals.short_rows += u32::from(!self.is_long(len) && len >= self.params.plan.least_len);
+        });
+        let Totals { units, long_units, short_rows } = totals.of_warp();
+        if lane() == 0 {
+            let of_warps = shared::<u32>(Memory::SUMS, 4 * WARP);
+            of_warps.store16(thread_index() / WARP * 4, Vec16([units, long_units, short_rows, 0]));
+        }
+    }
+
+    /// Finds how many blocks the long rows get. Returns the jobs of this warp's rows before this thread's,
+    /// and stores those of all.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of a warp with rows call it together, between two barriers.
+    #[inline(always)]
+    unsafe fn count_jobs(&mut self) -> JobCounts {
+        let params = self.params;
+        if params.plan.assignment == Assignment::Divided {
+            let of_warps = shared::<u32>(Memory::SUMS, 4 * WARP);
+            let Vec16([units, long_units, short_rows, _]) =
+                if self.has_rows(lane()) { of_warps.load16(4 * lane()) } else { Vec16([0; 4]) };
+            let totals = Totals { units, long_units, short_rows }.of_warp();
+            self.blocks_of_unit = totals.blocks_of_unit(params.call.num_segments, thread::blocks());
+        }
+        let mut own = 0;
+        self.each_row(|_, extent| own += self.jobs_of(extent.len).0);
+        let through = warp_inclusive_sum(own);
+        if lane() == WARP - 1 {
+            shared::<u32>(Memory::SCRATCH, WARP).store(thread_index() / WARP, through);
+        }
+        JobCounts(through - own)
+    }
+
+    #[inline(always)]
+    fn jobs_of(&self, len: u32) -> JobCounts {
+        let units = len / UNIT;
+        // Rounding errors must not cost a row a block. Together they add less than one.
+        let fair =
+            multiply_add(units as f32, self.blocks_of_unit, 0.5 / ServingPlan::MAX_BLOCKS as f32) as u32;
+        let parts = if self.is_long(len) { fair.min(units / Self::LEAST_SHARE) } else { 0 };
+        if len < self.params.plan.least_len {
             JobCounts::NONE
         } else if parts > 1 {
             JobCounts(parts.min(ServingPlan::MAX_PARTS))
         } else {
             JobCounts::WHOLE_ROW
         }
-    };
-    let of_thread = rows().map(|row| jobs_of(length_of(row)).0).sum();
-    let (before, all) = block_exclusive_sum::<THREADS>(shared(Memory::SCRATCH, WARP), of_thread);
-    let mut before = JobCounts(before);
-    let all = JobCounts(all);
-
-    let mut first_job = Job::NONE;
-    for row in rows() {
-        let len = length_of(row);
-        let jobs = jobs_of(len);
-        let mut reader = Reader::ALONE;
-        // Which of this block's jobs the row is.
-        let nth = if jobs.whole_rows() == 0 {
-            reader = Reader { rank: block.wrapping_sub(before.parts()), size: jobs.parts() };
-            if reader.rank < reader.size { 0 } else { END }
-        } else if is_divided {
-            turn_of(before.whole_rows(), all.parts())
-        } else {
-            before.whole_rows()
-        };
-        if (1..Memory::MAX_ROWS).contains(&nth) {
-            list.store(nth, row);
-        }
-        // Only if lengths change do two threads claim the first job.
-        if nth == 0 && claims.fetch_add(0, 1) == 0 {
-            // This number grows from one split row to the next.
-            let slab = row.min(before.parts() / 2);
-            split::set_slab(slab.min((thread::blocks() / 2).saturating_sub(1)));
-            first_job = Job { row, len, reader };
-        }
-        before.0 += jobs.0;
     }
-    first_job
+
+    /// Lists those of this thread's rows that fall to the block, and stores its first job.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of a warp with rows call it together, with what [`count_jobs`](Self::count_jobs) has
+    /// returned before the last barrier.
+    #[inline(always)]
+    unsafe fn claim_jobs(&self, before_in_warp: JobCounts) {
+        let of_warps = shared::<u32>(Memory::SCRATCH, WARP);
+        let of_warp = if self.has_rows(lane()) { of_warps.load(lane()) } else { 0 };
+        let all = JobCounts(warp::reduce_add(warp::ALL, of_warp));
+        let before_warp =
+            warp::reduce_add(warp::ALL, if lane() < thread_index() / WARP { of_warp } else { 0 });
+        let mut before = JobCounts(before_warp + before_in_warp.0);
+        self.each_row(|row, extent| {
+            let jobs = self.jobs_of(extent.len);
+            let mut reader = Reader::ALONE;
+            // Which of this block's jobs the row is.
+            let nth = if jobs.whole_rows() == 0 {
+                reader =
+                    Reader { rank: thread::block_index().wrapping_sub(before.parts()), size: jobs.parts() };
+                if reader.rank < reader.size { 0 } else { END }
+            } else if self.params.plan.assignment == Assignment::Divided {
+                turn_of(before.whole_rows(), all.parts())
+            } else {
+                before.whole_rows()
+            };
+            if (1..Memory::MAX_ROWS).contains(&nth) {
+                shared::<u32>(Memory::ROWS, Memory::MAX_ROWS).store(nth, row);
+            }
+            // Only if lengths change do two threads claim the first job.
+            if nth == 0 && shared::<u32>(Memory::CLAIMS, 1).fetch_add(0, 1) == 0 {
+                // This number grows from one split row to the next.
+                let slab = row.min(before.parts() / 2);
+                split::set_slab(slab.min((thread::blocks() / 2).saturating_sub(1)));
+                Job { row, extent, reader }.store(0);
+            }
+            before.0 += jobs.0;
+        });
+    }
+}
+
+/// Lists the rows of this block in shared memory, and stores its first job. Returns false if it has none.
+///
+/// # Safety
+///
+/// All threads of the block call it together.
+#[inline(always)]
+pub(super) unsafe fn list_jobs<const THREADS: u32>(params: &ServingParams) -> bool {
+    let mut survey = Survey::<THREADS>::of(params);
+    let has_rows = survey.has_rows(thread_index() / WARP);
+    let claims = shared::<u32>(Memory::CLAIMS, 1);
+    if thread_index() >= THREADS - WARP {
+        let list = shared::<u32>(Memory::ROWS, Memory::MAX_ROWS);
+        strided(4 * lane(), Memory::MAX_ROWS, 4 * WARP).for_each(|at| list.store16(at, Vec16([END; 4])));
+        if lane() == 0 {
+            claims.store(0, 0);
+        }
+        if params.plan.assignment == Assignment::Divided {
+            split::choose_tallies(params);
+        }
+    }
+    if has_rows {
+        survey.load_lengths();
+    }
+    block::sync();
+    let before_in_warp = if has_rows { survey.count_jobs() } else { JobCounts::NONE };
+    block::sync();
+    if has_rows {
+        survey.claim_jobs(before_in_warp);
+    }
+    block::sync();
+    claims.load(0) > 0
 }
 
 /// Which of this block's jobs whole row `nth` is, or [`END`] if it falls to another. The first `splitting`
@@ -242,18 +368,4 @@ fn turn_of(nth: u32, splitting: u32) -> u32 {
     let place = nth - round * others;
     let block = splitting + if round.is_multiple_of(2) { place } else { others - 1 - place };
     if block == thread::block_index() { round } else { END }
-}
-
-/// The length of a row as it is given. The row has no more keys, and fewer if it leaves the buffer.
-#[inline(always)]
-fn length(params: &ServingParams, row: u32) -> u32 {
-    let call = &params.call;
-    let row = u64::from(row);
-    let end = if call.segment_form == SegmentForm::Offsets {
-        read(&call.offsets, row + 1)
-    } else {
-        derived_size(call, row)
-    };
-    let begin = if call.segment_form == SegmentForm::Strided { 0 } else { read(&call.offsets, row) };
-    (end.max(0) - begin.max(0)).min(call.size.max).max(0) as u32
 }

@@ -1,7 +1,7 @@
 //! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items
 //! to the leader, the block of rank 0.
 
-use super::fill::Extremes;
+use super::keys::Extremes;
 use super::{Memory, lane, shared, thread_index};
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
@@ -176,8 +176,24 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         }
         self.record([extremes.least, extremes.biased, 0, 0]);
         self.sync();
-        let [least, biased, ..] = self.recorded(lane & (self.size - 1));
-        Extremes { least, biased }.of_warp()
+        let of_group = || {
+            let [least, biased, ..] = self.recorded(lane & (self.size - 1));
+            Extremes { least, biased }.of_warp()
+        };
+        if self.size <= 4 {
+            return of_group();
+        }
+        // If every warp read all records, that would take longer than a barrier.
+        let both = shared::<u64>(Memory::SCRATCH + 8 * WARP, 1);
+        if thread_index() < WARP {
+            let Extremes { least, biased } = of_group();
+            if lane == 0 {
+                both.store(0, u64::from(biased) << 32 | u64::from(least));
+            }
+        }
+        block::sync();
+        let both = both.load(0);
+        Extremes { least: both as u32, biased: (both >> 32) as u32 }
     }
 
     /// Notes four words for the group, which has had a barrier since it read the last ones.

@@ -1,67 +1,47 @@
 //! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows
 //! spends its time on barriers, dependent loads and the instructions of one block, so this kernel has few of
-//! these. It tries the [`usual`] path first. All other rows take the general one:
+//! these.
 //!
-//! ```text
-//! for each row of this group:                               assign
-//!     one thread finds where the row lies                   place
-//!     if the slots hold the block's keys:
-//!         load them                                         fill
-//!     else:
-//!         bound the k-th key by a sample                    sample, bound
-//!         keep and count the keys within the bound          stream, marks, edges
-//!         of a split row, the last block takes them all     split
-//!         one warp finds the splitter in their counts       candidates
-//!     search, until the splitter has few keys               search, buckets
-//!     list the keys that are better than the splitter       list
-//!     write them, while the leader ranks the splitter's     write
-//! ```
+//! A block takes its [jobs](assign) one after the other. It tries a [`usual`] path for each, and leaves to
+//! the [`general`] one what that does not decide. The other modules here are shared by the paths.
 //!
 //! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
-//! each path: see [`ascending`], and the module of that name in [`usual`].
+//! each path.
 //!
-//! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by
-//! key and then by [preference](crate::primitives::ties), so no contract changes the steps.
+//! A *group* is one block or a cluster. Items are ordered by key and then by
+//! [preference](crate::primitives::ties), so no contract changes the steps.
 //!
 //! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the
 //! same for all, and leaves it in shared memory.
 //!
+//! A value that outlasts a branch has no optional part: the assembler would reserve the registers of one that
+//! may be undefined throughout the loop over the jobs.
+//!
 //! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but
 //! every loop ends and no access is out of bounds.
 
-mod ascending;
 mod assign;
-mod bound;
-mod buckets;
-mod candidates;
-mod edges;
-mod fill;
+mod counts;
+mod extent;
+mod general;
 mod group;
-mod list;
-mod marks;
-mod place;
-mod sample;
-mod search;
+mod keys;
+mod order;
+mod rank;
+mod ring;
+mod runs;
 mod split;
-mod stream;
 mod usual;
-mod write;
 
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, opaque, thread};
+use crate::arch::{Scalar, opaque, thread};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::ties::Preference;
 use assign::{Job, Reader};
-use candidates::Outcome;
-use cluster_topk_abi::params::{Assignment, ServingParams, UsualRows};
+use cluster_topk_abi::params::{ServingParams, UsualFlags};
 use cluster_topk_abi::policy::ServingMemory as Memory;
-use core::marker::PhantomData;
-use fill::Slots;
-use group::Group;
-use list::Listed;
-use place::Method;
-use search::Splitter;
+use extent::Extent;
+use usual::Outcome;
 
 /// Whether this build is of the ascending form.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
@@ -73,161 +53,32 @@ const IS_ASCENDING: bool = cfg!(feature = "ascending");
 /// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with
 /// the shared memory of [`ServingMemory`](Memory). `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    (parameter, usual): (Parameter<ServingParams>, &UsualRows),
-) {
-    if usual.k != 0 && usual::select::<K, THREADS, IN_CLUSTER>(usual, parameter) {
+pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
+    let (mut outcome, mut own_extent) = usual::select_direct::<K, THREADS, IN_CLUSTER>(parameter);
+    if outcome == Outcome::DONE {
         return;
     }
-    let mut job = assign::first_job::<THREADS, IN_CLUSTER>(parameter);
-    let mut nth = 0;
+    // Each step reads the parameter and the job anew, so that it takes no registers from the others.
+    let is_assigned = || !IN_CLUSTER && parameter.get().usual.has.contains(UsualFlags::ASSIGNED);
+    let job = |extent| if is_assigned() { Job::assigned() } else { Job::own::<THREADS, IN_CLUSTER>(extent) };
+    if is_assigned() && !assign::list_jobs::<THREADS>(&parameter.get()) {
+        return;
+    }
     loop {
-        if job.is_some() {
-            Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, nth, Reader::ALONE).remember(job);
+        if outcome == Outcome::OPEN {
+            outcome = usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(own_extent));
         }
-        block::sync();
-        let (method, reader) = place::method_and_reader(nth);
-        if method == Method::NOTHING {
+        if outcome != Outcome::DONE {
+            let mut job = job(Extent::UNKNOWN);
+            if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
+                job.reader = Reader::ALONE;
+            }
+            general::select::<K, THREADS, IN_CLUSTER>(parameter, job);
+        }
+        if !is_assigned() || !assign::next_job(&parameter.get()) {
             return;
         }
-        let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, nth, reader);
-        // One warp does, while the others begin to load keys.
-        if thread_index() >= THREADS - thread::WARP {
-            row.afresh().prepare_write();
-        }
-        let listed = match method {
-            Method::FIRST_KEYS => row.afresh().list_first(),
-            Method::HOLD => row.afresh().select_held(),
-            _ => row.select_streamed(),
-        };
-        if listed.has_work() {
-            if IS_ASCENDING {
-                row.afresh().write_ascending(listed);
-            } else {
-                row.afresh().write(listed);
-            }
-        }
-        if IN_CLUSTER || parameter.get().plan.assignment == Assignment::Own {
-            return;
-        }
-        nth += 1;
-        let next = assign::later_job(nth);
-        if !next.is_some() {
-            return;
-        }
-        job = if thread_index() == 0 { next } else { Job::NONE };
-    }
-}
-
-/// A row, as a block of its group sees it.
-///
-/// Only [`run`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the group
-/// call its methods together, and branch only on values that they share. The barriers in the methods rest on
-/// that.
-#[derive(Clone, Copy)]
-struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
-    parameter: Parameter<ServingParams>,
-    params: ServingParams,
-    /// How many rows the block has had before.
-    nth: u32,
-    group: Group<THREADS, IN_CLUSTER>,
-    /// Its place among the blocks of a split row. Each of those is a group of its own.
-    split: Reader,
-    key: PhantomData<K>,
-}
-
-/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
-/// keys, one in some 10,000 does.
-const ATTEMPTS: u32 = 2;
-
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// Row `nth` of a block with this place among all that read it.
-    #[inline(always)]
-    fn read_by(parameter: Parameter<ServingParams>, nth: u32, reader: Reader) -> Self {
-        let group = if IN_CLUSTER { Group { rank: reader.rank, size: reader.size } } else { Group::ALONE };
-        let split = if IN_CLUSTER { Reader::ALONE } else { reader };
-        Self { parameter, params: parameter.get(), nth, group, split, key: PhantomData }
-    }
-
-    /// Lists this block's part of the selected items, from keys that the slots hold.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together.
-    #[inline(always)]
-    unsafe fn select_held(&self) -> Listed {
-        self.clear_counts();
-        let (slots, extremes) = self.hold();
-        let extremes = self.group.exchange(extremes);
-        // The worst infinity often stands for a masked key, and would stretch the range.
-        let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
-        let k = self.window().selected();
-        let splitter = self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0);
-        self.afresh().list(slots, splitter, k)
-    }
-
-    /// The same from keys that the slots do not hold.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together.
-    #[inline(always)]
-    unsafe fn select_streamed(mut self) -> Listed {
-        let mut attempt = 0;
-        let first_pass = loop {
-            let is_last_attempt = attempt == ATTEMPTS;
-            self.afresh().find_bound(attempt);
-            self.afresh().filter();
-            let is_split = !IN_CLUSTER && self.split.size > 1;
-            if is_split && !self.afresh().hand_over() {
-                return Listed::NOTHING;
-            }
-            // The other blocks may have left, so a further attempt is this one's alone.
-            self.split = Reader::ALONE;
-            let first_pass = self.afresh().first_pass(is_split, is_last_attempt);
-            if first_pass.outcome != Outcome::MISLED {
-                break first_pass;
-            }
-            // The next attempt clears what peers may still be reading.
-            self.group.sync();
-            // Opaque, so that the loop is not unrolled.
-            attempt = opaque(attempt + 1);
-        };
-        let mut slots = Slots::of_candidates(first_pass.kept);
-        let mut splitter = first_pass.splitter;
-        if first_pass.outcome != Outcome::DECIDED {
-            let reads_again = first_pass.outcome == Outcome::READ_AGAIN;
-            if reads_again {
-                self.group.sync();
-                self.afresh().clear_counts();
-                block::sync();
-            }
-            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots) };
-            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again));
-        }
-        self.afresh().list(slots, splitter, first_pass.selected)
-    }
-
-    /// The block's place among all that read the row.
-    #[inline(always)]
-    fn reader(&self) -> Reader {
-        if IN_CLUSTER { Reader { rank: self.group.rank, size: self.group.size } } else { self.split }
-    }
-
-    /// The same row for the next step, which shares no value with earlier ones.
-    #[inline(always)]
-    fn afresh(&self) -> Self {
-        let group = if IN_CLUSTER {
-            Group { rank: opaque(self.group.rank), size: opaque(self.group.size) }
-        } else {
-            self.group
-        };
-        Self { params: self.parameter.get(), group, ..*self }
-    }
-
-    #[inline(always)]
-    fn preference(&self) -> Preference {
-        Preference::of(self.params.call.flags, self.window().len())
+        (outcome, own_extent) = (Outcome::OPEN, Extent::UNKNOWN);
     }
 }
 

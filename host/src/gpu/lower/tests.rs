@@ -466,6 +466,18 @@ fn changes_of_usual_rows() -> Vec<Change> {
             call.segments = SegmentsForm::Ragged { offsets, max_length: None };
         }),
         ("offset", |call| call.index_offset = Some(known(16))),
+        ("narrow offsets", |call| call.index_offset = Some(lengths(ScalarType::U16))),
+        ("wide offsets", |call| call.index_offset = Some(lengths(ScalarType::I64))),
+        ("wide starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::I64))),
+        ("starts and lengths at an odd pitch", |call| {
+            call.segments = rows(3, lengths(ScalarType::I32), 61);
+            call.indexer.starts = Some(integers(11, 3, ScalarType::I32));
+        }),
+        ("narrow row map", |call| {
+            call.page_table =
+                Some(PageTable { rows: TableRows::Mapped(5), ..pages(15, 16, ScalarType::I32) });
+            call.indexer.page_rows = Some(integers(12, 3, ScalarType::I16));
+        }),
         ("offset of 0", |call| call.index_offset = Some(known(0))),
         ("pages", |call| call.page_table = Some(pages(15, 16, ScalarType::I32))),
         ("wide entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I64))),

@@ -1,8 +1,8 @@
-//! Whether the serving kernel's usual path will take the rows of a call. The planner must know before any
+//! Whether the serving kernel's usual paths will take the rows of a call. The planner must know before any
 //! address is.
 
 use super::params::is_padded;
-use super::{DeviceCall, DeviceShape, KthRegions, NumberSource, PayloadRegions, SegmentsForm};
+use super::{DeviceCall, DeviceShape, KthRegions, Number, NumberSource, PayloadRegions, SegmentsForm};
 use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::params::ValueKind;
 
@@ -21,8 +21,9 @@ impl DeviceCall {
             && writes_narrow_indices
             && !self.contract.is_sorted()
             && self.kth == KthRegions::NONE
-            && self.has_rows_of_vectors(shape)
-            && self.has_simple_pages(shape)
+            && self.element_stride == 1
+            && (self.has_rows_of_vectors(shape) || self.has_simple_starts(shape))
+            && self.has_simple_map(shape)
     }
 
     /// Whether every row, up to its bound, consists of whole vectors of 16 bytes that lie within the buffer.
@@ -32,21 +33,49 @@ impl DeviceCall {
         let per_vector = 16 / u64::from(self.key_type.width().bytes());
         let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
         are_rows
-            && self.element_stride == 1
             && (shape.num_segments <= 1 || shape.row_pitch.is_multiple_of(per_vector))
             && last_row.saturating_add(shape.max_size.next_multiple_of(per_vector)) <= shape.readable_elements
     }
 
-    /// Whether there is no page table, or one of 32 bits alone that has a whole row for each segment.
-    fn has_simple_pages(&self, shape: &DeviceShape) -> bool {
-        let Some(table) = self.page_table else { return true };
-        let has_offset = self.index_offset.is_some_and(|offset| offset.source != NumberSource::Immediate(0));
-        let entries =
-            shape.num_segments.saturating_mul(shape.max_size.div_ceil(table.page_size.max(1) as u64));
+    /// Whether the rows have starts and lengths of 32 bits, and one `k`.
+    fn has_simple_starts(&self, shape: &DeviceShape) -> bool {
+        let SegmentsForm::Rows { size: Number { source: NumberSource::Sequence(sizes), .. }, .. } =
+            self.segments
+        else {
+            return false;
+        };
+        let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
+        self.indexer.starts.is_some_and(|starts| starts.scalar.bytes() == 4)
+            && sizes.scalar.bytes() == 4
+            && matches!(self.k.source, NumberSource::Immediate(_))
+            && last_row <= shape.readable_elements
+    }
+
+    /// Whether there is an offset of at least 32 bits, or a page table of 32 bits whose rows are as long as
+    /// the segments, or neither.
+    fn has_simple_map(&self, shape: &DeviceShape) -> bool {
+        let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
+        let Some(table) = self.page_table else {
+            return match offset {
+                NumberSource::Immediate(_) => true,
+                NumberSource::Deferred(offsets) | NumberSource::Sequence(offsets) => {
+                    offsets.scalar.bytes() >= 4
+                }
+            };
+        };
+        let entries = table.entries.region.len;
+        let segments = shape.num_segments as usize;
+        let rows = table.rows.count(entries, segments);
+        let has_rows = match self.indexer.page_rows {
+            None => rows >= segments,
+            Some(row_map) => rows > 0 && row_map.scalar.bytes() == 4,
+        };
+        let pitch = table.rows.pitch(entries, segments) as u64;
         table.page_size.is_power_of_two()
             && table.entries.scalar.bytes() == 4
-            && !has_offset
-            && self.indexer.page_rows.is_none()
-            && table.entries.region.len as u64 >= entries
+            && offset == NumberSource::Immediate(0)
+            && has_rows
+            && pitch <= u32::MAX.into()
+            && pitch.saturating_mul(table.page_size as u64) >= shape.max_size
     }
 }

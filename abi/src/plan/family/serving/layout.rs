@@ -100,8 +100,10 @@ impl Layout<'_> {
     fn slots(&self, blocks: u32) -> Slots {
         let sharing = self.most_sharing(blocks);
         let slots = self.slots_to_hold(sharing).unwrap_or_else(|| self.slots_to_stream(sharing));
-        // The usual path keeps a page entry for each thread there.
-        let capacity = slots.capacity.max(self.threads / 2).next_multiple_of(CAPACITY_STEP);
+        // A row in registers has a page entry there for each thread. Before that, each row that is assigned
+        // by its length has a slot.
+        let least = (self.threads / 2).max(ServingMemory::MAX_ROWS);
+        let capacity = slots.capacity.max(least).next_multiple_of(CAPACITY_STEP);
         Slots { capacity, ..slots }
     }
 
@@ -116,7 +118,9 @@ impl Layout<'_> {
 
     /// None if a block cannot hold its share of the longest row, even with a multiprocessor to itself.
     fn slots_to_hold(&self, sharing: u32) -> Option<Slots> {
-        if !self.are_keys_adjacent() || self.is_divided || self.share() > self.most_held() {
+        // The usual path streams what the registers do not hold, and needs rings for that.
+        let most = if self.tries_usual_paths() { self.keys_in_registers() } else { self.most_held() };
+        if !self.are_keys_adjacent() || self.is_divided || self.share() > most {
             return None;
         }
         let most_buckets = (8 * self.threads).min(4096);
@@ -173,29 +177,24 @@ impl Layout<'_> {
         ServingMemory::of(buckets, self.demand.items(), capacity, order)
     }
 
-    /// Whether the kernel tries the usual path, and when that loads its keys.
+    /// Whether the kernel tries the usual paths, and when it loads the keys for its registers.
     fn start(&self, shape: LaunchShape, alone_len: u32) -> Start {
-        if !self.may_take_usual_path(alone_len) {
-            return Start::General;
-        }
-        match self.mode {
-            ServingMode::Usual if self.do_early_loads_pay(shape) => Start::Early,
-            ServingMode::Usual | ServingMode::AfterLength => Start::AfterLength,
-            ServingMode::General | ServingMode::Streams | ServingMode::Misled => Start::General,
+        // The peers of a row that one block has in its registers leave at once, so the general path must not
+        // need them either.
+        let peers_may_leave = self.width == 1 || alone_len >= self.keys_in_registers().min(self.demand.len());
+        if !self.tries_usual_paths() || !peers_may_leave {
+            Start::General
+        } else if self.mode == ServingMode::Usual && self.do_early_loads_pay(shape) {
+            Start::Early
+        } else {
+            Start::AfterLength
         }
     }
 
-    fn may_take_usual_path(&self, alone_len: u32) -> bool {
-        let demand = self.demand;
-        let some_row_may_fit = demand.lengths_vary || self.share() <= self.keys_in_registers();
-        // The peers of a row that one block has in its registers leave at once, so the general path must not
-        // need them either.
-        let peers_may_leave = self.width == 1 || alone_len >= self.keys_in_registers().min(demand.len());
-        demand.has_usual_rows
+    fn tries_usual_paths(&self) -> bool {
+        matches!(self.mode, ServingMode::Usual | ServingMode::AfterLength)
+            && self.demand.has_usual_rows
             && self.are_keys_adjacent()
-            && !self.is_divided
-            && some_row_may_fit
-            && peers_may_leave
     }
 
     /// Early loads are in vain for a row that is streamed, and in a later wave they delay those of other
@@ -203,7 +202,7 @@ impl Layout<'_> {
     fn do_early_loads_pay(&self, shape: LaunchShape) -> bool {
         let rows = shape.blocks / self.width;
         let rows_at_once = self.limits.clusters_of(self.width, resident_blocks(shape, self.limits));
-        self.share() <= self.keys_in_registers() && rows <= rows_at_once
+        !self.is_divided && self.share() <= self.keys_in_registers() && rows <= rows_at_once
     }
 
     /// The keys of the longest row that fall to a block.
@@ -211,7 +210,7 @@ impl Layout<'_> {
         self.demand.len().div_ceil(self.width)
     }
 
-    /// The keys of a block on the usual path.
+    /// The keys that the registers of a block hold.
     const fn keys_in_registers(&self) -> u32 {
         self.threads * UsualRows::KEYS_OF_THREAD
     }

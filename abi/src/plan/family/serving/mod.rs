@@ -31,7 +31,8 @@ pub enum BlockSize {
 }
 
 impl BlockSize {
-    const fn threads(self) -> u32 {
+    /// Their number.
+    pub const fn threads(self) -> u32 {
         match self {
             Self::T256 => 256,
             Self::T512 => 512,
@@ -131,8 +132,10 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
     // A block lists its rows, and adds up the lengths of all in 32 bits.
     let listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
     let are_few = rows <= MAX_DIVIDED_ROWS.min(listed_rows) && rows * u64::from(demand.len()) < 1 << 41;
+    // It keeps the extent of each row in a slot meanwhile.
+    let have_slots = rows <= plan.capacity.into();
     let could_split = demand.len() > plan.alone_len && shape.blocks > 1;
-    are_few && could_split
+    are_few && have_slots && could_split
 }
 
 /// Whether the estimate of this launch holds as well as the kernel's others.

@@ -13,7 +13,9 @@ impl Layout<'_> {
         // A round of a sample takes no longer than a part of one, and four rounds are in flight together.
         let for_one_round = self.demand.usual_len().div_ceil(4 * self.threads);
         let for_four_rounds = for_one_round / 4;
-        let mut step = for_one_round.min(128).max(for_four_rounds).clamp(LEAST_STEP, 4096);
+        // The last block of a split row takes all candidates alone, so it pays to have fewer of them.
+        let usual_step = if self.is_divided && self.demand.items() > 1024 { 64 } else { 128 };
+        let mut step = for_one_round.min(usual_step).max(for_four_rounds).clamp(LEAST_STEP, 4096);
         while step > LEAST_STEP && !fit(self.candidates_of_sample(step)) {
             step -= step / 8;
         }

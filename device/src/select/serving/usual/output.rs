@@ -1,118 +1,150 @@
 //! The output row of a usual row, and what becomes of its indices.
 
+use super::row::Row;
 use crate::arch::global::Global;
-use crate::arch::parameter::Parameter;
-use crate::arch::shared::Shared;
-use crate::arch::thread;
-use crate::output::row::Row;
+use crate::arch::{Scalar, thread};
+use crate::output::row;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::segment::{Segment, read};
-use cluster_topk_abi::params::{Flags, KernelParams, ServingParams, UsualFlags, UsualRows};
-use core::marker::PhantomData;
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use cluster_topk_abi::params::UsualFlags;
 
-/// As a block sees it.
-pub(super) struct Output<'p, K, const THREADS: u32> {
-    rows: &'p UsualRows,
-    /// For what few calls have.
-    parameter: Parameter<ServingParams>,
-    number: u64,
-    key: PhantomData<K>,
-    /// The index of the block's first key.
-    first: u32,
-    out: Global<u32>,
-    /// The row's entries of the page table, and those of the block's keys if it keeps them.
+/// The offset of a row, or its entries of the page table. Without a table the row counts as one page, whose
+/// entry is the offset.
+#[derive(Clone, Copy)]
+pub(super) struct IndexMap {
     table: Global<u32>,
-    entries: Shared<u32>,
+    pub(super) has_table: bool,
+    /// The entry of every page if there is no table to load.
+    pub(super) offset: u32,
+    pub(super) page_shift: u32,
+    /// From an entry to what becomes of its page's first index.
+    entry_shift: u32,
 }
 
-impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
-    /// That of row `number`, for the block whose keys begin with key `first`.
-    ///
-    /// # Safety
-    ///
-    /// The parameter describes live device memory, and has these `rows`. Nobody uses the slots. A barrier
-    /// lies between [`keep_entry`](Self::keep_entry) and [`translated`](Self::translated), whose keys are
-    /// in the row.
+impl IndexMap {
     #[inline(always)]
-    pub(super) unsafe fn of(
-        rows: &'p UsualRows,
-        parameter: Parameter<ServingParams>,
-        number: u32,
-        first: u32,
-    ) -> Self {
-        Self {
-            rows,
-            parameter,
-            number: number.into(),
-            key: PhantomData,
-            first,
-            table: Global::new(rows.table, u64::MAX)
-                .slice(u64::from(number) * rows.table_pitch, rows.table_pitch),
-            out: Global::new(rows.out, u64::MAX).slice(u64::from(number) * rows.out_pitch, rows.k.into()),
-            entries: Shared::carve(rows.memory[1], THREADS),
+    pub(super) fn page_of(self, index: u32) -> u32 {
+        index.wrapping_shr(self.page_shift)
+    }
+
+    /// The pages of so many keys.
+    #[inline(always)]
+    pub(super) fn pages(self, len: u32) -> u32 {
+        self.page_of(len + self.in_page(u32::MAX))
+    }
+
+    #[inline(always)]
+    pub(super) fn in_page(self, index: u32) -> u32 {
+        index & !u32::MAX.wrapping_shl(self.page_shift)
+    }
+
+    /// Starts the load of the entry of a page, if that `is_there`.
+    #[inline(always)]
+    pub(super) fn entry_if(self, page: u32, is_there: bool) -> u32 {
+        self.table.load_here_if(page, self.has_table && is_there, self.offset)
+    }
+
+    /// Starts the load of the entry for a key of the row.
+    #[inline(always)]
+    pub(super) fn entry_of(self, index: u32) -> u32 {
+        self.entry_if(self.page_of(index), true)
+    }
+
+    /// What is written for the key whose page has this `entry`.
+    #[inline(always)]
+    pub(super) fn translated(self, index: u32, entry: u32) -> u32 {
+        entry.wrapping_mul(1u32.wrapping_shl(self.entry_shift)).wrapping_add(self.in_page(index))
+    }
+
+    /// Asks for the entries of the keys from `first` to `end` to be brought to the cache. A block of so many
+    /// `threads`, of which each asks for a sector.
+    #[inline(always)]
+    pub(super) fn prefetch(self, first: u32, end: u32, threads: u32) {
+        let end = if self.has_table { self.pages(end) } else { 0 };
+        strided(self.page_of(first) + 8 * thread::index(), end, 8 * threads)
+            .for_each(|page| self.table.prefetch(page.into()));
+    }
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
+    #[inline(always)]
+    pub(super) fn map(&self) -> IndexMap {
+        let rows = self.rows;
+        let mut table_row = self.number;
+        if self.has(UsualFlags::ROW_MAP) {
+            let is_negative = self.mapped & rows.negative_row != 0;
+            table_row = if is_negative { 0 } else { self.mapped.min(rows.last_row) };
+        }
+        // SAFETY: the host checked that the buffer holds all rows of the table.
+        let table = unsafe { Global::new(rows.table, u64::MAX) };
+        IndexMap {
+            table: table.slice(u64::from(table_row) * u64::from(rows.table_pitch), rows.table_pitch.into()),
+            has_table: rows.table != 0,
+            offset: rows.offset,
+            entry_shift: if self.has(UsualFlags::PAGES) { rows.page_shift } else { 0 },
+            page_shift: rows.page_shift,
         }
     }
 
-    /// Starts the load of this thread's entry, if its page begins before key `end`. Without a page table that
-    /// is the row's offset.
     #[inline(always)]
-    pub(super) fn load_entry(&self, end: u32) -> u32 {
-        let rows = self.rows;
-        if rows.has.contains(UsualFlags::OFFSET) {
-            return read(&self.parameter.get().call.options.map.offset, self.number) as u32;
-        }
-        let end = end.min(self.first + THREADS * UsualRows::KEYS_OF_THREAD);
-        let page = self.first.wrapping_shr(rows.page_shift) + thread::index();
-        let pages = (end + !u32::MAX.wrapping_shl(rows.page_shift)).wrapping_shr(rows.page_shift);
-        self.table.load_here_if(page.into(), rows.table != 0 && page < pages, 0)
+    pub(super) fn output(&self) -> Output<'_, K, THREADS, IN_CLUSTER> {
+        Output { row: *self, indices: self.output_row(self.rows.out) }
     }
 
-    /// Keeps it as what becomes of the page's first index.
+    /// The row in the output at `address`.
     #[inline(always)]
-    pub(super) fn keep_entry(&self, entry: u32) {
-        let rows = self.rows;
-        self.entries.store(
-            thread::index(),
-            if rows.table == 0 { entry } else { entry.wrapping_shl(rows.page_shift) },
-        );
+    fn output_row<T: Scalar>(&self, address: u64) -> Global<T> {
+        // SAFETY: the host checked that every row lies within each output.
+        let all = unsafe { Global::new(address, u64::MAX) };
+        all.slice(u64::from(self.number) * self.rows.out_pitch, self.rows.k.into())
     }
+}
 
-    /// What is written for the block's key `at`.
-    #[inline(always)]
-    pub(super) fn translated(&self, at: u32) -> u32 {
-        let shift = self.rows.page_shift;
-        let index = self.first + at;
-        // Smaller pages have more entries than the block has threads.
-        let first = if shift < UsualRows::KEYS_OF_THREAD.ilog2() {
-            self.table.load(index.wrapping_shr(shift).into()).wrapping_shl(shift)
-        } else {
-            self.entries.load(at.wrapping_shr(shift))
-        };
-        first.wrapping_add(index & !u32::MAX.wrapping_shl(shift))
-    }
+/// What a thread writes for a selected key.
+#[derive(Clone, Copy)]
+pub(super) struct Item {
+    /// Its place in the output row.
+    pub(super) nth: u32,
+    pub(super) index: u32,
+    pub(super) translated: u32,
+    /// False if the thread has fewer items, and writes nothing for this one.
+    pub(super) is_there: bool,
+}
 
-    /// The row as the general path has it, but for its length.
-    #[inline(always)]
-    fn segment<'c>(&self, call: &'c KernelParams) -> Segment<'c, K> {
-        // SAFETY: usual rows lie within the buffer, and have one k.
-        unsafe { Segment::checked(call, self.number) }
-    }
+/// The output row, as a block sees it.
+pub(super) struct Output<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
+    row: Row<'p, K, THREADS, IN_CLUSTER>,
+    indices: Global<u32>,
+}
 
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Output<'_, K, THREADS, IN_CLUSTER> {
     /// Writes item `nth`.
     #[inline(always)]
     pub(super) fn write(&self, nth: u32, index: u32, translated: u32) {
-        self.out.store(nth.into(), translated);
-        if self.rows.has.contains(UsualFlags::MORE_OUTPUTS) {
-            let call = &self.parameter.get().call;
-            let segment = self.segment(call);
-            let raw = call.options.raw_indices;
-            let to = segment.row().wrapping_add(nth.into());
-            if raw != 0 {
-                // SAFETY: the host checked that every row lies within the buffer.
-                unsafe { Global::<u32>::new(raw, u64::MAX) }.store(to, index);
+        self.write_each([Item { nth, index, translated, is_there: true }]);
+    }
+
+    /// Writes several items, with one branch for the outputs that few calls have.
+    #[inline(always)]
+    pub(super) fn write_each<const N: usize>(&self, items: [Item; N]) {
+        let rows = self.row.rows;
+        if N == 1 {
+            store_each(self.indices, items, items.map(|item| item.translated));
+        } else {
+            (0..N).for_each(|nth| {
+                self.indices.store_if(items[nth].nth, items[nth].is_there, items[nth].translated)
+            });
+        }
+        if self.row.has(UsualFlags::MORE_OUTPUTS) {
+            let row = self.row.afresh();
+            if rows.raw_out != 0 {
+                store_each(row.output_row(rows.raw_out), items, items.map(|item| item.index));
             }
-            if segment.flags().contains(Flags::WRITE_KEYS) {
-                segment.keys_out().store(to, segment.keys.load(segment.range.first + u64::from(index)));
+            if rows.keys_out != 0 {
+                let keys = row.buffer().slice(row.first_element(), u64::MAX);
+                let load = |item: Item| keys.load(if item.is_there { item.index.into() } else { 0 });
+                store_each(row.output_row(rows.keys_out), items, items.map(load));
             }
         }
     }
@@ -120,10 +152,21 @@ impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
     /// Fills the row behind its `count` items, and writes their number.
     #[inline(always)]
     pub(super) fn finish(&self, count: u32) {
-        if count < self.rows.finished_below {
-            let call = &self.parameter.get().call;
-            let segment = self.segment(call);
-            segment.finish_row(Row { first: segment.row(), step: 1 }, thread::index(), THREADS, count);
+        if count < self.row.rows.finished_below {
+            let call = &self.row.parameter.get().call;
+            // SAFETY: usual rows have one k, and no key is read.
+            let segment = unsafe { Segment::<K>::checked(call, self.row.number.into()) };
+            segment.finish_row(row::Row { first: segment.row(), step: 1 }, thread::index(), THREADS, count);
+        }
+    }
+}
+
+#[inline(always)]
+fn store_each<T: Scalar, const N: usize>(row: Global<T>, items: [Item; N], values: [T; N]) {
+    // An iterator would put the arrays into local memory.
+    for nth in 0..N {
+        if items[nth].is_there {
+            row.store(items[nth].nth.into(), values[nth]);
         }
     }
 }

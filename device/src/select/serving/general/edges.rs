@@ -1,7 +1,8 @@
 //! The keys of a streamed row that lie before and behind its vectors: at most 14, or all if it has no
 //! vectors. Real lengths mostly leave some.
 
-use super::fill::{BATCH, Vectors, load_key};
+use super::super::keys::BATCH;
+use super::fill::{Vectors, load_key};
 use super::{Memory, Row, shared, thread_index};
 use crate::arch::shared::Shared;
 use crate::primitives::ordered_key::Key;

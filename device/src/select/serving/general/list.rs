@@ -4,13 +4,12 @@
 //! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the
 //! leader, too.
 
+use super::super::keys::each_bit;
 use super::fill::Slots;
-use super::marks::each_bit;
 use super::search::Splitter;
-use super::{Memory, Row, lane, shared, thread_index};
+use super::{Memory, Row, shared, thread_index};
 use crate::arch::shared::Shared;
-use crate::arch::thread::WARP;
-use crate::arch::{begin_stage, block, opaque, warp};
+use crate::arch::{begin_stage, block, opaque};
 use crate::output::row::Part;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::set::Set;
@@ -175,35 +174,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 let at = splitter.ahead + self.counter(Memory::SENT).fetch_add(0, 1);
                 self.group.send(self.undecided(), at, item);
             });
-        }
-    }
-}
-
-/// Calls `each` with the rank, the place and the preference of the `wanted` best of `count` items. No thread
-/// gets more than one of them.
-///
-/// # Safety
-///
-/// All threads of the block call it together, and there are no more items than threads.
-#[inline(always)]
-pub(super) unsafe fn rank_undecided<const THREADS: u32>(
-    undecided: Shared<u64>,
-    count: u32,
-    wanted: u32,
-    mut each: impl FnMut(u32, u32, u32),
-) {
-    begin_stage!("rank");
-    // Eight lanes for each item. They take turns at getting it.
-    for first in strided(thread_index() / WARP * 4, count, const { THREADS / 8 }) {
-        let at = first + lane() / 8;
-        let helper = lane() % 8;
-        let item = undecided.load(at.min(count - 1));
-        let before = strided(helper, count, 8).map(|other| u32::from(undecided.load(other) < item)).sum();
-        let rank = [1, 2, 4]
-            .into_iter()
-            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
-        if helper == first / const { THREADS / 8 } && at < count && rank < wanted {
-            each(rank, at, item as u32);
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders
 //! have tests of two or three instructions.
 
-use super::fill::{BATCH, Vectors};
-use crate::arch::compare::{highest_bit, push_at_most, push_not_less};
+use super::super::keys::{BATCH, key_of_vector, key_of_word};
+use super::fill::Vectors;
+use crate::arch::compare::{push_at_most, push_not_less};
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::ordered_key::Key;
@@ -69,7 +70,7 @@ impl KeyTest {
             let value = |nth: usize| word_of(nth).wrapping_mul(factors[nth % 2]).wrapping_add(self.addend);
             fours.fold(0, |marks, four| push_at_most(marks, from_fn(|nth| value(4 * four + nth)), self.limit))
         } else if opaque(self.kind) == FLOAT {
-            let value = |nth: usize| f32::from_bits(Vectors::<K>::key_of(word_of(nth), nth as u32));
+            let value = |nth: usize| f32::from_bits(key_of_word::<K>(word_of(nth), nth));
             let least = f32::from_bits(self.limit);
             fours.fold(0, |marks, four| push_not_less(marks, from_fn(|nth| value(4 * four + nth)), least))
         } else if self.kind == ORDERED {
@@ -87,24 +88,12 @@ impl KeyTest {
         for number in strided(0, opaque(BATCH as u32), 1) {
             let vector = load(number);
             let of_vector = (0..K::PER_VEC16).fold(0, |bits, nth| {
-                let key = Vectors::<K>::key(vector, nth);
+                let key = key_of_vector::<K>(vector, nth);
                 let passes = (order.ordered(key) <= self.limit) & !order.skips(key);
                 bits | u32::from(passes) << nth
             });
             marks |= of_vector.wrapping_shl(number * Vectors::<K>::KEYS);
         }
         marks
-    }
-}
-
-/// Calls `each` with the number of each bit that is set.
-#[inline(always)]
-pub(super) fn each_bit(mut bits: u32, mut each: impl FnMut(u32)) {
-    while bits != 0 {
-        let bit = highest_bit(bits);
-        // SAFETY: a bit is set, and a word has 32.
-        unsafe { core::hint::assert_unchecked(bit < 32) };
-        each(bit);
-        bits ^= 1 << bit;
     }
 }

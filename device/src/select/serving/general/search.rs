@@ -4,9 +4,11 @@
 //! that item, the *splitter*. On usual keys one pass leaves a few dozen keys in the splitter. Once all keys
 //! of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
-use super::buckets::{Buckets, among_ties, bucket_of};
-use super::fill::{EMPTY, Extremes, Slots};
-use super::group::Group;
+use super::super::counts::bucket_of;
+use super::super::group::Group;
+use super::super::keys::Extremes;
+use super::buckets::{Buckets, among_ties};
+use super::fill::{EMPTY, Slots};
 use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;

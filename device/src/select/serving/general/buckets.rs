@@ -1,11 +1,9 @@
-//! The buckets of a histogram, and the search for a rank among their counts.
+//! The buckets of a histogram of ordered keys.
 
+use super::Memory;
 use super::fill::EMPTY;
-use super::{Memory, lane};
 use crate::arch::shared::Shared;
-use crate::arch::thread::WARP;
-use crate::arch::{Vec16, opaque, warp};
-use crate::primitives::{Bucket, warp_inclusive_sum};
+use crate::arch::{Vec16, opaque};
 use cluster_topk_abi::params::WordOrder;
 use core::hint::select_unpredictable;
 
@@ -98,46 +96,4 @@ impl Buckets {
         let gap_start = self.gap_end.wrapping_sub(self.gap);
         (opened(first, first > gap_start), opened(last, last >= gap_start))
     }
-}
-
-/// The sum of the 32 counts of part `lane`, among 32 such parts.
-#[inline(always)]
-pub(super) fn sum_of_part(counts: Shared<u32>, lane: u32) -> u32 {
-    // Each lane begins with other banks.
-    let four = |nth: u32| counts.load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
-    (0..8).map(four).sum()
-}
-
-/// The lane of the item of `rank`, from 1 on, if each has `count` items. It is 32 if they have too few.
-///
-/// # Safety
-///
-/// All 32 lanes call it together.
-#[inline(always)]
-pub(super) unsafe fn among_lanes(count: u32, rank: u32) -> Bucket {
-    let through = warp_inclusive_sum(count);
-    let index = warp::ballot(warp::ALL, through < rank).count_ones();
-    let before = warp::reduce_max(warp::ALL, if through < rank { through } else { 0 });
-    Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
-}
-
-/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these
-/// have too few items.
-///
-/// # Safety
-///
-/// All 32 lanes call it together.
-#[inline(always)]
-pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
-    if N == 1 {
-        return among_lanes(counts.load(lane()), rank);
-    }
-    let of_lane = among_lanes(
-        (0..N / 4).map(|nth| counts.load16(N * lane() + 4 * nth).0.iter().sum::<u32>()).sum(),
-        rank,
-    );
-    // Each lane takes one of that lane's counts.
-    let at = N * of_lane.index + lane();
-    let within = among_lanes(counts.load_below(at, at, N * WARP, 0), rank - of_lane.before);
-    Bucket { index: N * of_lane.index + within.index, before: of_lane.before + within.before, ..within }
 }

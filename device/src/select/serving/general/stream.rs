@@ -1,25 +1,19 @@
 //! Reading a row that the slots do not hold, and keeping its candidates.
 //!
-//! A warp reads a *turn* of 2 KiB at a time. Its *ring* in shared memory has room for two, so the next is on
-//! its way while it filters one. A lane reads only what it has copied itself, and the loop has no barrier.
-//! The rings lie behind the candidates: one *buffer* in each half of the slots.
+//! The [rings](super::super::ring) lie behind the candidates: one buffer in each half of the slots.
 
-use super::fill::{BATCH, Vectors};
-use super::marks::{KeyTest, each_bit};
-use super::sample::drawn;
+use super::super::keys::{BATCH, bits_of, each_bit};
+use super::super::ring::{TURN, request};
+use super::super::runs::drawn;
+use super::fill::Vectors;
+use super::marks::KeyTest;
 use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::strided;
 use crate::stages::cutoff::Cutoff;
-use cluster_topk_abi::params::ServingPlan;
 use core::array::from_fn;
-
-/// The vectors of a turn.
-const TURN: u32 = BATCH as u32 * WARP;
-const _: () = assert!(16 * TURN == ServingPlan::TURN_BYTES);
 
 /// The words of [`Memory::CUTOFF`]: the test for the turns that keep the ties with the cutoff, and that for
 /// the others.
@@ -47,30 +41,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         [first, first + plan.capacity].map(|first| self.slots().slice(first, 4 * (TURN - WARP + 1)))
     }
 
-    /// Asks for a turn. Beyond the row's end its last vector is copied again.
-    #[inline(always)]
-    fn request(vectors: &Vectors<K>, turn: u32, buffer: Shared<u32>) {
-        if turn < vectors.count {
-            let first = turn + lane();
-            let per_vector = u64::from(Vectors::<K>::KEYS);
-            let vector = |number: u32| vectors.keys().slice(u64::from(number) * per_vector, u64::MAX);
-            if turn + TURN <= vectors.count {
-                let first = vector(first);
-                for ahead in (0..BATCH as u32).map(|nth| nth * WARP) {
-                    copy::start(
-                        buffer.slice(4 * ahead, 4),
-                        first.slice(u64::from(ahead) * per_vector, per_vector),
-                    );
-                }
-            } else {
-                for ahead in strided(0, opaque(TURN), WARP) {
-                    copy::start(buffer.slice(4 * ahead, 4), vector((first + ahead).min(vectors.count - 1)));
-                }
-            }
-        }
-        copy::commit();
-    }
-
     /// Fills the rings, and loads the edges. [`filter`](Self::filter) follows.
     #[inline(always)]
     pub(super) fn start_stream(&self) {
@@ -79,8 +49,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if warp < readers {
             let vectors = self.vectors();
             let [first, second] = self.ring();
-            Self::request(&vectors, self.turn(warp), first);
-            Self::request(&vectors, self.turn(warp + readers), second);
+            request(vectors.keys(), self.turn(warp), vectors.count, first);
+            request(vectors.keys(), self.turn(warp + readers), vectors.count, second);
         }
         if warp == 0 {
             self.afresh().load_edges();
@@ -166,14 +136,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                     (turn * per_vector).wrapping_mul(preference_step).wrapping_add(first_preference);
                 each_bit(marks, |bit| {
                     let ahead = bit + opaque(bit / per_vector) * ((WARP - 1) * per_vector);
-                    let key = (buffer.cast::<K>().load(ahead).widen() as u32) << (32 - 8 * K::BYTES);
+                    let key = bits_of(buffer.cast::<K>().load(ahead));
                     keep(at, order.ordered(key), ahead.wrapping_mul(preference_step).wrapping_add(of_turn));
                     at += 1;
                 });
             }
             nth += plan.readers;
             (turn, next_turn) = (next_turn, self.turn(nth + plan.readers));
-            Self::request(&vectors, next_turn, buffer);
+            request(vectors.keys(), next_turn, vectors.count, buffer);
             (buffer, next_buffer) = (next_buffer, buffer);
         }
     }

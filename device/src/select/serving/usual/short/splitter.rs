@@ -1,12 +1,12 @@
 //! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
 
-use super::super::Memory;
-use super::super::buckets::sum_of_part;
-use super::super::group::Group;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::warp_inclusive_sum;
+use crate::select::serving::Memory;
+use crate::select::serving::counts::sum_of_part;
+use crate::select::serving::group::Group;
 use cluster_topk_abi::params::UsualRows;
 
 pub(super) const BUCKETS: u32 = WARP * WARP;
@@ -35,15 +35,23 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
+    /// That of a row that is not decided.
+    pub(super) const NONE: Self = Self { bucket: 0, count: u32::MAX, rank: 0, better_ahead: 0, ahead: 0 };
+
+    #[inline(always)]
+    pub(super) fn can_be_ranked(self) -> bool {
+        self.count <= UsualRows::RANKED
+    }
+
     /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies
-    /// beyond the row, so its count is more than any.
+    /// outside the row, so its count is more than any.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once they have counted. The group has another barrier
     /// before a block exits.
     #[inline(always)]
-    pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
+    pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
         group: Group<THREADS, IN_CLUSTER>,
         k: u32,
     ) -> Self {
@@ -54,7 +62,7 @@ impl Splitter {
         let lane = thread::index() % WARP;
         block::sync();
         if is_first_warp {
-            coarse.store(lane, sum_of_part(histogram(), lane));
+            coarse.store(lane, sum_of_part::<IS_DIRECT>(histogram(), lane));
         }
         if group.has_peers() {
             group.sync();

@@ -4,20 +4,15 @@
 //! four keys in each *round*, and keeps the best of each of its four *columns*. That can only loosen the
 //! bound. Nothing but the time depends on the sample: the filter's counts show a bad one.
 
+use super::super::keys::key_of_vector;
+use super::super::runs::{ROUNDS, RUN, drawn, load_four};
 use super::buckets::among_ties;
 use super::fill::{Vectors, load_key};
 use super::{Row, thread_index};
-use crate::arch::global::Global;
 use crate::arch::{Vec16, begin_stage, opaque};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::scrambled;
 use core::array::from_fn;
-
-/// The adjacent keys that the first attempt samples together: whole sectors. Shorter runs take more requests
-/// to memory for the same sample.
-const RUN: u32 = 32;
-/// The rounds whose loads are in flight together.
-const ROUNDS: usize = 4;
 
 /// The least value in each column of a thread.
 #[derive(Clone, Copy)]
@@ -31,13 +26,7 @@ impl Columns {
     const EMPTY: Self = Self { values: [u32::MAX; 4], there: 0 };
 }
 
-/// One of `0..count`, by the high bits of a `hash`.
-#[inline(always)]
-pub(super) fn drawn(hash: u32, count: u32) -> u32 {
-    ((u64::from(hash) * u64::from(count)) >> 32) as u32
-}
-
-/// Where sampled key `number` of the first attempt lies among the keys of the vectors.
+/// Where sampled key `number` lies among the keys of the row's vectors.
 #[inline(always)]
 fn place_in_run(number: u32, step: u32) -> u32 {
     let run = number / RUN;
@@ -83,7 +72,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                     return (Vec16([0; 4]), end);
                 }
                 let at = place_in_run(4 * (round * THREADS + thread_index()), step);
-                (load_four(&vectors, at, end), at)
+                (load_four::<K>(vectors.keys(), at, end), at)
             });
             if first == 0 {
                 self.afresh().start_stream();
@@ -92,7 +81,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             }
             for &(keys, at) in &rounds {
                 if at < end {
-                    let ordered = |column| order.ordered(Vectors::<K>::key(keys, column));
+                    let ordered = |column| order.ordered(key_of_vector::<K>(keys, column));
                     columns.values = from_fn(|column| columns.values[column].min(ordered(column)));
                 }
             }
@@ -152,17 +141,4 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             }
         }
     }
-}
-
-/// Starts the load of the four keys from `at` on, a multiple of four, if that lies below `end`. They come as
-/// they lie in memory.
-#[inline(always)]
-fn load_four<K: Key>(vectors: &Vectors<K>, at: u32, end: u32) -> Vec16 {
-    if K::BYTES == 4 {
-        return vectors.keys().load16_once_below(at.into(), at, end);
-    }
-    // SAFETY: these are the same keys, which begin at a multiple of 16 bytes.
-    let fours = unsafe { Global::<u64>::new(vectors.address, (end / 4).into()) };
-    let four = fours.load_once_below((at / 4).into(), at, end, 0);
-    Vec16([four as u32, (four >> 32) as u32, 0, 0])
 }

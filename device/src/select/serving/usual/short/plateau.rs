@@ -2,34 +2,37 @@
 //! scores. If the k-th key is the one that they share, a sum in the order of preference says which of its
 //! ties are selected, and nothing is left to rank.
 
-use super::super::fill::Extremes;
-use super::super::group::Group;
-use super::super::{IS_ASCENDING, Memory, lane, shared, thread_index};
+use super::super::row::Row;
+use super::keys_of_block;
 use super::splitter::Splitter;
 use super::tile::Tile;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, opaque, warp};
 use crate::output::team::Team;
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::UsualRows;
+use crate::select::serving::group::Group;
+use crate::select::serving::keys::Extremes;
+use crate::select::serving::{IS_ASCENDING, Memory, lane, shared, thread_index};
+use cluster_topk_abi::params::{UsualFlags, UsualRows};
 
-/// The marks of the `k` selected keys, and a splitter without keys. None if the k-th key is another one.
+/// A splitter without keys, and the marks of the `k` selected keys. [`Splitter::NONE`] if the k-th key is
+/// another one.
 ///
-/// `within` marks the splitter's keys, and the row has `len` keys from the block's first on.
+/// `within` marks the splitter's keys.
 ///
 /// # Safety
 ///
 /// All threads of the group call it together. The group has another barrier before a block exits.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &Row<'_, K, THREADS, IN_CLUSTER>,
     tile: &Tile<K>,
-    len: u32,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
-    k: u32,
-    is_reversed: bool,
-) -> Option<(Splitter, u32)> {
+) -> (Splitter, u32) {
     begin_stage!("plateau");
+    let k = row.rows.k;
+    let is_reversed = row.has(UsualFlags::PREFER_LARGER_INDEX);
     // Each lane shows one key of the splitter. A warp names it if several lanes show the same and none shows
     // another.
     let mut shown = Extremes::NONE;
@@ -41,11 +44,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let names_a_key = shown.least == shown.biased && lanes.count_ones() > 1;
     let named = group.exchange(if names_a_key { shown } else { Extremes::NONE });
     if named.least != named.biased {
-        return None;
+        return (Splitter::NONE, 0);
     }
     let [better, ties] = tile.compared(named.least);
-    let ties = ties
-        & Tile::<K>::before(len.saturating_sub(thread_index() / WARP * WARP * UsualRows::KEYS_OF_THREAD));
+    let of_warp = group.rank * keys_of_block(THREADS) + thread_index() / WARP * keys_of_block(WARP);
+    let before = |position: u32| Tile::<K>::before(position.saturating_sub(of_warp));
+    let ties = ties & before(row.end()) & !before(row.head);
     // One sum counts both: the better keys in the high half of a word, and the ties in the low one.
     let (before, of_block) =
         Team::<THREADS, false>::new().sums(better.count_ones() << 16 | ties.count_ones());
@@ -73,7 +77,10 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     let [all_better, all_ties] = all;
     let [better_ahead, ties_ahead] = ahead;
-    let wanted = k.checked_sub(all_better).filter(|&wanted| wanted <= all_ties)?;
+    if all_better > k || all_better + all_ties < k {
+        return (Splitter::NONE, 0);
+    }
+    let wanted = k - all_better;
     let taken = match wanted.saturating_sub(ties_ahead + before) {
         0 => 0,
         left if left >= of_warp => ties,
@@ -98,5 +105,5 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         better_ahead = k - better_ahead - own;
     }
     let splitter = Splitter { bucket: 0, count: 0, rank: 0, better_ahead, ahead: 0 };
-    Some((splitter, better | taken))
+    (splitter, better | taken)
 }

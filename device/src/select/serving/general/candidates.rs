@@ -1,7 +1,8 @@
 //! The candidates of a streamed row. They are counted as they are kept, so the first pass of their search is
 //! only a scan, which one warp does.
 
-use super::buckets::{Buckets, among_lanes, sum_of_part};
+use super::super::counts::{among_lanes, sum_of_part};
+use super::buckets::Buckets;
 use super::fill::{EMPTY, Slots};
 use super::search::Splitter;
 use super::{Memory, Row, lane, shared, thread_index};
@@ -108,7 +109,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         begin_stage!("scan");
         block::sync();
         if thread_index() < WARP {
-            shared::<u32>(Memory::COARSE, WARP).store(lane(), sum_of_part(self.histogram(), lane()));
+            shared::<u32>(Memory::COARSE, WARP).store(lane(), sum_of_part::<true>(self.histogram(), lane()));
         }
         if self.group.has_peers() {
             self.group.sync();

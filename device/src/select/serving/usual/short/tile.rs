@@ -1,46 +1,30 @@
 //! The keys that a thread holds, as `f32` of which the largest are the best. A warp holds adjacent keys, so
 //! only one warp meets the end of a row.
 
-use super::super::fill::{Extremes, picked};
-use super::super::group::Group;
+use super::super::buckets::ROUNDING;
+use super::super::row::ORDER;
 use super::splitter::{BUCKETS, histogram};
-use crate::arch::float::{max_or_nan, multiply_add, multiply_add_saturated, of_half, reciprocal};
+use crate::arch::float::{max_or_nan, multiply_add, multiply_add_saturated, of_half};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, opaque};
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::key_order::{KeyMasks, KeyType};
+use crate::select::serving::group::Group;
+use crate::select::serving::keys::{Extremes, picked};
 use cluster_topk_abi::params::{UsualFlags, UsualRows};
 use core::array::from_fn;
 use core::marker::PhantomData;
 
 const KEYS: usize = UsualRows::KEYS_OF_THREAD as usize;
-const ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
-/// 2^23. A sum with it is rounded to an integer, which stands in its lowest bits.
-const ROUNDING: f32 = 8_388_608.0;
 
-/// A thread's keys. Those beyond the row are −∞, if its warp has any.
+type Buckets = super::super::buckets::Buckets<BUCKETS>;
+
+/// A thread's keys. Those outside the row are −∞, if its warp has any.
 pub(super) struct Tile<K> {
     keys: [f32; KEYS],
     /// Whether its warp has any of the row.
     has_keys: bool,
     of: PhantomData<K>,
-}
-
-/// Buckets of equal width. Bucket 0 is the best, and the last has all keys below the range.
-#[derive(Clone, Copy)]
-pub(super) struct Buckets {
-    scale: f32,
-    offset: f32,
-}
-
-impl Buckets {
-    /// The bucket of a key, plus [`ROUNDING`].
-    #[inline(always)]
-    fn of(self, key: f32) -> f32 {
-        let last = (BUCKETS - 1) as f32;
-        multiply_add(multiply_add_saturated(key, self.scale, self.offset), -last, ROUNDING + last)
-    }
 }
 
 impl<K: Key> Tile<K> {
@@ -55,26 +39,22 @@ impl<K: Key> Tile<K> {
             + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
     }
 
-    /// Starts the loads of a block whose keys begin with key `first` of row `number`. It loads the vectors
-    /// that begin before key `end`.
-    ///
-    /// # Safety
-    ///
-    /// There is such a row, and `end` is at most its bound.
+    /// Starts the loads of a block whose keys begin with position `first` of a row's `keys`. It loads the
+    /// vectors that begin before position `end`.
     #[inline(always)]
-    pub(super) unsafe fn load(rows: &UsualRows, number: u32, first: u32, end: u32) -> [Vec16; 4] {
-        let index = first + Self::place(thread::index(), 0);
-        let start = u64::from(number) * rows.pitch + u64::from(index);
-        let keys = Global::<K>::new(rows.keys, u64::MAX).slice(start, u64::MAX);
+    pub(super) fn load(keys: Global<K>, first: u32, end: u32) -> [Vec16; 4] {
+        let own = first + Self::place(thread::index(), 0);
+        let keys = keys.slice(own.into(), u64::MAX);
         from_fn(|nth| match nth as u32 * WARP * Self::PER_VECTOR {
-            ahead if ahead < WARP * KEYS as u32 => keys.load16_once_below(ahead.into(), index + ahead, end),
+            ahead if ahead < WARP * KEYS as u32 => keys.load16_once_below(ahead.into(), own + ahead, end),
             _ => Vec16([0; 4]),
         })
     }
 
-    /// The keys of these vectors, if the row has `len` keys from the block's first on.
+    /// The keys of these vectors. The block's first key has `first_index`, and the row ends `len` keys behind
+    /// it.
     #[inline(always)]
-    pub(super) fn of(has: UsualFlags, vectors: [Vec16; 4], len: u32) -> Self {
+    pub(super) fn of(has: UsualFlags, vectors: [Vec16; 4], first_index: u32, len: u32) -> Self {
         let word = |nth: usize| vectors[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
         let mut keys: [f32; KEYS] = if K::BYTES == 4 {
             from_fn(|nth| f32::from_bits(word(nth)))
@@ -98,13 +78,19 @@ impl<K: Key> Tile<K> {
                 |nth| if Self::place(0, 2 * nth as u32) < left { keys[nth] } else { f32::NEG_INFINITY },
             );
         }
+        if (first_index as i32) < 0 && thread_index == 0 {
+            let head = opaque(first_index.wrapping_neg());
+            keys = from_fn(|nth| {
+                if nth < K::PER_VEC16 - 1 && (nth as u32) < head { f32::NEG_INFINITY } else { keys[nth] }
+            });
+        }
         Self { keys, has_keys: first < len, of: PhantomData }
     }
 
-    /// Divides the range of the group's keys. None if a key is a NaN.
+    /// Divides the range of the group's keys. Also says whether a key is a NaN.
     ///
-    /// Keys of a magnitude from `huge` on stand for masks or for forced choices, and would stretch the range.
-    /// Its lower end comes from a quarter of the keys, with a margin.
+    /// Keys of a magnitude from `huge` on do not count. Its lower end comes from a quarter of the keys, with
+    /// a margin.
     ///
     /// # Safety
     ///
@@ -113,9 +99,8 @@ impl<K: Key> Tile<K> {
     pub(super) unsafe fn buckets<const THREADS: u32, const IN_CLUSTER: bool>(
         &self,
         group: Group<THREADS, IN_CLUSTER>,
-        huge: u32,
-    ) -> Option<Buckets> {
-        let huge = f32::from_bits(huge);
+        huge: f32,
+    ) -> (Buckets, bool) {
         let mut extremes = Extremes::NONE;
         if self.has_keys {
             let greatest = self.keys.into_iter().fold(-huge, max_or_nan);
@@ -130,10 +115,7 @@ impl<K: Key> Tile<K> {
         let Extremes { least, biased } = group.exchange(extremes);
         begin_stage!("count");
         let [least, greatest] = [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)));
-        let scale = 0.875 * reciprocal(greatest - least);
-        // Any scale keeps the order of the keys.
-        let scale = if scale > 0.0 && scale < f32::INFINITY { scale } else { 1.0 };
-        (!greatest.is_nan()).then(|| Buckets { scale, offset: multiply_add(-greatest, scale, 1.0) })
+        (Buckets::below(greatest, greatest - least, 0.875), greatest.is_nan())
     }
 
     /// Adds the keys to the block's histogram.
@@ -145,7 +127,7 @@ impl<K: Key> Tile<K> {
     pub(super) unsafe fn count(&self, buckets: Buckets) {
         if self.has_keys {
             let counts = histogram().slice(ROUNDING.to_bits().wrapping_neg(), u32::MAX);
-            self.keys.into_iter().for_each(|key| counts.add(buckets.of(key).to_bits(), 1));
+            self.keys.into_iter().for_each(|key| counts.add(buckets.rounded(key).to_bits(), 1));
         }
     }
 
@@ -156,12 +138,13 @@ impl<K: Key> Tile<K> {
         if !self.has_keys {
             return [0; 2];
         }
-        // Opaque, so that the buckets are computed again: there are no registers to keep them in.
-        let buckets = Buckets { scale: f32::from_bits(opaque(buckets.scale.to_bits())), ..buckets };
+        // The buckets are computed again: there are no registers to keep them in.
+        let buckets = buckets.afresh();
         // Floats are exact here, and have units of twice the integers' rate. A key gives 1, ½ or 0.
         let middle = multiply_add(f32::from_bits(ROUNDING.to_bits() + splitter), 0.5, 0.5);
         let [low, high] = [0, KEYS / 2].map(|first| {
-            let mark = |nth: usize| multiply_add_saturated(buckets.of(self.keys[first + nth]), -0.5, middle);
+            let mark =
+                |nth: usize| multiply_add_saturated(buckets.rounded(self.keys[first + nth]), -0.5, middle);
             (0..KEYS / 2)
                 .fold(ROUNDING, |sum, nth| multiply_add(mark(nth), (2 << (2 * nth)) as f32, sum))
                 .to_bits()

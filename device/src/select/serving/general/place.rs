@@ -1,7 +1,7 @@
 //! Where a row lies, and how it is read: a few words of shared memory. One thread computes them. Each step
 //! loads what it needs of them, so that no step takes registers from another.
 
-use super::assign::{Job, Reader};
+use super::super::assign::{Job, Reader};
 use super::fill::Vectors;
 use super::{Memory, Row, shared};
 use crate::arch::Vec16;
@@ -29,14 +29,14 @@ const ARE_VECTORS_WHOLE: u32 = 19;
 /// The number of the row.
 const NUMBER: u32 = 20;
 const WORDS: u32 = 24;
-const _: () = assert!(Memory::ROW + 2 * 4 * WORDS == Memory::MAP);
+const _: () = assert!(Memory::ROW + 4 * WORDS == Memory::MAP);
 
 /// How a block selects from a row. It passes through shared memory, so it is a word.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Method(u32);
 
 impl Method {
-    /// It has no row, or leaves the row to another block.
+    /// It leaves the row to another block.
     pub(super) const NOTHING: Self = Self(0);
     /// All keys are selected, or none.
     pub(super) const FIRST_KEYS: Self = Self(1);
@@ -45,54 +45,43 @@ impl Method {
     const STREAM: Self = Self(3);
 }
 
-/// Those of the block's job `nth`. Jobs take two sets in turn, so that a thread can find the next row while
-/// others still write the last.
-///
 /// # Safety
 ///
 /// In a launch of the serving kernel. A barrier lies between a store and the loads of other threads.
 #[inline(always)]
-unsafe fn words(nth: u32) -> Shared<u32> {
-    shared(Memory::ROW + nth % 2 * 4 * WORDS, WORDS)
+unsafe fn words() -> Shared<u32> {
+    shared(Memory::ROW, WORDS)
 }
 
 /// # Safety
 ///
-/// One thread of a block of the serving kernel calls it, and a barrier follows.
+/// A barrier has followed [`Row::remember`].
 #[inline(always)]
-pub(super) unsafe fn set_method(nth: u32, method: Method, reader: Reader) {
-    words(nth).store16(METHOD, Vec16([method.0, reader.rank, reader.size, 0]));
-}
-
-/// # Safety
-///
-/// A barrier has followed [`set_method`].
-#[inline(always)]
-pub(super) unsafe fn method_and_reader(nth: u32) -> (Method, Reader) {
-    let Vec16([method, rank, size, _]) = words(nth).load16(METHOD);
+pub(super) unsafe fn method_and_reader() -> (Method, Reader) {
+    let Vec16([method, rank, size, _]) = words().load16(METHOD);
     (Method(method), Reader { rank, size })
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     #[inline(always)]
     fn words(&self) -> Shared<u32> {
-        // SAFETY: there are rows only in such a launch, and `run` has a barrier behind `remember`.
-        unsafe { words(self.nth) }
+        // SAFETY: there are rows only in such a launch, and `select` has a barrier behind `remember`.
+        unsafe { words() }
     }
 
     /// Finds and stores where the row of a job lies, and how the block selects from it.
     ///
     /// # Safety
     ///
-    /// One thread calls it, behind the barrier that has followed the last job's. The call has that row.
+    /// One thread calls it, behind a barrier that has followed the last job. The call has that row.
     #[inline(always)]
     pub(super) unsafe fn remember(&self, job: Job) {
         let call = &self.params.call;
         let plan = &self.params.plan;
-        let whole = if job.len != Job::UNKNOWN_LEN && call.flags.contains(Flags::PADDED) {
+        let whole = if job.extent.is_known() && call.flags.contains(Flags::PADDED) {
             // To load the length again would delay the keys.
             let full = Segment::<K>::checked(call, job.row.into());
-            Segment { range: SegmentRange { len: job.len, ..full.range }, ..full }
+            Segment { range: SegmentRange { len: job.extent.len, ..full.range }, ..full }
         } else {
             Segment::<K>::whole(call, job.row.into())
         };
@@ -101,7 +90,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let are_adjacent = call.key_element_stride == 1;
         let takes_first_keys = window.selected() == 0 || window.selected() == window.len() && are_all_there;
         let is_shared = window.len() > plan.alone_len && !takes_first_keys;
-        let row = Self::read_by(self.parameter, self.nth, if is_shared { job.reader } else { Reader::ALONE });
+        let row = Self::read_by(self.parameter, if is_shared { job.reader } else { Reader::ALONE });
         let fits = row.split.size == 1 && row.group.share(window.len()) <= plan.held;
         let method = if !is_shared && job.reader.rank > 0 {
             Method::NOTHING
@@ -112,9 +101,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         } else {
             Method::STREAM
         };
-        set_method(self.nth, method, row.reader());
 
         let words = self.words();
+        words.store16(METHOD, Vec16([method.0, row.reader().rank, row.reader().size, 0]));
         let store = |at, wide: u64, third, fourth| {
             words.store16(at, Vec16([wide as u32, (wide >> 32) as u32, third, fourth]));
         };

@@ -1,11 +1,8 @@
 //! From a block's list to the output row.
-//!
-//! The ascending form calls three steps that [`Row::write`] spells out itself: `write_any`, `write_kth` and
-//! `finish`. If `write` called them too, LLVM would number its registers otherwise, and its modules must stay
-//! byte for byte.
 
+use super::super::rank::each_winner;
 use super::fill::load_key;
-use super::list::{Listed, rank_undecided};
+use super::list::Listed;
 use super::{IS_ASCENDING, Memory, Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -28,13 +25,13 @@ const OUTPUT: u32 = 4;
 
 /// The item of the splitter that a thread writes.
 #[derive(Clone, Copy)]
-struct Ranked {
+struct Winner {
     /// Its place in the output row.
     at: u32,
     preference: u32,
 }
 
-impl Ranked {
+impl Winner {
     const NONE: Self = Self { at: u32::MAX, preference: 0 };
 
     #[inline(always)]
@@ -51,6 +48,8 @@ pub(super) struct Destination<'p> {
     pub(super) indices: Global<u32>,
     /// A row of fewer items must be [finished](Row::finish).
     pub(super) finished_from: u32,
+    /// Whether it has a map, and no step needs the items of the splitter in the list.
+    pub(super) is_direct: bool,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
@@ -117,11 +116,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let words = self.output_words();
         let Vec16([low, high, finished_from, is_direct]) = words.load16(OUTPUT);
         let map = NarrowMap::of_words(&self.params.call.options.map.pages, words.load16(MAP).0);
-        let map = map.filter(|_| is_direct != 0);
         Destination {
             map,
             indices: Global::new(u64::from(high) << 32 | u64::from(low), all.into()),
             finished_from,
+            is_direct: is_direct != 0,
         }
     }
 
@@ -132,38 +131,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// All threads of the block call it together, with what the block has listed.
     #[inline(always)]
     pub(super) unsafe fn write(&self, Listed { mut part, undecided, wanted }: Listed) {
-        let mut ranked = Ranked::NONE;
-        rank_undecided::<THREADS>(self.undecided(), undecided, wanted, |rank, _, preference| {
-            ranked = Ranked { at: part.len + rank, preference };
+        let mut winner = Winner::NONE;
+        each_winner::<THREADS>(self.undecided(), undecided, wanted, |item| {
+            winner = Winner { at: part.len + item.rank, preference: item.preference };
         });
-        let words = self.output_words();
-        let Vec16([low, high, finished_from, is_direct]) = words.load16(OUTPUT);
-        if is_direct == 0 {
-            if ranked.is_some() {
-                self.listed().store(ranked.at, ranked.preference);
+        if !self.destination(part.all).is_direct {
+            if winner.is_some() {
+                self.listed().store(winner.at, winner.preference);
             }
-            ranked = Ranked::NONE;
+            winner = Winner::NONE;
             part.len = if self.is_gathered() { part.all } else { part.len + wanted };
             block::sync();
-            self.afresh().finish_gathered(part.all);
+            self.afresh().write_kth(part.all);
+            self.afresh().sort(part.all);
         }
         begin_stage!("write");
-        if let Some(map) = NarrowMap::of_words(&self.params.call.options.map.pages, words.load16(MAP).0) {
-            let indices = Global::new(u64::from(high) << 32 | u64::from(low), part.all.into());
-            if const { THREADS < 1024 } {
-                self.write_narrow::<4>(part, ranked, map, indices);
-            } else {
-                self.write_narrow::<2>(part, ranked, map, indices);
-            }
-        } else {
-            let row = self.afresh();
-            let always_first = row.params.call.options.eligible.first;
-            let index = |at| row.listed_index(at).wrapping_add(always_first);
-            row.whole().write_row::<1>(row.output_row(), thread_index(), THREADS, part, index);
+        let Destination { map, indices, finished_from, .. } = self.destination(part.all);
+        match map {
+            Some(map) if const { THREADS < 1024 } => self.write_narrow::<4>(part, winner, map, indices),
+            Some(map) => self.write_narrow::<2>(part, winner, map, indices),
+            None => self.afresh().write_any(part),
         }
         if part.first == 0 && part.all < finished_from {
-            let row = self.afresh();
-            row.whole().finish_row(row.output_row(), thread_index(), THREADS, part.all);
+            self.afresh().finish(part.all);
         }
     }
 
@@ -207,20 +197,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Writes the k-th key of the `all` items in the list and sorts them, as far as the call asks for that.
+    /// Sorts the `all` items in the list, if the call asks for that.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, behind a barrier.
     #[inline(always)]
-    unsafe fn finish_gathered(&self, all: u32) {
+    unsafe fn sort(&self, all: u32) {
         let list = self.listed();
         let preference = self.preference();
         let index = |at| self.listed_index(at);
         let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
-        if self.tells_kth() && all > 0 {
-            Team::<THREADS, false>::new().write_kth(&self.window(), all, index, ordered);
-        }
         if self.is_ordered() && all > 1 {
             let buffer = SortBuffer::<u32, THREADS, ITEMS>::carve(self.params.plan.memory.slots, all);
             // Equal keys are sorted by index.
@@ -238,12 +225,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// # Safety
     ///
-    /// `indices` is the output row, and the part and the ranked item lie within it.
+    /// `indices` is the output row, and the part and the winner lie within it.
     #[inline(always)]
     unsafe fn write_narrow<const N: usize>(
         &self,
         part: Part,
-        ranked: Ranked,
+        winner: Winner,
         map: NarrowMap<'_>,
         indices: Global<u32>,
     ) {
@@ -252,8 +239,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let index_of = |listed: u32| preference.index_of(listed.min(preference.greatest()));
         let writes_keys = self.params.call.flags.contains(Flags::WRITE_KEYS);
         // This entry is on its way while the listed items are written.
-        let [entry_of_ranked] =
-            if ranked.is_some() { map.entries([index_of(ranked.preference)]) } else { [0] };
+        let [entry_of_winner] =
+            if winner.is_some() { map.entries([index_of(winner.preference)]) } else { [0] };
         // The last threads begin, since the first ones rank.
         let first = thread_index() ^ (THREADS - WARP);
         for next in strided(first, part.len, N as u32 * THREADS) {
@@ -272,12 +259,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             }
             each_item(&|nth| indices.store(to(nth), map.translated(items[nth], entries[nth])));
         }
-        if ranked.is_some() {
-            let index = index_of(ranked.preference);
-            indices.store(ranked.at.into(), map.translated(index, entry_of_ranked));
+        if winner.is_some() {
+            let index = index_of(winner.preference);
+            indices.store(winner.at.into(), map.translated(index, entry_of_winner));
             if writes_keys {
                 let ([key], keys_out) = self.afresh().keys_and_output([index]);
-                keys_out.store(ranked.at.into(), key);
+                keys_out.store(winner.at.into(), key);
             }
         }
     }

@@ -1,25 +1,21 @@
 //! Filling a block's slots with all of its keys, and loading single keys.
 
+use super::super::keys::{BATCH, Extremes, bits_of, key_of_vector};
 use super::{Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Vec16, begin_stage, warp};
+use crate::arch::{Vec16, begin_stage};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use core::marker::PhantomData;
 
-/// Loads of a thread that are in flight together.
-pub(super) const BATCH: usize = 4;
 /// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never
 /// selected.
 pub(super) const EMPTY: u32 = u32::MAX;
 
 /// The slots that are in use.
-///
-/// This and the other values that last for several steps have no optional part: the assembler reserves the
-/// registers of a value that may be undefined in the whole kernel.
 #[derive(Clone, Copy)]
 pub(super) struct Slots {
     pub(super) count: u32,
@@ -39,36 +35,6 @@ impl Slots {
     #[inline(always)]
     pub(super) const fn of_candidates(count: u32) -> Self {
         Self { count, are_adjacent: false, first: 0, are_unread: false }
-    }
-}
-
-/// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets
-/// the keys that are to be ignored wrap around.
-#[derive(Clone, Copy)]
-pub(super) struct Extremes {
-    pub(super) least: u32,
-    pub(super) biased: u32,
-}
-
-impl Extremes {
-    pub(super) const NONE: Self = Self { least: u32::MAX, biased: 0 };
-
-    #[inline(always)]
-    pub(super) fn add(&mut self, ordered: u32, bias: u32) {
-        *self = Self { least: self.least.min(ordered), biased: self.biased.max(ordered.wrapping_add(bias)) };
-    }
-
-    /// Those of all 32 lanes.
-    ///
-    /// # Safety
-    ///
-    /// They call it together.
-    #[inline(always)]
-    pub(super) unsafe fn of_warp(self) -> Self {
-        Self {
-            least: warp::reduce_min(warp::ALL, self.least),
-            biased: warp::reduce_max(warp::ALL, self.biased),
-        }
     }
 }
 
@@ -117,21 +83,6 @@ impl<K: Key> Vectors<K> {
             ahead => keys.load16_once_below((ahead * Self::KEYS).into(), ahead, end - first),
         })
     }
-
-    /// The bits of key `nth` of a word, in its highest ones.
-    #[inline(always)]
-    pub(super) fn key_of(word: u32, nth: u32) -> u32 {
-        match (K::BYTES, nth % 2) {
-            (4, _) => word,
-            (_, 0) => word << 16,
-            _ => word & 0xffff_0000,
-        }
-    }
-
-    #[inline(always)]
-    pub(super) fn key(vector: Vec16, lane: usize) -> u32 {
-        Self::key_of(vector.0[lane * K::BYTES as usize / 4], lane as u32)
-    }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
@@ -166,11 +117,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let edge = THREADS - 1 - thread_index();
         let edge = if edge < front { edge } else { edge - front + back };
         let index = first_index.wrapping_add(edge);
-        let of_edge = if edge < count && index < len {
-            (window.keys().load(index.into()).widen() as u32) << (32 - 8 * K::BYTES)
-        } else {
-            0
-        };
+        let of_edge = if edge < count && index < len { bits_of(window.keys().load(index.into())) } else { 0 };
         let slots = self.slots();
         let mut extremes = Extremes::NONE;
         for next in strided(first + thread_index(), end, const { BATCH as u32 * THREADS }) {
@@ -179,7 +126,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 for lane in (0..K::PER_VEC16 / 4).map(|quad| 4 * quad) {
                     if nth == 0 || number < end {
                         let four =
-                            core::array::from_fn(|nth| order.ordered(Vectors::<K>::key(vector, lane + nth)));
+                            core::array::from_fn(|nth| order.ordered(key_of_vector::<K>(vector, lane + nth)));
                         four.iter().for_each(|&ordered| extremes.add(ordered, order.bias));
                         slots.store16(front + (number - first) * per_vector + lane as u32, Vec16(four));
                     }
@@ -223,12 +170,5 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 /// The bits of key `index`, in the highest ones of a word.
 #[inline(always)]
 pub(super) fn load_key<K: Key>(window: &Segment<'_, K>, index: u32) -> u32 {
-    (window.keys.load(window.range.element(index)).widen() as u32) << (32 - 8 * K::BYTES)
-}
-
-/// Element `nth % 4`. An index would put the array into local memory.
-#[inline(always)]
-pub(super) fn picked([a, b, c, d]: [u32; 4], nth: u32) -> u32 {
-    use core::hint::select_unpredictable as select;
-    select(nth & 2 == 0, select(nth & 1 == 0, a, b), select(nth & 1 == 0, c, d))
+    bits_of(window.keys.load(window.range.element(index)))
 }

@@ -1,9 +1,10 @@
 //! The bound that the keys of a streamed row are filtered by: an item of a certain rank in the
 //! [sample](super::sample). The keys within it are the *candidates*.
 
-use super::buckets::{Buckets, bucket_of};
-use super::fill::Extremes;
-use super::group::Group;
+use super::super::counts::bucket_of;
+use super::super::group::Group;
+use super::super::keys::Extremes;
+use super::buckets::Buckets;
 use super::sample::Columns;
 use super::{ATTEMPTS, Memory, Row, shared, thread_index};
 use crate::arch::thread::WARP;

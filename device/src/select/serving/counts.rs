@@ -1,0 +1,58 @@
+//! The search of one warp for a rank among the counts of a histogram.
+
+use super::lane;
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{opaque, warp};
+use crate::primitives::{Bucket, strided, warp_exclusive_sum, warp_inclusive_sum};
+
+/// The sum of the 32 counts of part `lane`, among 32 such parts. Loading them `AT_ONCE` is quicker, and takes
+/// a register for each.
+#[inline(always)]
+pub(super) fn sum_of_part<const AT_ONCE: bool>(counts: Shared<u32>, lane: u32) -> u32 {
+    // Each lane begins with other banks.
+    let four = |nth: u32| counts.load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
+    if AT_ONCE {
+        return (0..8).map(four).sum();
+    }
+    // Opaque, so that the loop is not unrolled.
+    strided(0, opaque(8), 4).map(|first| (0..4).map(|nth| four(first + nth)).sum::<u32>()).sum()
+}
+
+/// The lane of the item of `rank`, from 1 on, if each has `count` items. It is 32 if they have too few.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub(super) unsafe fn among_lanes(count: u32, rank: u32) -> Bucket {
+    let through = warp_inclusive_sum(count);
+    let index = warp::ballot(warp::ALL, through < rank).count_ones();
+    let before = warp::reduce_max(warp::ALL, if through < rank { through } else { 0 });
+    Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
+}
+
+/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane: 1, 4 or 8. It lies behind all
+/// if these have too few items.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
+    if N == 1 {
+        return among_lanes(counts.load(lane()), rank);
+    }
+    let fours = [0, N - 4].map(|at| counts.load16(N * lane() + at).0);
+    let own = || (0..N as usize).map(|nth| fours[nth / 4][nth % 4]);
+    let mut through = warp_exclusive_sum(own().sum());
+    let mut passed = 0;
+    let mut before = 0;
+    for count in own() {
+        through += count;
+        passed += u32::from(through < rank);
+        before = if through < rank { through } else { before };
+    }
+    let index = warp::reduce_add(warp::ALL, passed);
+    Bucket { index, before: warp::reduce_max(warp::ALL, before), count: counts.load(index % (N * WARP)) }
+}

@@ -1,0 +1,196 @@
+//! The general path: any row, with any options, whatever its keys are.
+//!
+//! ```text
+//! one thread finds where the row lies                   place
+//! if the slots hold the block's keys:
+//!     load them                                         fill
+//! else:
+//!     bound the k-th key by a sample                    sample, bound
+//!     keep and count the keys within the bound          stream, marks, edges
+//!     of a split row, the last block takes them all     split
+//!     one warp finds the splitter in their counts       candidates
+//! search, until the splitter has few keys               search, buckets
+//! list the keys that are better than the splitter       list
+//! write them, while the leader ranks the splitter's     write, ascending
+//! ```
+//!
+//! A *slot* holds an ordered key in shared memory.
+
+mod ascending;
+mod bound;
+mod buckets;
+mod candidates;
+mod edges;
+mod fill;
+mod list;
+mod marks;
+mod place;
+mod sample;
+mod search;
+mod split;
+mod stream;
+mod write;
+
+use super::assign::{Job, Reader};
+use super::group::Group;
+use super::{IS_ASCENDING, Memory, lane, shared, thread_index};
+use crate::arch::parameter::Parameter;
+use crate::arch::{begin_stage, block, opaque, thread};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::ties::Preference;
+use candidates::Outcome;
+use cluster_topk_abi::params::ServingParams;
+use core::marker::PhantomData;
+use fill::Slots;
+use list::Listed;
+use place::Method;
+use search::Splitter;
+
+/// Selects from the row of a job.
+///
+/// # Safety
+///
+/// All threads of the job's cluster call it together, in a launch of the serving kernel. No other block
+/// still reads this one's shared memory, and no copy to it is under way.
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    parameter: Parameter<ServingParams>,
+    job: Job,
+) {
+    begin_stage!("general");
+    if thread_index() == 0 {
+        Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, Reader::ALONE).remember(job);
+    }
+    block::sync();
+    let (method, reader) = place::method_and_reader();
+    if method == Method::NOTHING {
+        return;
+    }
+    let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader);
+    // One warp does, while the others begin to load keys.
+    if thread_index() >= THREADS - thread::WARP {
+        row.afresh().prepare_write();
+    }
+    let listed = match method {
+        Method::FIRST_KEYS => row.afresh().list_first(),
+        Method::HOLD => row.afresh().select_held(),
+        _ => row.select_streamed(),
+    };
+    if listed.has_work() {
+        if IS_ASCENDING {
+            row.afresh().write_ascending(listed);
+        } else {
+            row.afresh().write(listed);
+        }
+    }
+}
+
+/// A row, as a block of its group sees it.
+///
+/// Only [`select`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the
+/// group call its methods together, and branch only on values that they share. The barriers in the methods
+/// rest on that.
+#[derive(Clone, Copy)]
+struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
+    parameter: Parameter<ServingParams>,
+    params: ServingParams,
+    group: Group<THREADS, IN_CLUSTER>,
+    /// Its place among the blocks of a split row. Each of those is a group of its own.
+    split: Reader,
+    key: PhantomData<K>,
+}
+
+/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
+/// keys, one in some 10,000 does.
+const ATTEMPTS: u32 = 2;
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+    /// The row of a block with this place among all that read it.
+    #[inline(always)]
+    fn read_by(parameter: Parameter<ServingParams>, reader: Reader) -> Self {
+        let group = if IN_CLUSTER { Group { rank: reader.rank, size: reader.size } } else { Group::ALONE };
+        let split = if IN_CLUSTER { Reader::ALONE } else { reader };
+        Self { parameter, params: parameter.get(), group, split, key: PhantomData }
+    }
+
+    /// Lists this block's part of the selected items, from keys that the slots hold.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    unsafe fn select_held(&self) -> Listed {
+        self.clear_counts();
+        let (slots, extremes) = self.hold();
+        let extremes = self.group.exchange(extremes);
+        // The worst infinity often stands for a masked key, and would stretch the range.
+        let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
+        let k = self.window().selected();
+        let splitter = self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0);
+        self.afresh().list(slots, splitter, k)
+    }
+
+    /// The same from keys that the slots do not hold.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    unsafe fn select_streamed(mut self) -> Listed {
+        let mut attempt = 0;
+        let first_pass = loop {
+            let is_last_attempt = attempt == ATTEMPTS;
+            self.afresh().find_bound(attempt);
+            self.afresh().filter();
+            let is_split = !IN_CLUSTER && self.split.size > 1;
+            if is_split && !self.afresh().hand_over() {
+                return Listed::NOTHING;
+            }
+            // The other blocks may have left, so a further attempt is this one's alone.
+            self.split = Reader::ALONE;
+            let first_pass = self.afresh().first_pass(is_split, is_last_attempt);
+            if first_pass.outcome != Outcome::MISLED {
+                break first_pass;
+            }
+            // The next attempt clears what peers may still be reading.
+            self.group.sync();
+            // Opaque, so that the loop is not unrolled.
+            attempt = opaque(attempt + 1);
+        };
+        let mut slots = Slots::of_candidates(first_pass.kept);
+        let mut splitter = first_pass.splitter;
+        if first_pass.outcome != Outcome::DECIDED {
+            let reads_again = first_pass.outcome == Outcome::READ_AGAIN;
+            if reads_again {
+                self.group.sync();
+                self.afresh().clear_counts();
+                block::sync();
+            }
+            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots) };
+            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again));
+        }
+        self.afresh().list(slots, splitter, first_pass.selected)
+    }
+
+    /// The block's place among all that read the row.
+    #[inline(always)]
+    fn reader(&self) -> Reader {
+        if IN_CLUSTER { Reader { rank: self.group.rank, size: self.group.size } } else { self.split }
+    }
+
+    /// The same row for the next step, which shares no value with earlier ones.
+    #[inline(always)]
+    fn afresh(&self) -> Self {
+        let group = if IN_CLUSTER {
+            Group { rank: opaque(self.group.rank), size: opaque(self.group.size) }
+        } else {
+            self.group
+        };
+        Self { params: self.parameter.get(), group, ..*self }
+    }
+
+    #[inline(always)]
+    fn preference(&self) -> Preference {
+        Preference::of(self.params.call.flags, self.window().len())
+    }
+}

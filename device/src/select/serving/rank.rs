@@ -1,0 +1,77 @@
+//! The ranks of the splitter's items. An item is a word of 64 bits: a value of which the least is the best,
+//! and behind it a preference.
+
+use super::{lane, thread_index};
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{begin_stage, warp};
+use crate::primitives::strided;
+use core::ops::Range;
+
+/// The lanes that compare one item with all others.
+pub(super) const LANES_OF_ITEM: u32 = 8;
+
+/// The loads of such a lane that are in flight together.
+const AT_ONCE: u32 = 4;
+
+/// An item with its rank, from 0 on.
+#[derive(Clone, Copy)]
+pub(super) struct Ranked {
+    /// Its place among the items.
+    pub(super) place: u32,
+    pub(super) preference: u32,
+    pub(super) rank: u32,
+}
+
+/// Calls `each` for the `items` at some `places`. No thread gets more than one of them.
+///
+/// # Safety
+///
+/// All threads of the block call it together. The places are those of items, and no more than the threads.
+#[inline(always)]
+pub(super) unsafe fn each_rank<const THREADS: u32>(
+    items: Shared<u64>,
+    places: Range<u32>,
+    mut each: impl FnMut(Ranked),
+) {
+    begin_stage!("rank");
+    let at_once = const { THREADS / LANES_OF_ITEM };
+    let of_warp = places.start + thread_index() / WARP * (WARP / LANES_OF_ITEM);
+    for first in strided(of_warp, places.end, at_once) {
+        let place = first + lane() / LANES_OF_ITEM;
+        let helper = lane() % LANES_OF_ITEM;
+        let item = items.load(place.min(places.end - 1));
+        let mut before = 0;
+        for next in strided(helper, items.len(), AT_ONCE * LANES_OF_ITEM) {
+            for other in (0..AT_ONCE).map(|nth| next + nth * LANES_OF_ITEM) {
+                before += u32::from(items.load_below(other, other, items.len(), u64::MAX) < item);
+            }
+        }
+        let rank = [1, 2, 4]
+            .into_iter()
+            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
+        // The lanes take turns at getting their item.
+        if helper == (first - places.start) / at_once && place < places.end {
+            each(Ranked { place, preference: item as u32, rank });
+        }
+    }
+}
+
+/// The same for the `wanted` best of the first `count` items.
+///
+/// # Safety
+///
+/// As for [`each_rank`].
+#[inline(always)]
+pub(super) unsafe fn each_winner<const THREADS: u32>(
+    items: Shared<u64>,
+    count: u32,
+    wanted: u32,
+    mut each: impl FnMut(Ranked),
+) {
+    each_rank::<THREADS>(items.slice(0, count), 0..count, |item| {
+        if item.rank < wanted {
+            each(item);
+        }
+    });
+}

@@ -1,0 +1,111 @@
+//! Sorting out the candidates once the splitter is known. A thread takes several at a time, without a branch,
+//! so that their loads are in flight together.
+
+use super::super::row::ORDER;
+use super::LongRow;
+use super::memory::{Candidate, Filter, candidates, counters};
+use super::verdict::Splitter;
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{opaque, warp};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use crate::select::serving::keys::each_bit;
+use crate::select::serving::{Memory, lane, thread_index};
+use cluster_topk_abi::params::UsualRows;
+use core::array::from_fn;
+use core::hint::select_unpredictable;
+
+/// The candidates of a thread.
+pub(super) const AT_ONCE: usize = 4;
+
+/// A candidate, and where it stands beside the splitter. One beyond the block's last is worse.
+#[derive(Clone, Copy)]
+pub(super) struct Judged {
+    slot: u32,
+    pub(super) index: u32,
+    pub(super) is_better: bool,
+    is_within: bool,
+}
+
+/// The items of the splitter.
+///
+/// # Safety
+///
+/// On this path. A barrier lies between a store and the loads of other threads.
+#[inline(always)]
+pub(super) unsafe fn undecided() -> Shared<u64> {
+    Shared::carve(Memory::UNDECIDED, UsualRows::RANKED)
+}
+
+/// The places of a batch's better keys among all of the block. Those of a warp's lanes are adjacent.
+///
+/// # Safety
+///
+/// All lanes of the warp call it together.
+#[inline(always)]
+pub(super) unsafe fn places(batch: [Judged; AT_ONCE]) -> [u32; AT_ONCE] {
+    let mut of_warp = 0;
+    let in_warp = batch.map(|one| {
+        let lanes = warp::ballot(warp::ALL, one.is_better);
+        let place = of_warp + (lanes & warp::lanes_below()).count_ones();
+        of_warp += lanes.count_ones();
+        place
+    });
+    // The lane, which is 0, keeps the assembler from adding up the lanes once more.
+    let first = if lane() == 0 { counters().fetch_add(Memory::LISTED + lane(), of_warp) } else { 0 };
+    let first = warp::shuffle(warp::ALL, first, 0);
+    in_warp.map(|place| first + place)
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
+    /// Calls `each` with the batches of this thread. All lanes of a warp have equally many.
+    ///
+    /// # Safety
+    ///
+    /// With the splitter that has decided.
+    #[inline(always)]
+    pub(super) unsafe fn each_batch(&self, splitter: Splitter, each: impl Fn([Judged; AT_ONCE])) {
+        let buckets = Filter::load().buckets;
+        // The last warps begin, since the first ones rank.
+        let of_warp = (THREADS - 1 - thread_index()) / WARP * WARP * AT_ONCE as u32;
+        for first in strided(of_warp, splitter.kept, THREADS * AT_ONCE as u32) {
+            let first = first + lane();
+            each(from_fn(|nth| {
+                let slot = first + nth as u32 * WARP;
+                let word = candidates(self.row.rows).load_below(slot, slot, splitter.kept, 0);
+                let Candidate { key, index } = Candidate::of_word(word);
+                let bucket = select_unpredictable(slot < splitter.kept, buckets.bucket(key), u32::MAX);
+                Judged {
+                    slot,
+                    index,
+                    is_better: bucket < splitter.bucket,
+                    is_within: bucket == splitter.bucket,
+                }
+            }));
+        }
+    }
+
+    /// Calls `send` for each key of a batch that is in the splitter: with its place among these, and its
+    /// [item](super::Row::item).
+    ///
+    /// # Safety
+    ///
+    /// With the splitter that has decided.
+    #[inline(always)]
+    pub(super) unsafe fn each_within(
+        &self,
+        splitter: Splitter,
+        batch: [Judged; AT_ONCE],
+        send: impl Fn(u32, u64),
+    ) {
+        let marks = (0..AT_ONCE).fold(0, |marks, nth| marks | u32::from(batch[nth].is_within) << nth);
+        each_bit(marks, |nth| {
+            // Opaque, so that the assembler does not add up the few lanes that come here.
+            let place = splitter.ahead + counters().fetch_add(opaque(Memory::SENT), 1);
+            let Candidate { key, index } =
+                Candidate::of_word(candidates(self.row.rows).load(batch[0].slot + nth * WARP));
+            send(place, self.row.item(!ORDER.ordered(key.to_bits()), index));
+        });
+    }
+}

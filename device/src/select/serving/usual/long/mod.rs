@@ -1,0 +1,148 @@
+//! The usual path for a row that the registers do not hold. It is read once, and only the *candidates* stay
+//! in shared memory: the keys within a bound that a sample gives.
+//!
+//! ```text
+//! load the sample, and behind it the first turns        sample, stream
+//! one warp finds the bound in the sample's counts       sample
+//! keep and count the keys within the bound              stream
+//! of a split row, the last block takes them all         split
+//! one warp finds the splitter in the group's counts     verdict
+//! find the keys that are better, and the splitter's     batch
+//! rank the latter, and write                            any_order, ascending
+//! ```
+//!
+//! If the sample has misled, the row is streamed again with a better bound. If the splitter has too many keys
+//! to rank, they are counted again in [finer](narrow) buckets. A NaN, or a sample that is mostly one key,
+//! leaves the row to the general path.
+
+mod any_order;
+mod ascending;
+mod batch;
+mod memory;
+mod narrow;
+mod sample;
+mod split;
+mod stream;
+mod verdict;
+
+use super::super::IS_ASCENDING;
+use super::super::assign::Reader;
+use super::super::group::Group;
+use super::Outcome;
+use super::row::Row;
+use crate::arch::{block, copy, opaque};
+use crate::primitives::ordered_key::Key;
+use memory::Filter;
+use split::Candidates;
+use verdict::{Splitter, Verdict};
+
+/// A long row, as one of the blocks that read it sees it.
+///
+/// All threads of the group call its unsafe methods together, and branch only on values that they share. The
+/// barriers in the methods rest on that.
+#[derive(Clone, Copy)]
+struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
+    row: Row<'p, K, THREADS, IN_CLUSTER>,
+    /// The block's place among all that read the row: those of its cluster, or those of a split row.
+    reader: Reader,
+}
+
+/// Selects from a row, or does this `reader`'s part of that.
+///
+/// # Safety
+///
+/// As for [`super::select`].
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: Row<'_, K, THREADS, IN_CLUSTER>,
+    reader: Reader,
+) -> Outcome {
+    if (row.rows.long.readers == 0) | (row.len <= row.rows.k) {
+        return Outcome::LEFT;
+    }
+    let mut long = LongRow { row, reader };
+    let sample = long.load_sample();
+    memory::clear_all();
+    // The sample's loads are now ahead of the stream, which keeps the memory busy until the bound is known.
+    block::sync();
+    long.start_stream();
+    long.prefetch_entries();
+    long.find_bound(sample);
+    if !IN_CLUSTER && !Filter::load().is_open {
+        copy::wait::<0>();
+        return Outcome::LEFT;
+    }
+    let (verdict, splitter) = long.find_splitter();
+    if verdict != Verdict::DECIDED {
+        return if verdict == Verdict::HANDED_OVER { Outcome::DONE } else { Outcome::LEFT_TO_THIS_BLOCK };
+    }
+    if IS_ASCENDING {
+        long.write_ascending(splitter);
+    } else {
+        long.write_in_any_order(splitter);
+    }
+    if long.group().rank == 0 {
+        row.output().finish(row.rows.k);
+    }
+    Outcome::DONE
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
+    /// The blocks that select together. Each block of a split row is a group of its own.
+    #[inline(always)]
+    fn group(&self) -> Group<THREADS, IN_CLUSTER> {
+        if IN_CLUSTER { Group { rank: self.reader.rank, size: self.reader.size } } else { Group::ALONE }
+    }
+
+    #[inline(always)]
+    fn is_split(&self) -> bool {
+        !IN_CLUSTER && self.reader.size > 1
+    }
+
+    /// Keeps the candidates, and counts them until their splitter can be ranked, or this block's part
+    /// has ended otherwise.
+    ///
+    /// # Safety
+    ///
+    /// The stream has started, and the bound is known.
+    #[inline(always)]
+    unsafe fn find_splitter(&mut self) -> (Verdict, Splitter) {
+        let mut pass = 0;
+        let mut streams = true;
+        loop {
+            // Candidates that come from elsewhere have all found room.
+            let mut room = u32::MAX;
+            if streams {
+                self.keep_candidates();
+                if self.is_split() {
+                    match self.hand_over() {
+                        Candidates::AllHere => self.reader = Reader::ALONE,
+                        Candidates::Elsewhere => return (Verdict::HANDED_OVER, Splitter::NONE),
+                        Candidates::Incomplete => return (Verdict::HOPELESS, Splitter::NONE),
+                    }
+                } else {
+                    room = self.row.rows.long.room;
+                }
+            }
+            let (verdict, splitter) = self.judge(pass, room);
+            if verdict == Verdict::DECIDED {
+                return (verdict, splitter);
+            }
+            // What follows clears what peers may still be reading.
+            self.group().sync();
+            if verdict == Verdict::HOPELESS {
+                return (verdict, splitter);
+            }
+            streams = verdict == Verdict::MISLED;
+            if streams {
+                memory::clear_candidates();
+                block::sync();
+                self.start_stream();
+            } else {
+                self.narrow(splitter);
+            }
+            // Opaque, so that the loop is not unrolled.
+            pass = opaque(pass + 1);
+        }
+    }
+}

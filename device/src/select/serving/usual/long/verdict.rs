@@ -1,0 +1,170 @@
+//! What the counts of the candidates say. One warp of each block decides, and all blocks of a cluster decide
+//! alike, since they read the same counts.
+
+use super::LongRow;
+use super::memory::{AHEAD, BUCKETS, Filter, OF_BLOCK, OF_CLUSTER, counters, histogram};
+use super::sample::Sampled;
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::primitives::Bucket;
+use crate::primitives::ordered_key::Key;
+use crate::select::serving::counts::bucket_of;
+use crate::select::serving::group::Group;
+use crate::select::serving::{IS_ASCENDING, Memory, lane, thread_index};
+use cluster_topk_abi::params::UsualRows;
+
+/// A row is streamed at most so often: with the sample's bound, with a looser one, and with the exact one
+/// that the counts of too many candidates give.
+const STREAMS: u32 = 3;
+/// The most passes, including those over the candidates alone.
+const PASSES: u32 = 6;
+
+/// How a row goes on. It passes through shared memory, so it is a word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Verdict(u32);
+
+impl Verdict {
+    /// The keys of the splitter can be ranked.
+    pub(super) const DECIDED: Self = Self(0);
+    /// They are too many for that.
+    const CROWDED: Self = Self(1);
+    /// There are too few candidates, or too many for the slots. The filter has a new bound.
+    pub(super) const MISLED: Self = Self(2);
+    /// The row is left to the general path.
+    pub(super) const HOPELESS: Self = Self(3);
+    /// Another block of the split row selects.
+    pub(super) const HANDED_OVER: Self = Self(4);
+}
+
+/// The bucket of the k-th key, as a block of the group sees it.
+#[derive(Clone, Copy)]
+pub(super) struct Splitter {
+    pub(super) bucket: u32,
+    /// The group's keys in it, and how many of them are selected.
+    pub(super) count: u32,
+    pub(super) wanted: u32,
+    /// How many keys the blocks of a lower rank have in better buckets, and in this one.
+    pub(super) better_ahead: u32,
+    pub(super) ahead: u32,
+    /// The candidates of this block.
+    pub(super) kept: u32,
+}
+
+impl Splitter {
+    pub(super) const NONE: Self = Self { bucket: 0, count: 0, wanted: 0, better_ahead: 0, ahead: 0, kept: 0 };
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
+    /// Waits for the counts of the group, and judges this `pass`. A block has had `room` for so many
+    /// candidates.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, once they have counted. The group has another barrier
+    /// before a block exits.
+    #[inline(always)]
+    pub(super) unsafe fn judge(&self, pass: u32, room: u32) -> (Verdict, Splitter) {
+        begin_stage!("scan");
+        let words = Shared::<u32>::carve(Memory::MAP, 8);
+        self.group().sync();
+        let kept = counters().load(Memory::KEPT);
+        let of_member = self.add_up();
+        if thread_index() < WARP {
+            let k = self.row.rows.k;
+            let bucket = bucket_of::<8>(histogram(if IN_CLUSTER { OF_CLUSTER } else { OF_BLOCK }), k);
+            let [most_kept, obstacles] = [Memory::KEPT, Memory::OBSTACLES].map(|nth| {
+                let count = of_member.0[nth as usize];
+                if IN_CLUSTER { warp::reduce_max(warp::ALL, count) } else { count }
+            });
+            let is_decided = (obstacles == 0)
+                & (bucket.index < BUCKETS)
+                & (most_kept <= room)
+                & (bucket.count <= UsualRows::RANKED);
+            let verdict = if is_decided {
+                Verdict::DECIDED
+            } else if obstacles != 0 {
+                Verdict::HOPELESS
+            } else {
+                self.next_pass(pass, bucket, most_kept > room)
+            };
+            let ahead = if IN_CLUSTER { Self::ahead(bucket.index) } else { [0; 2] };
+            if thread_index() == 0 {
+                words.store16(0, Vec16([verdict.0, bucket.index, bucket.count, k - bucket.before]));
+                if IN_CLUSTER {
+                    words.store16(4, Vec16([ahead[0], ahead[1], 0, 0]));
+                }
+            }
+        } else if IS_ASCENDING {
+            self.clear_bitmap(kept);
+        }
+        block::sync();
+        let Vec16([verdict, bucket, count, wanted]) = words.load16(0);
+        let Vec16([better_ahead, ahead, ..]) = if IN_CLUSTER { words.load16(4) } else { Vec16([0; 4]) };
+        (Verdict(verdict), Splitter { bucket, count, wanted, better_ahead, ahead, kept })
+    }
+
+    /// Adds up the histograms of a cluster. Returns in the first warp the counters of a block of the group,
+    /// and of each block in some lane.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, between two barriers of the group.
+    #[inline(always)]
+    unsafe fn add_up(&self) -> Vec16 {
+        let group = self.group();
+        let mut of_member = Vec16([0; 4]);
+        if thread_index() < WARP {
+            of_member = Group::<THREADS, IN_CLUSTER>::load16(counters(), lane() & (group.size - 1), 0);
+        }
+        if IN_CLUSTER {
+            if thread_index() < BUCKETS {
+                let sum = group.sum_of_lane(histogram(OF_BLOCK).slice(thread_index() / WARP * WARP, WARP));
+                histogram(OF_CLUSTER).store(thread_index(), sum.all);
+                histogram(AHEAD).store(thread_index(), sum.ahead);
+            }
+            block::sync();
+        }
+        of_member
+    }
+
+    /// How many keys the blocks of a lower rank have in better buckets than that one, and in it.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of a warp call it together, behind [`add_up`](Self::add_up).
+    #[inline(always)]
+    unsafe fn ahead(bucket: u32) -> [u32; 2] {
+        let counts = histogram(AHEAD);
+        let of_lane = (0..BUCKETS / WARP).map(|nth| nth * WARP + lane());
+        let better = of_lane.map(|at| counts.load_below(at, at, bucket, 0)).sum();
+        [warp::reduce_add(warp::ALL, better), counts.load(bucket % BUCKETS)]
+    }
+
+    /// The verdict on a `pass` that has not decided. Stores the filter for another stream.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of the first warp call it together, between two barriers.
+    #[inline(always)]
+    unsafe fn next_pass(&self, pass: u32, splitter: Bucket, has_overflowed: bool) -> Verdict {
+        let are_too_few = splitter.index >= BUCKETS;
+        if !are_too_few && !has_overflowed {
+            return if pass + 1 < PASSES { Verdict::CROWDED } else { Verdict::HOPELESS };
+        }
+        let filter = if are_too_few {
+            let sampled = Sampled::load();
+            sampled.filter((2 * sampled.safe_rank()).wrapping_shl(pass)).0
+        } else {
+            let buckets = Filter::load().buckets;
+            Filter::new(buckets.floor(splitter.index), buckets)
+        };
+        // The other lanes have loaded what the first one replaces.
+        warp::sync(warp::ALL);
+        if thread_index() == 0 {
+            filter.store();
+        }
+        let will_fit = are_too_few || splitter.before + splitter.count <= self.row.rows.long.room;
+        if will_fit && pass + 1 < STREAMS { Verdict::MISLED } else { Verdict::HOPELESS }
+    }
+}

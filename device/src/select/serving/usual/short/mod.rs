@@ -1,0 +1,175 @@
+//! The usual path for a row that fits the registers of its group. One pass decides it.
+//!
+//! ```text
+//! load keys, length and page entries, all at once       tile, entries
+//! count the keys in buckets of equal width
+//! one warp finds the splitter                           splitter, plateau
+//! list the keys that are better; send the splitter's to the leader
+//! each block writes its list, while the leader ranks    any_order, ascending
+//! ```
+
+mod any_order;
+mod ascending;
+mod entries;
+mod plateau;
+mod splitter;
+mod tile;
+
+use super::super::extent::StoredLength;
+use super::super::group::Group;
+use super::super::{IS_ASCENDING, Memory};
+use super::row::Row;
+use crate::arch::shared::Shared;
+use crate::arch::{Vec16, block, thread};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use cluster_topk_abi::params::UsualRows;
+use entries::Entries;
+use splitter::{BUCKETS, Splitter};
+use tile::Tile;
+
+/// The keys that the registers of a block hold.
+#[inline(always)]
+const fn keys_of_block(threads: u32) -> u32 {
+    threads * UsualRows::KEYS_OF_THREAD
+}
+
+/// Whether the registers of the block's cluster hold the row.
+#[inline(always)]
+pub(super) fn holds<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &Row<'_, K, THREADS, IN_CLUSTER>,
+) -> bool {
+    row.end() <= Group::<THREADS, IN_CLUSTER>::whole().size * keys_of_block(THREADS)
+}
+
+/// A block's part of a row whose splitter is known.
+struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
+    row: Row<'p, K, THREADS, IN_CLUSTER>,
+    group: Group<THREADS, IN_CLUSTER>,
+    entries: Entries,
+    tile: Tile<K>,
+    splitter: Splitter,
+    /// The [marks](Tile::marks) of this thread's keys that are better than the splitter, and of those in it.
+    better: u32,
+    within: u32,
+}
+
+/// Selects from a row. Returns false if the general path must. With early loads the row's length is not yet
+/// known, and it has its bound. If it [`IS_DIRECT`](super::select_direct), no start or job takes registers.
+///
+/// # Safety
+///
+/// As for [`super::select`].
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
+    mut row: Row<'_, K, THREADS, IN_CLUSTER>,
+) -> bool {
+    let rows = row.rows;
+    let cluster = Group::<THREADS, IN_CLUSTER>::whole();
+    let held = keys_of_block(THREADS);
+    let first_position = cluster.rank * held;
+    // It wraps around if the block begins with the row's head.
+    let first_index = first_position.wrapping_sub(row.head);
+    let is_early = rows.early_len != 0;
+
+    let stored_length = StoredLength::load(rows, row.number, is_early);
+    let vectors = Tile::<K>::load(row.keys(), first_position, row.end());
+    let entries = Entries::of(&row, first_index);
+    let own_entry = entries.load_own(row.len.min(first_index.wrapping_add(held)));
+    if is_early {
+        row.len = stored_length.keys(rows, 0);
+    }
+    if !holds(&row) {
+        return false;
+    }
+    let group = if row.end() > held && row.len > rows.k { cluster } else { Group::ALONE };
+    if cluster.rank >= group.size {
+        return true;
+    }
+    entries.keep_own(own_entry);
+    if row.len <= rows.k {
+        write_all(&row, entries);
+        return true;
+    }
+
+    clear_counts::<THREADS>();
+    let tile = Tile::<K>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
+    let (splitter, [better, within]) = decide::<K, THREADS, IN_CLUSTER, IS_DIRECT>(&row, group, &tile);
+    if !splitter.can_be_ranked() {
+        // The general path clears what other blocks may still be reading.
+        group.sync();
+        return false;
+    }
+    let decided = Decided { row, group, entries, tile, splitter, better, within };
+    if IS_ASCENDING {
+        decided.write_ascending();
+    } else {
+        decided.write_in_any_order();
+    }
+    if group.rank == 0 {
+        row.output().finish(rows.k);
+    }
+    true
+}
+
+/// Writes a row of at most `k` keys.
+///
+/// # Safety
+///
+/// All threads of its first block call it together, once they have kept their entries.
+#[inline(always)]
+unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &Row<'_, K, THREADS, IN_CLUSTER>,
+    entries: Entries,
+) {
+    let output = row.output();
+    block::sync();
+    strided(thread::index(), row.len, THREADS)
+        .for_each(|index| output.write(index, index, entries.translated(index)));
+    output.finish(row.len);
+}
+
+/// Clears the counters and the histogram.
+///
+/// # Safety
+///
+/// Nobody uses them, and a barrier follows.
+#[inline(always)]
+unsafe fn clear_counts<const THREADS: u32>() {
+    let counts = Shared::<u32>::carve(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + BUCKETS);
+    strided(4 * thread::index(), counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
+}
+
+/// # Safety
+///
+/// A barrier has followed [`clear_counts`].
+#[inline(always)]
+unsafe fn counter(nth: u32) -> Shared<u32> {
+    Shared::<u32>::carve(Memory::COUNTERS, 4).slice(nth, 1)
+}
+
+/// The splitter, and the marks of the keys that are better and of those in it. It cannot be ranked if the
+/// row has a NaN, or too many different keys in it.
+///
+/// # Safety
+///
+/// All threads of the group call it together. The group has another barrier before a block exits.
+#[inline(always)]
+unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
+    row: &Row<'_, K, THREADS, IN_CLUSTER>,
+    group: Group<THREADS, IN_CLUSTER>,
+    tile: &Tile<K>,
+) -> (Splitter, [u32; 2]) {
+    let (buckets, has_nan) = tile.buckets(group, row.huge());
+    if has_nan {
+        return (Splitter::NONE, [0; 2]);
+    }
+    tile.count(buckets);
+    let splitter = Splitter::find::<THREADS, IN_CLUSTER, IS_DIRECT>(group, row.rows.k);
+    let [better, within] = tile.marks(buckets, splitter.bucket);
+    if splitter.can_be_ranked() {
+        return (splitter, [better, within]);
+    }
+    let (splitter, selected) = plateau::select(row, tile, within, group);
+    (splitter, [selected, 0])
+}
