@@ -26,9 +26,14 @@ pub enum Extra {
     Fill,
     /// `SortedByIndex`, instead of the contract's order.
     ByIndex,
+    /// `starts` and `ends`, as in a prefill. Each segment begins up to 60 keys into its row, and ends where
+    /// its length says.
+    Starts,
+    /// A `row_map` for the page table, which takes its rows in reverse order.
+    RowMap,
 }
 
-const NAMES: [(Extra, &str); 10] = [
+const NAMES: [(Extra, &str); 12] = [
     (Extra::Mask, "mask"),
     (Extra::First, "first"),
     (Extra::Last, "last"),
@@ -39,6 +44,8 @@ const NAMES: [(Extra, &str); 10] = [
     (Extra::Pages, "pages"),
     (Extra::Fill, "fill"),
     (Extra::ByIndex, "by-index"),
+    (Extra::Starts, "starts"),
+    (Extra::RowMap, "row-map"),
 ];
 
 /// The options of one call: `none`, `all`, or names joined by `+`.
@@ -48,12 +55,13 @@ pub struct Options(u16);
 impl Options {
     /// The plain call.
     pub const NONE: Self = Self(0);
-    /// All together.
-    pub const ALL: Self = Self((1 << NAMES.len()) - 1);
+    /// All together, but for those that say where the rows lie.
+    pub const ALL: Self = Self((1 << Extra::Starts as u16) - 1);
 
-    /// The plain call, each option alone, and all together.
+    /// The plain call, each option of [`ALL`](Self::ALL) alone, and these together.
     pub fn each() -> impl Iterator<Item = Self> {
-        [Self::NONE].into_iter().chain(NAMES.map(|(extra, _)| Self::NONE.with(extra))).chain([Self::ALL])
+        let alone = NAMES.into_iter().filter(|&(extra, _)| Self::ALL.has(extra));
+        [Self::NONE].into_iter().chain(alone.map(|(extra, _)| Self::NONE.with(extra))).chain([Self::ALL])
     }
 
     /// These and one more.

@@ -20,6 +20,8 @@ pub(crate) struct Extras<K> {
     pub(crate) mask: CudaSlice<u32>,
     pub(crate) offsets: CudaSlice<i32>,
     pub(crate) pages: CudaSlice<i32>,
+    pub(crate) row_map: CudaSlice<i32>,
+    pub(crate) starts: CudaSlice<u32>,
     pub(crate) kth: CudaSlice<K>,
     pub(crate) better: CudaSlice<u32>,
 }
@@ -39,6 +41,9 @@ impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
             mask: stream.clone_htod(&mask(Shape { segments: rows(Extra::Mask), ..shape }))?,
             offsets: stream.clone_htod(&(0..shape.segments).map(offset).collect::<Vec<_>>())?,
             pages: stream.clone_htod(&entries.collect::<Vec<_>>())?,
+            row_map: stream.clone_htod(&Vec::from_iter((0..shape.segments as i32).rev()))?,
+            starts: stream
+                .clone_htod(&Vec::from_iter((0..shape.segments).map(|at| start(shape, at) as u32)))?,
             kth: stream.alloc_zeros(shape.segments)?,
             better: stream.alloc_zeros(shape.segments)?,
         })
@@ -57,6 +62,11 @@ pub(crate) fn mask(shape: Shape) -> Vec<u32> {
 /// The numbers of first and of last keys that are always selected.
 pub(crate) fn always(options: Options, k: usize) -> [usize; 2] {
     [Extra::First, Extra::Last].map(|extra| if options.has(extra) { k.div_ceil(4).min(4) } else { 0 })
+}
+
+/// Where a segment begins in its row, if it has a start. Most begin within a vector.
+pub(crate) fn start(shape: Shape, segment: usize) -> usize {
+    ((1 + 7 * segment) % 61).min(shape.length)
 }
 
 /// Less than a page.
@@ -78,7 +88,8 @@ const fn page_entry(shape: Shape, segment: usize, page: i64) -> i64 {
 pub(crate) fn position(options: Options, shape: Shape, segment: usize, index: i32) -> i64 {
     let (mut index, size) = (i64::from(index), PAGE_SIZE as i64);
     if options.has(Extra::Pages) {
-        index = page_entry(shape, segment, index.div_euclid(size)) * size + index.rem_euclid(size);
+        let row = if options.has(Extra::RowMap) { shape.segments - 1 - segment } else { segment };
+        index = page_entry(shape, row, index.div_euclid(size)) * size + index.rem_euclid(size);
     }
     index - if options.has(Extra::Offsets) { i64::from(offset(segment)) } else { 0 }
 }
@@ -113,12 +124,15 @@ pub(crate) fn with_index_map<'i, 'o, K: Key, S, O: WithIndices>(
     (options, shape): (Options, Shape),
     offsets: &'i CudaSlice<i32>,
     entries: &'i CudaSlice<i32>,
+    row_map: &'i CudaSlice<i32>,
 ) -> Request<'i, 'o, K, DeviceMemory, S, O> {
     if options.has(Extra::Offsets) {
         request = request.index_offsets(DeferredSequence::new(offsets));
     }
     if options.has(Extra::Pages) {
-        request = request.paged(PageTable::rows(entries, pages(shape)), PAGE_SIZE);
+        let table = PageTable::rows(entries, pages(shape));
+        request =
+            request.paged(if options.has(Extra::RowMap) { table.row_map(row_map) } else { table }, PAGE_SIZE);
     }
     request
 }

@@ -44,7 +44,7 @@ pub(crate) struct Input<K> {
 /// Evaluates `$body` with `$rows` bound to the segments of a copy. Their type depends on where the lengths
 /// are.
 macro_rules! with_rows {
-    ($input:expr, $setting:expr, $rotation:expr, |$rows:ident| $body:expr) => {{
+    ($input:expr, $setting:expr, $rotation:expr, $starts:expr, |$rows:ident| $body:expr) => {{
         let (keys, shape, stride) = (&$input.copies[$rotation], $input.shape, $setting.element_stride);
         match $input.lengths.get($rotation) {
             None => {
@@ -52,8 +52,10 @@ macro_rules! with_rows {
                 $body
             }
             Some(lengths) => {
-                let lengths = DeferredSequence::new(lengths).bounds(0..=shape.length);
-                let $rows = rows(keys, shape, lengths, stride);
+                let whole =
+                    rows(keys, shape, DeferredSequence::new(lengths).bounds(0..=shape.length), stride);
+                let has_starts = $setting.options.has(Extra::Starts);
+                let $rows = if has_starts { whole.starts($starts).ends(lengths) } else { whole };
                 $body
             }
         }
@@ -65,7 +67,7 @@ macro_rules! with_rows {
 macro_rules! with_request {
     ($input:expr, $setting:expr, $rotation:expr, |$request:ident| $body:expr) => {{
         let (shape, options) = ($input.shape, $setting.options);
-        let Extras { mask, offsets, pages, kth, better } = &mut $input.extras;
+        let Extras { mask, offsets, pages, row_map, starts, kth, better } = &mut $input.extras;
         let (keys, indices, fills) = (&mut $input.keys, &mut $input.indices, options.has(Extra::Fill));
         macro_rules! complete {
             ($begun:expr) => {{
@@ -77,19 +79,19 @@ macro_rules! with_request {
                 $body
             }};
         }
-        with_rows!($input, $setting, $rotation, |rows| match $setting.outputs {
+        with_rows!($input, $setting, $rotation, &*starts, |rows| match $setting.outputs {
             Outputs::Keys => {
                 let plain = max_keys(rows, shape.k, keys);
                 complete!(if fills { plain.fill_with(no_key()) } else { plain })
             }
             Outputs::Pairs => {
                 let plain = max_keys_and_indices(rows, shape.k, keys, indices);
-                let plain = extras::with_index_map(plain, (options, shape), offsets, pages);
+                let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
                 complete!(if fills { plain.fill_with(no_key(), NO_INDEX) } else { plain })
             }
             Outputs::Index => {
                 let plain = max_indices(rows, shape.k, indices);
-                let plain = extras::with_index_map(plain, (options, shape), offsets, pages);
+                let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
                 complete!(if fills { plain.fill_with(NO_INDEX) } else { plain })
             }
         })
