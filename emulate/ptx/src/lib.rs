@@ -72,6 +72,8 @@ pub struct Kernel {
     code: Arc<[Instruction]>,
     registers: usize,
     basic_blocks: usize,
+    /// The marks of its stages: the number of the instruction that follows, and the name.
+    stages: Arc<[(usize, Box<str>)]>,
     /// Bytes of its one parameter.
     pub parameter_bytes: usize,
     /// The most threads of a block: `.maxntid`.

@@ -14,6 +14,9 @@ use std::collections::BTreeSet;
 /// The symbol of dynamic shared memory. Its addresses count from the front, as those of the parameter do.
 const SHARED_MEMORY: &str = "gpu_launch_sized_workgroup_mem";
 
+/// The comment that `begin_stage!` leaves in front of the name of a stage.
+const STAGE_MARK: &str = "// stage: ";
+
 /// The kernel of an entry.
 pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
     let statements = statements(entry.body, entry.line);
@@ -38,7 +41,12 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
         let behind = entry.head.split_once(word)?.1.trim_start();
         behind.split(|other: char| !other.is_ascii_digit()).next()?.parse::<u32>().ok()
     };
+    let stage = |(line, text): (u32, &str)| {
+        let name = text.trim().strip_prefix(STAGE_MARK)?;
+        Some((code.partition_point(|instruction| instruction.line < line), name.into()))
+    };
     Ok(Kernel {
+        stages: (entry.line..).zip(entry.body.lines()).filter_map(stage).collect(),
         name: entry.name.into(),
         code: code.into(),
         registers: names.places.values().max().map_or(1, |&last| usize::from(last) + 1),

@@ -8,7 +8,7 @@ use crate::Kernel;
 use crate::path::Path;
 use cluster_topk_emulate::device;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// What has been counted so far.
 #[derive(Default)]
@@ -48,6 +48,8 @@ pub struct Profile {
     /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the
     /// other, that any thread has waited for.
     pub longest_path: [u32; 3],
+    /// The stages whose first instruction any warp has executed.
+    pub stages: BTreeSet<Box<str>>,
 }
 
 impl Profile {
@@ -84,7 +86,11 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
     let busiest_block = blocks.into_values().max().unwrap_or(0);
     let most_read = read_by_blocks.into_values().max().unwrap_or(0);
     let in_flight = in_flight.into_values().max().unwrap_or(0);
-    (result, Profile { warps: warps.len(), lines, busiest_block, read, most_read, in_flight, longest_path })
+    let is_reached = |at: usize| lines.get(at).is_some_and(|&(_, count)| count > 0);
+    let stages =
+        kernel.stages.iter().filter(|(at, _)| is_reached(*at)).map(|(_, name)| name.clone()).collect();
+    let warps = warps.len();
+    (result, Profile { warps, lines, busiest_block, read, most_read, in_flight, longest_path, stages })
 }
 
 /// Whether this thread profiles.

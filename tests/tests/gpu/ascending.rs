@@ -7,7 +7,7 @@ use super::kernels::calls;
 use super::work::indexer::Indexer;
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::plan::BlockSize::{T256, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
@@ -125,7 +125,7 @@ fn instructions() {
 
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
 fn instructions_of_other_keys() {
-    let one_block = Some(Family::Serving(T1024));
+    let one_block = Variant::of(Family::Serving(T1024)).next();
     for (len, pitch, k, forced) in [
         (4096, 4096, 512, None),
         (131_072, 131_072, 2048, None),

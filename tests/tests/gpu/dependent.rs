@@ -7,6 +7,7 @@ use super::harness::{Outcome, Tests};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::normal;
 
 const ROWS: usize = 3;
@@ -20,6 +21,10 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("sanitized::dependent_launches", |device| chain(device, 3));
     tests
         .add_skippable("dependent::calls_read_what_the_call_before_has_written", |device| chain(device, 100));
+    tests.add_skippable("sanitized::dependent_long_rows", |device| indexer(device, 40_000, 1));
+    tests.add_skippable("dependent::an_indexer_reads_what_the_call_before_has_written", |device| {
+        [8192, 40_000, 140_000, 1 << 20].into_iter().try_for_each(|len| indexer(device, len, 20))
+    });
 }
 
 /// Enqueues the calls. Each selects from the keys that the one before it has written.
@@ -65,6 +70,35 @@ fn chain(device: &'static Device, rounds: u64) -> Outcome {
             sorted.sort_unstable_by(|a, b| b.total_cmp(a));
             found.sort_unstable_by(|a, b| b.total_cmp(a));
             assert_eq!(found, &sorted[..found.len()], "round {seed}");
+        }
+    }
+    Ok(())
+}
+
+/// The adapters' call, for ascending indices, selects from rows of `len` keys that the call before it writes.
+fn indexer(device: &'static Device, len: usize, rounds: u64) -> Outcome {
+    const K: usize = 2048;
+    device.has_clusters()?;
+    let gpu = device.runner.gpu().clone().with_dependent_launches();
+    let copying = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
+    let selecting = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+    let stream = device.stream();
+    let lengths = stream.clone_htod(&[len as i32; ROWS]).expect("the GPU has room");
+    let mut scores = stream.alloc_zeros::<f32>(ROWS * len).expect("the GPU has room");
+    let mut out = stream.alloc_zeros::<u32>(ROWS * K).expect("the GPU has room");
+    let mut workspace = stream.alloc_zeros::<u8>(32 << 20).expect("the GPU has room");
+    for seed in 0..rounds {
+        let keys = stream.clone_htod(&normal(seed, ROWS * len)).expect("the GPU has room");
+        let copy = max_keys(Segments::rows(&keys, ROWS, len), len, &mut scores);
+        copy.workspace(&mut workspace).run(&copying).expect("the call is fine");
+        let rows = Segments::rows(&scores, ROWS, DeferredSequence::new(&lengths).bounds(0..=len));
+        max_indices(rows, K, &mut out).run(&selecting).expect("the call is fine");
+        let written = stream.clone_dtoh(&scores).expect("the GPU failed");
+        let found = stream.clone_dtoh(&out).expect("the GPU failed");
+        stream.synchronize().expect("the GPU failed");
+        for (row, indices) in written.chunks(len).zip(found.chunks(K)) {
+            assert_are_best(row, indices);
+            assert!(indices.is_sorted(), "round {seed}");
         }
     }
     Ok(())

@@ -21,6 +21,7 @@ const SMALL: &[&str] = &[
     "order::what_a_plan_says",
     "sanitized::all_candidates_are_ties",
     "sanitized::dependent_launches",
+    "sanitized::dependent_long_rows",
     "sanitized::graph",
     "sanitized::the_worked_example",
     "routing::captured_and_refused",

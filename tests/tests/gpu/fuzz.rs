@@ -12,6 +12,8 @@ use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
+use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
@@ -27,6 +29,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
     tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
     tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
+    tests.add("fuzz::usual", |device| fuzz(device, Recipe::of_usual_paths, 0..1500));
     tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
@@ -46,6 +49,10 @@ pub(crate) fn add(tests: &mut Tests) {
     for (first, name) in (1..).step_by(100).zip(["H200", "A100", "GB10", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_ascending, first..first + 6);
         tests.add_on_emulated(&format!("fuzz::ascending_on_{name}"), &[("EMULATED_GPU", name)], test);
+    }
+    for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of_usual_paths, first..first + 12);
+        tests.add_on_emulated(&format!("fuzz::usual_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
 }
 
@@ -80,6 +87,8 @@ enum Job {
     Indexer,
     /// The same with mixed lengths, and keys that mislead.
     HardIndexer,
+    /// Either of the two, as the usual paths take it. Every other one is a prefill.
+    UsualIndexer,
     /// Any outputs and any form of the arguments.
     Arguments,
     Draw,
@@ -162,6 +171,34 @@ impl Recipe {
             shape: Shape { segments, row, ..any.shape },
             multiprocessors: pick(rng, &[2, 4, 8, 20]),
             forced: rng.random_bool(0.8).then(|| pick(rng, &serving)),
+            ..any
+        }
+    }
+
+    /// A call for the usual paths of the serving kernel. Most have a row that the registers do not hold.
+    fn of_usual_paths(seed: u64) -> Self {
+        let rng = &mut rng(seed << 1 | 3 << 62 | 1);
+        let any = Self::of_any_job(seed, rng);
+        let size = pick(rng, &[T256, T256, T256, T256, T512, T512, T1024]);
+        let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * UsualRows::KEYS_OF_THREAD * size.threads();
+        let row = in_registers as usize + 8 * log_uniform(rng, 1000);
+        let (small, large) = (threshold(rng, 512).max(1), threshold(rng, 4096).clamp(1, 4096));
+        Self {
+            job: Job::UsualIndexer,
+            key: pick(rng, &["f32", "f32", "bf16", "f16"]),
+            shape: Shape {
+                segments: pick(rng, &[1, 1, 2, 3, 6]).min(1 + 30_000 / row),
+                row: row + pick(rng, &[0, 0, 0, 0, 3]),
+                k: pick(rng, &[small, large, 512, 2048]),
+            },
+            multiprocessors: pick(rng, &[1, 2, 2, 4]),
+            has_clusters: true,
+            forced: Some(pick(
+                rng,
+                &[Family::Serving(size), Family::Serving(size), Family::ServingCluster(size)],
+            )),
+            by_magnitude: false,
+            is_ascending: rng.random(),
             ..any
         }
     }
@@ -307,6 +344,14 @@ impl Recipe {
             run_case(Case::of_indexer(self.seed, Shape { row, ..self.shape }));
         } else if let Job::HardIndexer = self.job {
             run_case(Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
+        } else if let Job::UsualIndexer = self.job {
+            let case = if self.seed % 3 == 1 {
+                Case::of_indexer(self.seed, self.shape)
+            } else {
+                Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS)
+            };
+            let is_prefill = self.seed % 4 < 2 || !self.shape.row.is_multiple_of(8);
+            run_case(if is_prefill { case.into_prefill(self.shape) } else { case }.with_narrow_indices());
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
             case.request.remove(&self.without);

@@ -1,6 +1,7 @@
 //! Calls that together reach every kernel that selects or sorts, each on few enough keys for the emulated
 //! driver.
 
+use super::long_rows;
 use cluster_topk::Gpu;
 use cluster_topk::gpu::Forced;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
@@ -29,6 +30,8 @@ enum Kind {
     Options,
     /// A server's call: scores, with their lengths on the device.
     Indexer,
+    /// The same with a row that the registers do not hold.
+    LongRow,
     /// Offsets on the device, by which launches divide the rows among them.
     Ragged,
 }
@@ -43,6 +46,7 @@ impl Call {
             Kind::Plain => plain(seed, shape),
             Kind::Options => with_options(seed, shape),
             Kind::Indexer => of_indexer(seed, shape),
+            Kind::LongRow => long_rows::case(seed, shape),
             Kind::Ragged => Case::of_one_long_row(seed, shape),
         };
         if self.is_ascending {
@@ -208,12 +212,14 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
                 call(gpu.clone(), 1, row, Kind::Options),
                 call(gpu.clone().with_variant(ServingMode::Misled), 1, 36_000, Kind::Options),
                 call(gpu.clone().with_variant(Forced::Width(2)), 3, in_registers, Kind::Indexer),
+                call(gpu.clone().with_variant(Forced::Width(2)), 1, in_registers + 2000, Kind::LongRow),
             ];
             if width == 1 {
                 let dividing = |count| with_multiprocessors(count).with_variant(divided(launch.family));
                 calls.extend([
                     call(with_multiprocessors(2), 100, 40_000, Kind::Ragged),
                     call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
+                    call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
                     call(dividing(1), 12, 40_000, Kind::Ragged),
                 ]);
             }

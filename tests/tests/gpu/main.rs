@@ -39,6 +39,7 @@ mod large_k;
 mod lifetimes;
 mod limits;
 mod long;
+mod long_rows;
 mod machines;
 mod matrix;
 mod nccl;
@@ -94,6 +95,7 @@ fn main() -> ExitCode {
     options::add(&mut tests);
     derived_lengths::add(&mut tests);
     serving::add(&mut tests);
+    long_rows::add(&mut tests);
     ascending::add(&mut tests);
     fuzz::add(&mut tests);
     hostile::add(&mut tests);

@@ -36,6 +36,12 @@ fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
             let gpu = device.runner.gpu().clone().with_variant(family).with_variant(mode);
             let shape = Shape { segments: 2, row, k };
             run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));
+            if seed % 2 == 0 {
+                run_case(
+                    &gpu,
+                    &Case::<f32>::of_indexer(seed, shape).into_prefill(shape).with_narrow_indices(),
+                );
+            }
             match seed % 2 {
                 0 => run_case(&gpu, &Case::<bf16>::of_indexer(seed + 500, shape)),
                 _ => run_case(&gpu, &Case::<f16>::of_indexer(seed + 500, shape)),

@@ -3,7 +3,7 @@
 use super::options::{full_rows, ragged, sizes};
 use super::{Case, FormKind, Shape, deferred_sizes, log_uniform, pick, rng, scores, specials, spoil};
 use crate::key::{TestKey, negative_infinity};
-use crate::request::{Direction, Number, Order, Pages, Part};
+use crate::request::{Direction, IndexType, Number, Order, Pages, Part, StartsForm, Written};
 use core::cmp::Ordering;
 use rand::RngExt;
 
@@ -95,6 +95,45 @@ impl<K: TestKey> Case<K> {
         }
         case.set_sizes(deferred_sizes(&lengths, shape.row));
         case
+    }
+
+    /// An indexer's call as servers make it for a prefill: its rows have starts, and its page table may have
+    /// a row map. The keys before a start would spoil the answer.
+    #[must_use]
+    pub fn into_prefill(mut self, shape: Shape) -> Self {
+        let rng = &mut rng(self.request.seed ^ 1 << 61);
+        let specials = specials::<K>();
+        let mut lengths = self.layout().lengths();
+        let mut starts = Vec::new();
+        for (keys, len) in self.keys.chunks_mut(shape.row).zip(&mut lengths) {
+            let choices = [0, rng.random_range(0..8), log_uniform(rng, shape.row / 4)];
+            let start = pick(rng, &choices).min(shape.row);
+            *len = (shape.row - start).min(*len);
+            keys.rotate_right(start);
+            keys[..start].fill_with(|| pick(rng, &specials));
+            starts.push(start as i64);
+        }
+        self.set_sizes(deferred_sizes(&lengths, shape.row));
+        self.request.row_starts = Some(starts);
+        self.request.starts_form = pick(rng, &[StartsForm::Narrow, StartsForm::WithEnds]);
+        if let Some(pages) = self.request.index_map.pages.as_mut().filter(|_| rng.random_bool(0.7)) {
+            let rows = 0..shape.segments.min(i16::MAX as usize) as i16;
+            pages.row_map = Some(lengths.iter().map(|_| rng.random_range(rows.clone())).collect());
+        }
+        self
+    }
+
+    /// The same call with indices of 32 bits, without which the serving kernel takes no usual path.
+    #[must_use]
+    pub fn with_narrow_indices(mut self) -> Self {
+        self.request.written = match self.request.written {
+            Written::Indices(IndexType::I64) | Written::Keys | Written::Pairs(_) => {
+                Written::Indices(IndexType::I32)
+            }
+            Written::KeysAndIndices(IndexType::I64) => Written::KeysAndIndices(IndexType::I32),
+            narrow => narrow,
+        };
+        self
     }
 
     /// Ragged scores: one row is full, one too long for a warp, and the others are short.

@@ -202,7 +202,9 @@ pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     (0..n).map(score).collect()
 }
 
-fn of_score<K: TestKey>(score: f32) -> K {
+/// The key of a score.
+#[must_use]
+pub fn of_score<K: TestKey>(score: f32) -> K {
     K::from_bits64(match K::NAME {
         "f16" => half::f16::from_f32(score).to_bits().into(),
         "bf16" => half::bf16::from_f32(score).to_bits().into(),

@@ -23,7 +23,9 @@ mod sparse;
 
 pub use index_map::with_mapped_indices;
 pub(crate) use keys::generate;
-pub use keys::{Distribution, exact_normal, keys, normal, scores, specials, spoil, standard_normal};
+pub use keys::{
+    Distribution, exact_normal, keys, normal, of_score, scores, specials, spoil, standard_normal,
+};
 pub use options::{FormKind, Shape, deferred_sizes};
 pub use requests::{Case, case};
 pub use short::short_segments;

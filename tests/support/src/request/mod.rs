@@ -101,6 +101,17 @@ pub enum IndexType {
     I64,
 }
 
+/// How the starts of rows are given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartsForm {
+    /// As `i64`.
+    Wide,
+    /// As `i32`, and so is the row map of a page table, as servers have them.
+    Narrow,
+    /// Likewise, and with ends in place of the lengths.
+    WithEnds,
+}
+
 /// What is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
@@ -167,6 +178,8 @@ pub struct Request {
     pub form: Form,
     /// With which key of its pitch each row begins.
     pub row_starts: Option<Vec<i64>>,
+    /// How these are given.
+    pub starts_form: StartsForm,
     /// Distance of neighbouring keys.
     pub stride: usize,
     /// How many items.
@@ -192,6 +205,7 @@ impl Request {
             written: Written::KeysAndIndices(IndexType::U32),
             form: Form::Single,
             row_starts: None,
+            starts_form: StartsForm::Wide,
             stride: 1,
             k: Number::plain(k),
             output_pitch: None,

@@ -1,7 +1,7 @@
 //! The numbers of a request that lie in memory, and the arguments of a call that are made of them.
 
 use super::numbers::{Stored, lower, lower_offset, with_int};
-use crate::request::{Form, Int, Number, Request};
+use crate::request::{Form, Int, Number, Request, StartsForm};
 use cluster_topk::args::{Argument, Lowered};
 use cluster_topk::memory::{Input, Memory};
 use cluster_topk::request::WithIndices;
@@ -18,6 +18,7 @@ pub(super) struct Buffers<B> {
     index_offsets: B,
     pages: B,
     row_starts: Option<B>,
+    row_ends: Option<B>,
     page_rows: Option<B>,
     mask: Option<B>,
     mask_rows: Option<B>,
@@ -56,14 +57,24 @@ impl<B> Buffers<B> {
         let page_rows = pages.and_then(|pages| pages.row_map.as_ref());
         let mask = request.options.mask.as_ref();
         let mask_rows = mask.and_then(|mask| mask.row_map.as_ref());
+        let is_narrow = request.starts_form != StartsForm::Wide;
+        let starts_int = if is_narrow { Int::I32 } else { Int::I64 };
+        let row_ends = match (&request.form, &request.row_starts, request.starts_form) {
+            (Form::Rows { size, .. }, Some(starts), StartsForm::WithEnds) => Some(Vec::from_iter(
+                starts.iter().enumerate().map(|(row, start)| start + size.get(row) as i64),
+            )),
+            _ => None,
+        };
         Self {
             ks: store(seed, k_int, &ks),
             form: store(seed >> 2, form_int, &form),
             ends: store(seed >> 3, form_int, &ends),
             index_offsets: store(seed >> 4, offset_int, &offsets),
             pages: store(seed >> 4, page_int, entries),
-            row_starts: request.row_starts.as_ref().map(|starts| store(seed >> 5, Int::I64, &wide(starts))),
-            page_rows: page_rows.map(|rows| store(seed >> 6, Int::I16, &wide(rows))),
+            row_starts: request.row_starts.as_ref().map(|starts| store(seed >> 5, starts_int, &wide(starts))),
+            row_ends: row_ends.map(|ends| store(seed >> 9, Int::I32, &wide(&ends))),
+            page_rows: page_rows
+                .map(|rows| store(seed >> 6, if is_narrow { Int::I32 } else { Int::I16 }, &wide(rows))),
             mask: mask.map(|mask| store(seed >> 7, Int::U32, &wide(&mask.words))),
             mask_rows: mask_rows.map(|rows| store(seed >> 8, Int::I32, &wide(rows))),
         }
@@ -78,6 +89,7 @@ impl<B> Buffers<B> {
             ("offsets of indices", Some(&self.index_offsets)),
             ("entries of the page table", Some(&self.pages)),
             ("starts of rows", self.row_starts.as_ref()),
+            ("ends of rows", self.row_ends.as_ref()),
             ("rows of the page table", self.page_rows.as_ref()),
             ("words of the mask", self.mask.as_ref()),
             ("rows of the mask", self.mask_rows.as_ref()),
@@ -100,7 +112,13 @@ impl<B: Stored> Buffers<B> {
                     rows = rows.pitch(pitch);
                 }
                 if let Some(starts) = &self.row_starts {
-                    rows = rows.starts(starts.get::<i64>());
+                    rows = match request.starts_form {
+                        StartsForm::Wide => rows.starts(starts.get::<i64>()),
+                        StartsForm::Narrow | StartsForm::WithEnds => rows.starts(starts.get::<i32>()),
+                    };
+                }
+                if let Some(ends) = &self.row_ends {
+                    rows = rows.ends(ends.get::<i32>());
                 }
                 return AnySegments::Rows(rows.element_stride(request.stride));
             }
@@ -148,7 +166,10 @@ impl<B: Stored> Buffers<B> {
         let pages = request.index_map.pages.as_ref()?;
         let mut table = with_int!(pages.int, T => PageTable::rows(self.pages.get::<T>(), pages.pitch));
         if let Some(rows) = &self.page_rows {
-            table = table.row_map(rows.get::<i16>());
+            table = match request.starts_form {
+                StartsForm::Wide => table.row_map(rows.get::<i16>()),
+                StartsForm::Narrow | StartsForm::WithEnds => table.row_map(rows.get::<i32>()),
+            };
         }
         Some((table, pages.page_size))
     }

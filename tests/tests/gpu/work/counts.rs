@@ -2,6 +2,7 @@
 
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{env, fs};
@@ -22,6 +23,8 @@ pub(crate) struct Work {
     pub(crate) path: [u32; 3],
     /// The most bytes that a block has had on their way at a barrier.
     pub(super) in_flight: usize,
+    /// The stages that its kernels have begun.
+    pub(crate) stages: BTreeSet<String>,
 }
 
 /// An engine with counters, as that of Python has them.
@@ -64,6 +67,8 @@ pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: imp
             work.most_read = work.most_read.max(most_read.parse().unwrap());
             work.path = [barriers, cluster_barriers, loads].map(|count| count.parse().unwrap());
             work.in_flight = in_flight.parse().unwrap();
+            work.stages
+                .extend(read.iter().filter_map(|field| field.strip_prefix("stage ")).map(String::from));
             work.is_cooperative |= *cooperative == "true";
             work.busiest += busiest.parse::<f64>().unwrap();
             work.read += read

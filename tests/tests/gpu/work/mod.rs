@@ -8,6 +8,7 @@ mod jobs;
 mod lengths;
 mod options;
 mod paths;
+mod usual;
 
 pub(crate) use counts::counting;
 
@@ -34,6 +35,9 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(paths::plain_calls_take_the_usual_path, "132");
     add!(paths::the_longest_path, "132");
     add!(paths::a_stream_is_under_way_and_has_few_barriers, "132");
+    add!(usual::usual_calls_take_a_usual_path, "8");
+    add!(usual::structured_keys_stay_on_the_usual_path, "8");
+    add!(usual::hopeless_rows_are_left_before_they_are_read, "8");
     add!(lengths::multiprocessors_read_alike, "132");
     add!(options::the_order_of_nans_is_free, "132");
     add!(jobs::a_router_reads_once, "132");

@@ -1,0 +1,98 @@
+//! The results of the serving kernel's usual path for long rows. `work::usual` shows that such rows take it.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::{Outcome, Tests};
+use super::kernels::divided;
+use cluster_topk::Gpu;
+use cluster_topk::gpu::Forced;
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::generators::{Case, Shape, normal, of_score};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Direction, Order};
+use half::{bf16, f16};
+use std::ops::Range;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("small::long_rows", |device| in_small_blocks(device.runner.gpu(), 0..KINDS));
+    tests.add("sanitized::long_rows", |device| in_every_launch(device.runner.gpu(), 0..2));
+    tests.add("serving::long_rows", |device| in_every_launch(device.runner.gpu(), 2..6 * KINDS));
+    tests.add_skippable("serving::long_rows_under_dependent_launch", under_dependent_launch);
+}
+
+/// The kinds of keys of a [`case`].
+const KINDS: u64 = 7;
+
+/// An indexer's call for full rows. Its keys depend on the seed, and lead through each step of the path.
+pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let mut case = Case::<K>::of_full_rows(seed, shape);
+    let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
+    let Shape { segments, row, k } = shape;
+    let score = |index: usize, normal: f32| match seed % KINDS {
+        // Many ties in the splitter.
+        1 => (normal * 2.0).round(),
+        // An outlier in every sample, which crowds the splitter with different keys.
+        2 if index % 150 == 0 && index / 150 < k / 2 => 60.0,
+        // All candidates in one block, and too many of them.
+        3 => index as f32 / row as f32,
+        // Runs of good keys, of which a sample has too many or too few.
+        4 if index % 1024 < 32 => normal + 6.0,
+        5 if index == row / 3 => f32::NAN,
+        _ => normal,
+    };
+    let scores = normal(seed, segments * row).into_iter().enumerate();
+    case.keys = scores.map(|(at, normal)| of_score(sign * score(at % row, normal))).collect();
+    if seed.is_multiple_of(2) { case.into_prefill(shape) } else { case }.with_narrow_indices()
+}
+
+fn select<K: TestKey>(gpu: &Gpu, seed: u64, shape: Shape) {
+    for order in [Order::Unsorted, Order::SortedByIndex] {
+        let mut case = case::<K>(seed, shape);
+        case.request.requirement.order = Some(order);
+        assert!(run_case(gpu, &case).starts_with("serving"));
+    }
+}
+
+fn of_any_key(gpu: &Gpu, seed: u64, shape: Shape) {
+    match seed % 4 {
+        1 => select::<bf16>(gpu, seed, shape),
+        2 => select::<f16>(gpu, seed, shape),
+        _ => select::<f32>(gpu, seed, shape),
+    }
+}
+
+/// A block, a cluster and a divided launch.
+fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
+    let gpu = gpu.clone().with_max_multiprocessors(2).unwrap();
+    let blocks = gpu.clone().with_variant(Family::Serving(T256));
+    let clusters = gpu.with_variant(Family::ServingCluster(T256)).with_variant(Forced::Width(2));
+    let dividing = blocks.clone().with_variant(divided(Family::Serving(T256)));
+    for (first, gpu) in (0..).step_by(1001).zip([blocks, clusters, dividing]) {
+        for seed in seeds.clone() {
+            of_any_key(&gpu, first + seed, Shape { segments: 1, row: 12_000, k: 600 });
+        }
+    }
+}
+
+fn in_every_launch(gpu: &Gpu, seeds: Range<u64>) {
+    for (size, row) in [(T256, 70_000), (T512, 140_000), (T1024, 300_000)] {
+        let blocks = gpu.clone().with_variant(Family::Serving(size));
+        let clusters =
+            |width| gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width));
+        let dividing = blocks.clone().with_variant(divided(Family::Serving(size)));
+        for (first, gpu) in (0..).step_by(1002).zip([blocks, clusters(2), clusters(16), dividing]) {
+            for seed in seeds.clone() {
+                let k = [2048, 512, 4096, 1, 2047][seed as usize % 5];
+                of_any_key(&gpu, first + seed, Shape { segments: 3, row, k });
+            }
+        }
+    }
+}
+
+/// The adapters launch their kernels so. `dependent` has calls that follow each other.
+fn under_dependent_launch(device: &'static Device) -> Outcome {
+    device.has_clusters()?;
+    in_every_launch(&device.runner.gpu().clone().with_dependent_launches(), 0..2 * KINDS);
+    Ok(())
+}
