@@ -25,6 +25,8 @@ pub struct Kernel {
     pub max_threads: u32,
     /// How many blocks fit a multiprocessor at once, as far as registers go (`.minnctapersm`).
     pub min_blocks: u32,
+    /// Whether it is a kernel of one of the planner's families, or a sort that follows these.
+    pub selects_or_sorts: bool,
     /// Whether it needs sm_90. It is then compiled for sm_90, every other kernel for sm_80 alone.
     pub needs_cluster: bool,
     /// Whether it is the options form of a plain kernel. It is then compiled with the feature `options`.
@@ -67,12 +69,18 @@ macro_rules! kernels {
             module: $module,
             max_threads: $threads,
             min_blocks: $blocks,
+            selects_or_sorts: kernels!(@selects_or_sorts $params),
             needs_cluster: kernels!(@is_cluster $target),
             has_options: kernels!(@has_options $form),
             is_serving: kernels!(@is_serving $params),
             is_ascending: kernels!(@is_ascending $form),
         }
     };
+    (@selects_or_sorts KernelParams) => { true };
+    (@selects_or_sorts ServingParams) => { true };
+    (@selects_or_sorts OrderParams) => { true };
+    (@selects_or_sorts GroupOrderParams) => { true };
+    (@selects_or_sorts $params:ident) => { false };
     (@has_options options) => { true };
     (@has_options $form:ident) => { false };
     (@is_ascending ascending) => { true };
@@ -125,10 +133,7 @@ macro_rules! tiles_and {
 mod tiled {
     pub(super) use crate::select::block::{run as Block, run as BlockOfMoreThreads};
     #[cfg(feature = "cluster")]
-    pub(super) use crate::select::{
-        block::pipelined::run as BlockPipelined,
-        gather::held_cluster::{run as HeldCluster, run as HeldClusterLong},
-    };
+    pub(super) use crate::select::gather::held_cluster::{run as HeldCluster, run as HeldClusterLong};
     pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
 }
 
@@ -137,8 +142,7 @@ cluster_topk_abi::with_tiles!(tiles_and! {
 
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
-    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
-        | options: 32 => 1;
+    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams],

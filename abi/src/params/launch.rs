@@ -15,9 +15,8 @@ pub struct LaunchParams {
     pub listed: u32,
     /// Which launch this is, if candidates go through the workspace.
     pub step: Step,
-    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie a pipelined
-    /// block's [next keys](crate::policy::StageMemory), or the [lists](crate::policy::ClusterLists) of a
-    /// cluster.
+    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
+    /// [lists](crate::policy::ClusterLists) of a cluster.
     pub selecting_bytes: u32,
     /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
     pub warp_bytes: u32,

@@ -1,4 +1,4 @@
-//! The numbers that `cargo xtask sweep` varies. The table of kernels and the policies read them from here.
+//! The numbers that the table of kernels and the policies share.
 //!
 //! A number of blocks says how many fit a multiprocessor at once, which limits the registers of a thread.
 

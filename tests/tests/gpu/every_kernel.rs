@@ -20,10 +20,6 @@ use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::f16;
 use std::collections::BTreeSet;
 
-/// How the names of the kernels that select or sort begin.
-const FAMILIES: [&str; 9] =
-    ["subwarp", "warp", "block", "held", "delegates", "sampled", "radix", "serving", "sort"];
-
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("small::every_kernel", every_kernel);
     // The sanitizers run the tests of the group `sanitized` only.
@@ -63,13 +59,13 @@ fn every_kernel(device: &'static Device) -> Outcome {
     of::<u64>(device);
     kth_of_a_long_segment(device);
     let launched: BTreeSet<&str> = device.runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
-    let is_one = |entry: &str| FAMILIES.iter().any(|family| entry.starts_with(&format!("{family}_")));
     let missing: Vec<&str> = KERNELS
         .iter()
+        .filter(|kernel| kernel.selects_or_sorts)
         // The tests of options run these.
         .filter(|kernel| !kernel.has_options && !kernel.entry.ends_with("_by_length"))
         .map(|kernel| kernel.entry)
-        .filter(|entry| is_one(entry) && !launched.contains(entry))
+        .filter(|entry| !launched.contains(entry))
         .collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
     Ok(())
@@ -78,16 +74,13 @@ fn every_kernel(device: &'static Device) -> Outcome {
 fn of<K: TestKey>(device: &Device) {
     let runner = &device.runner;
     for &family in Family::ALL {
-        // With two multiprocessors nine segments are more than run at once.
-        let (count, multiprocessors) = if family == Family::BlockPipelined { (9, 2) } else { (1, u32::MAX) };
-        let gpu = runner.gpu().clone().with_max_multiprocessors(multiprocessors).expect("there are some");
-        let forced = runner.with(gpu.with_variant(family));
+        let forced = runner.with(runner.gpu().clone().with_variant(family));
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Plain) {
-            select::<K>(&forced, (count, row), k, SERVED);
-            select::<K>(&forced, (count, row), k, Requirement::DEFAULT);
+            select::<K>(&forced, (1, row), k, SERVED);
+            select::<K>(&forced, (1, row), k, Requirement::DEFAULT);
         }
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Ascending) {
-            select::<K>(&forced, (count, row), k, Requirement::of(Pair::Smaller, Order::SortedByIndex));
+            select::<K>(&forced, (1, row), k, Requirement::of(Pair::Smaller, Order::SortedByIndex));
         }
     }
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });

@@ -197,8 +197,6 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
     };
     let with_multiprocessors = |count| gpu.clone().with_max_multiprocessors(count).unwrap();
     match (launch.family, form) {
-        // More segments than run at once.
-        (Family::BlockPipelined, _) => vec![call(with_multiprocessors(1), 5, row, Kind::Plain)],
         // One kernel serves calls with and without options.
         (Family::Serving(_) | Family::ServingCluster(_), KernelForm::Plain) => Vec::new(),
         (Family::Serving(_) | Family::ServingCluster(_), _) => {

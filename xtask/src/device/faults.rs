@@ -37,8 +37,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// which run once or twice a segment. The streaming kernels on sm_120 have spills in the loops of the
 /// scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most
 /// in the loop of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys
-/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits, the
-/// pipelined kernels, and on some architectures kernels for short segments, spill a few values once or twice
+/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits,
+/// and on some architectures kernels for short segments, spill a few values once or twice
 /// a segment: their loops over keys are unrolled. The grid kernels, which have 64 registers a thread, spill
 /// outside of the loops over keys, but for those that go over all keys again when a sample was misleading. So
 /// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
@@ -53,8 +53,6 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_large_k_", "sm_", 410),
     ("radix_large_k_64", "sm_", 460),
     ("radix_large_k_", "sm_120", 960),
-    ("block_pipelined_", "sm_", 320),
-    ("block_pipelined_", "sm_120", 760),
     ("block_", "sm_90", 50),
     ("block_", "sm_120", 8),
     ("warp_", "sm_80", 120),
@@ -79,7 +77,6 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("serving_32", "sm_120", 64),
     ("serving_ascending_16", "sm_120", 16),
     ("serving_ascending_32", "sm_120", 32),
-    ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),
 ];

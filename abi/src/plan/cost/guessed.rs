@@ -18,10 +18,6 @@ pub(in crate::plan) struct Guessed {
     pub warp_item: u64,
     pub block_wave: u64,
     pub more_threads_wave: u64,
-    /// The first wave of blocks that read ahead.
-    pub first_pipelined_wave: u64,
-    /// Each further one, whose keys have been read by then.
-    pub further_pipelined_wave: u64,
     /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the
     /// instructions of the other sorts, all in one block.
     pub network_kilo_item: u64,
@@ -43,8 +39,6 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     warp_item: 63,
     block_wave: 2000,
     more_threads_wave: 1500,
-    first_pipelined_wave: 2500,
-    further_pipelined_wave: 1200,
     network_kilo_item: 12_000,
     options_percent: 140,
     short_rows_percent: 200,
@@ -56,29 +50,24 @@ const WAVE_KEYS: u32 = 4096;
 /// What the waves of a launch for short segments take.
 #[derive(Clone, Copy)]
 pub(in crate::plan) struct WaveCosts {
-    /// The first wave, for each [`WAVE_KEYS`] of a segment.
-    pub first: u64,
-    /// Each further one, likewise.
-    pub further: u64,
+    /// Each wave, for each [`WAVE_KEYS`] of a segment.
+    pub wave: u64,
     /// What sorting adds to each wave, whatever the length.
     pub sorting: u64,
 }
 
 impl WaveCosts {
-    /// All waves take the same, and sorting adds nothing.
+    /// Sorting adds nothing.
     pub(in crate::plan) const fn each(wave: u64) -> Self {
-        Self { first: wave, further: wave, sorting: 0 }
+        Self { wave, sorting: 0 }
     }
 
     /// The time of a launch that gives each segment `threads` threads.
     pub(in crate::plan) fn time(self, demand: &Demand, limits: &DeviceLimits, threads: u32) -> u64 {
         let segments_at_once =
             u64::from(DeviceLimits::THREADS_AT_ONCE / threads) * u64::from(limits.multiprocessors);
-        let further_count = demand.num_segments.saturating_sub(1) / segments_at_once;
+        let waves = demand.num_segments.div_ceil(segments_at_once).max(1);
         let length_factor = u64::from(demand.len().div_ceil(WAVE_KEYS).max(1));
-
-        let first_wave = self.first * length_factor + self.sorting;
-        let further_waves = further_count.saturating_mul(self.further * length_factor + self.sorting);
-        (GUESSED.launch + first_wave).saturating_add(further_waves)
+        waves.saturating_mul(self.wave * length_factor + self.sorting).saturating_add(GUESSED.launch)
     }
 }

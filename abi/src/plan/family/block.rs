@@ -1,8 +1,8 @@
-//! A thread block for each segment of up to 16,384 keys: three families.
+//! A thread block for each segment of up to 16,384 keys: two families.
 
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile, WaveCosts};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile, WaveCosts};
 use crate::params::LaunchParams;
-use crate::policy::{BlockMemory, StageMemory, word_bytes};
+use crate::policy::{BlockMemory, word_bytes};
 
 /// Few threads, so that many segments share a multiprocessor, and some load while others select.
 pub(super) fn of_few_threads(planner: &Planner, demand: &Demand) -> Option<Launch> {
@@ -18,45 +18,9 @@ fn block_for_each_segment(family: Family, wave: u64, planner: &Planner, demand: 
     let (tile, kernel) = Tile::smallest(family, demand, demand.max_segment_size)?;
     let blocks = u32::try_from(demand.num_segments).ok()?;
     let shape = LaunchShape::of(blocks, tile.threads, shared_bytes(demand, tile));
-    let waves = WaveCosts { sorting: network_time(demand, tile), ..WaveCosts::each(wave) };
+    let waves = WaveCosts { wave, sorting: network_time(demand, tile) };
     let time = waves.time(demand, &planner.limits, tile.threads);
     Some(Launch::of(family, kernel.name, shape, LaunchParams::NONE, tile.capacity(), time))
-}
-
-/// Blocks that read their next segment by a bulk copy while they select. A thread holds 64 keys: for one
-/// segment after another that takes less time than twice as many threads.
-pub(super) fn pipelined(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let limits = &planner.limits;
-    // Bulk copies came with clusters.
-    let can_copy_in_bulk =
-        planner.capability.cluster_capable() && demand.is_known && demand.loads == Loads::Bulk;
-    // To copy all keys as they are, blocks need not hold them.
-    if !can_copy_in_bulk || demand.only_copies() || demand.num_segments > u32::MAX.into() {
-        return None;
-    }
-    let (tile, kernel) = Tile::smallest(Family::BlockPipelined, demand, demand.max_segment_size)?;
-    // Such short segments have enough plain blocks for some to read while others select.
-    if demand.len() <= tile.capacity() / 2 {
-        return None;
-    }
-    let selecting_bytes = shared_bytes(demand, tile).next_multiple_of(16);
-    let stage_bytes = StageMemory::of(demand.key_width.bytes(), tile.capacity()).bytes;
-    let shared_bytes = selecting_bytes + stage_bytes;
-    // The launch has as many blocks as the registers allow at once.
-    if !limits.have_room(kernel.resident_blocks, shared_bytes) {
-        return None;
-    }
-
-    let shape = LaunchShape::of(kernel.resident_blocks * limits.multiprocessors, tile.threads, shared_bytes);
-    let params = LaunchParams { selecting_bytes, ..LaunchParams::NONE };
-    let waves = WaveCosts {
-        first: GUESSED.first_pipelined_wave,
-        further: GUESSED.further_pipelined_wave,
-        sorting: network_time(demand, tile),
-    };
-    // As many of these blocks share a multiprocessor as plain ones do, although they have half the threads.
-    let time = waves.time(demand, limits, 2 * tile.threads);
-    Some(Launch::of(Family::BlockPipelined, kernel.name, shape, params, tile.capacity(), time))
 }
 
 /// The shared memory in which a block selects.
@@ -86,7 +50,7 @@ fn overflows_buckets(demand: &Demand, tile: Tile) -> bool {
 /// Whether that is so for some block that holds the segments.
 pub(in crate::plan) fn sorts_by_network(demand: &Demand) -> bool {
     let plain = Demand { has_options: false, ..*demand };
-    [Family::Block, Family::BlockOfMoreThreads, Family::BlockPipelined]
+    [Family::Block, Family::BlockOfMoreThreads]
         .into_iter()
         .filter_map(|family| Tile::smallest(family, &plain, demand.max_segment_size))
         .any(|(tile, _)| overflows_buckets(demand, tile))

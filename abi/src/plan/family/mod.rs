@@ -35,8 +35,6 @@ pub enum Family {
     Block,
     /// The same with more threads, for few segments.
     BlockOfMoreThreads,
-    /// Blocks that read their next segment while they select.
-    BlockPipelined,
     /// A cluster holds a segment in registers.
     HeldCluster,
     /// The same, with twice as many keys in each thread.
@@ -64,7 +62,6 @@ impl Family {
         Self::Warp,
         Self::Block,
         Self::BlockOfMoreThreads,
-        Self::BlockPipelined,
         Self::HeldCluster,
         Self::HeldClusterLong,
         Self::HeldWorkspace,
@@ -100,7 +97,6 @@ impl Variant {
             Family::Warp => warp::launch(planner, demand),
             Family::Block => block::of_few_threads(planner, demand),
             Family::BlockOfMoreThreads => block::of_more_threads(planner, demand),
-            Family::BlockPipelined => block::pipelined(planner, demand),
             Family::HeldCluster | Family::HeldClusterLong => {
                 held_cluster::launch(self.family, self.width, planner, demand)
             }

@@ -74,15 +74,13 @@ impl Family {
                 ..BASELINE
             },
             Self::Block | Self::BlockOfMoreThreads => &BASELINE,
-            Self::BlockPipelined => {
-                &Traits { worker: "a thread block for one segment after another", ..BASELINE }
-            }
             Self::HeldCluster | Self::HeldClusterLong | Self::SampledCluster => &CLUSTER,
             Self::ClusterRadix => {
                 &Traits { widths: &CLUSTER_WIDTHS, forms: &[Form::Usual, Form::Half], ..CLUSTER }
             }
-            Self::HeldWorkspace => &GRID,
-            Self::DelegatesWorkspace | Self::SampledCooperative => {
+            Self::HeldWorkspace | Self::DelegatesWorkspace => &GRID,
+            // Without its options form a call that forces this backend would need a workspace for them.
+            Self::SampledCooperative => {
                 &Traits { has_options_form: true, trusted_for: &[Plain, UsualRows, Options], ..GRID }
             }
             Self::Serving(_) => &Traits {
@@ -109,7 +107,6 @@ impl Family {
             Self::Warp => "warp",
             Self::Block => "block",
             Self::BlockOfMoreThreads => "block-more-threads",
-            Self::BlockPipelined => "block-pipelined",
             Self::HeldCluster => "held-cluster",
             Self::HeldClusterLong => "held-cluster-long",
             Self::HeldWorkspace => "held-workspace",

@@ -25,8 +25,6 @@
 //! their limits from that one load.
 
 mod pass;
-#[cfg(feature = "cluster")]
-pub mod pipelined;
 pub(super) mod tile;
 mod write_best;
 mod write_sorted;
@@ -34,12 +32,11 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
-use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
-use crate::select::warp::candidates::Candidates;
+use crate::select::warp::candidates::MAX_K;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
 use tile::{Partitioned, Tile};
@@ -77,10 +74,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
 ///
 /// # Safety
 ///
-/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`]
-/// any more.
+/// As for [`run`]. All threads of the block call it together.
 #[inline(always)]
-pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
+unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
     mut segment: Segment<'_, K>,
     load: impl FnOnce(KeyOrder<K>) -> [K::Ordered; ITEMS],
@@ -109,7 +105,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             // All threads sort by key and index, so that ties with smaller indices come first.
             let all_can =
                 Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
-            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
+            let by_warp = k <= MAX_K;
             let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
             if thread::index() == 0 {
                 candidates.clear();
@@ -123,11 +119,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 candidates.add(staged, thread::index());
                 block::sync();
                 begin_stage!("select");
-                let mut count = candidates.count();
-                // With fewer keys in a thread this saves nothing, and costs registers.
-                if ITEMS >= 64 && count > candidates.capacity {
-                    count = complete::<K, THREADS>(candidates, &segment, stored, bound.interval, count);
-                }
+                let count = candidates.count();
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
                         return;
@@ -227,23 +219,4 @@ impl<K: Key> Stored<K> {
     fn key_order(self) -> KeyOrder<K> {
         KeyOrder::load(self.order)
     }
-}
-
-/// [`Candidates::complete`] with keys that are loaded again. Those that have changed stay within the bound.
-///
-/// # Safety
-///
-/// All threads of the block call it together, with the same count.
-#[inline(always)]
-unsafe fn complete<K: Key, const THREADS: u32>(
-    candidates: Candidates<K::Ordered>,
-    segment: &Segment<'_, K>,
-    stored: Stored<K>,
-    bound: KeyInterval<K::Ordered>,
-    count: u32,
-) -> u32 {
-    let (segment, _) = segment.load(stored.segment);
-    candidates.complete::<THREADS>(count, |index| {
-        segment.ordered(index, stored.key_order()).max(bound.least).min(bound.greatest)
-    })
 }

@@ -284,7 +284,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             segment.write_item(row, (offset, index, self.list.ordered(at)), key_order);
         };
         // The last threads rank the boundary, since they write the fewest other items. Without `opaque` the
-        // pipelined kernels spill more.
+        // machine code would differ from the one that was timed.
         for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
             let ordered = self.list.ordered(at);
             let bucket = distribution.bucket(ordered, self.list.index(at));

@@ -73,10 +73,8 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             }
         }
     }
-    let others = ["compact", "shard_candidates", "route", "map_indices", "draw", "join_lists", "place"];
-    let selecting = KERNELS.iter().map(|kernel| kernel.entry).filter(|entry| {
-        !others.iter().any(|other| entry.starts_with(other)) && !entry.ends_with("_by_length")
-    });
+    let selecting = KERNELS.iter().filter(|kernel| kernel.selects_or_sorts).map(|kernel| kernel.entry);
+    let selecting = selecting.filter(|entry| !entry.ends_with("_by_length"));
     assert_eq!(selecting.filter(|entry| !used.contains(entry)).collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -116,10 +114,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
     let holds = |fact: bool| assert!(fact, "{demand:?} {launch:?}");
     holds(kernel.max_threads == shape.threads && shape.blocks > 0);
     holds(shape.shared_bytes <= limits.smem_per_block_optin_bytes);
-    holds(
-        kernel.needs_cluster
-            == (family.words().backend == Backend::Cluster || family == Family::BlockPipelined),
-    );
+    holds(kernel.needs_cluster == (family.words().backend == Backend::Cluster));
     holds(!kernel.needs_cluster || planner.capability.cluster_capable());
     holds(launch.zeroed_bytes <= launch.workspace_bytes);
     let covers = u64::from(params.members) * u64::from(launch.block_keys) >= demand.max_segment_size;
@@ -131,16 +126,6 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
         }
         Family::Block | Family::BlockOfMoreThreads => {
             holds(covers && has_groups && shape.shared_bytes <= 96 << 10)
-        }
-        Family::BlockPipelined => {
-            let next =
-                cluster_topk_abi::policy::StageMemory::of(demand.key_width.bytes(), launch.block_keys).bytes;
-            holds(
-                covers
-                    && shape.blocks == kernel.min_blocks * limits.multiprocessors
-                    && limits.have_room(kernel.min_blocks, shape.shared_bytes),
-            );
-            holds(params.selecting_bytes % 16 == 0 && params.selecting_bytes + next == shape.shared_bytes);
         }
         Family::HeldCluster | Family::HeldClusterLong | Family::SampledCluster => {
             holds(covers && has_groups && shape.cluster_width == params.members);

@@ -2,7 +2,7 @@
 
 use super::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, LaunchShape, Loads, Planner};
+use cluster_topk_abi::plan::{Demand, Launch, LaunchShape, Loads, Planner};
 use cluster_topk_abi::policy::WarpMemory;
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -10,35 +10,13 @@ fn demand(key_width: KeyWidth, segments: u64, size: u64, k: u64) -> Demand {
     Demand { sorts: k.is_multiple_of(2), ..Demand::rows(key_width, segments, size, k) }
 }
 
-/// On a device that has `bulk_copies` or not.
-fn launch(demand: &Demand, bulk_copies: bool, limits: &DeviceLimits) -> Option<Launch> {
-    let planner = Planner { limits: *limits, ..if bulk_copies { Planner::H200 } else { AMPERE } };
+fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
-}
-
-/// Blocks read ahead if there are more segments than run at once, if bulk copies can read them, and if shared
-/// memory has room for as many blocks as registers.
-#[test]
-fn when_blocks_read_ahead() {
-    let reads_ahead = |demand: &Demand, overlaps, limits: &DeviceLimits| {
-        launch(demand, overlaps, limits).unwrap().kernel.entry.contains("pipelined")
-    };
-    let many = demand(KeyWidth::W32, 265, 16_384, 256);
-    assert!(reads_ahead(&many, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&many, false, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { is_known: false, ..many }, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { num_segments: 264, ..many }, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { loads: Loads::Plain, ..many }, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { max_k: 16_384, sorts: false, ..many }, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { key_width: KeyWidth::W8, ..many }, true, &DeviceLimits::H200));
-    assert!(!reads_ahead(&Demand { max_segment_size: 4096, ..many }, true, &DeviceLimits::H200));
-    let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
-    assert!(!reads_ahead(&many, true, &small));
 }
 
 #[test]
 fn many_short_segments_with_small_k_share_warps() {
-    let of = |demand| launch(&demand, false, &DeviceLimits::H200).unwrap();
+    let of = |demand| launch(&AMPERE, &demand).unwrap();
     let many = demand(KeyWidth::W32, 8448, 256, 8);
     for (demand, entry) in [
         (many, "subwarp_32x256"),
@@ -65,7 +43,7 @@ fn many_short_segments_with_small_k_share_warps() {
 fn few_segments_with_large_k_get_a_block_each() {
     let entry = |segments, size, k, sorts| {
         let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
-        launch(&demand, false, &DeviceLimits::H200).unwrap().kernel.entry
+        launch(&AMPERE, &demand).unwrap().kernel.entry
     };
     assert_eq!([entry(528, 1024, 129, false), entry(8, 300, 300, true)], ["block_32x1024_t256"; 2]);
     assert_eq!(entry(1056, 1024, 129, false), "block_32x1024");
@@ -76,9 +54,7 @@ fn few_segments_with_large_k_get_a_block_each() {
 /// A warp's memory for each warp; more threads where all blocks run at once.
 #[test]
 fn blocks_have_the_memory_and_the_threads_that_they_need() {
-    let of = |segments, size, k| {
-        launch(&demand(KeyWidth::W32, segments, size, k), false, &DeviceLimits::H200).unwrap().shape
-    };
+    let of = |segments, size, k| launch(&AMPERE, &demand(KeyWidth::W32, segments, size, k)).unwrap().shape;
     let memory = WarpMemory::of(4, 2);
     let warps = WarpMemory::WARPS_PER_BLOCK;
     assert_eq!(of(9, 64, 5).shared_bytes, warps * memory.bytes(5, false));
@@ -102,5 +78,5 @@ fn others_sort_what_the_launched_block_has_no_room_for() {
             [false, true, false]
         );
     }
-    assert_eq!(launch(&demand(KeyWidth::W32, 1, 16_385, 1), true, &DeviceLimits::H200), None);
+    assert_eq!(launch(&Planner::H200, &demand(KeyWidth::W32, 1, 16_385, 1)), None);
 }
