@@ -85,6 +85,8 @@ pub mod sharded;
 pub mod sparsity;
 mod table;
 #[cfg(feature = "gpu")]
+// It lies with the rest of the tuner, but stands above `request`, which `gpu` does not know.
+#[path = "gpu/tuning/request.rs"]
 mod tune;
 mod validate;
 

@@ -5,7 +5,7 @@
 //! | `driver` | calls into the driver: the embedded kernels, buffers, and the order between streams that keeps buffers alive |
 //! | `lower` | checks of a call, and the parameters of its kernels: pure functions |
 //! | `launch` | from the [planner's](cluster_topk_abi::plan) choice to a list of steps, which is prepared, enqueued or described |
-//! | `tuning` | what the tuner has measured, and the table that keeps it |
+//! | `tuning` | the tuner: it checks and times the launches of a call, and keeps the winners in a table |
 //! | `interop` | host memory, other libraries' streams, and further GPUs |
 
 mod caps;
@@ -136,8 +136,8 @@ impl Gpu {
             stream,
             launcher,
             planner: Planner { capability, limits, ..Planner::H200 },
-            tuned: Tuned::of(&Table::new(), &model),
             model,
+            tuned: None,
             pinned: None,
             counters: None,
             modules,

@@ -45,6 +45,9 @@ const DEVICE: &[&[&str]] = &[
     &["lib"],
 ];
 
+/// The file of the module `tune`, which `lib.rs` takes from the folder of the tuner.
+const TUNE: &str = "host/src/gpu/tuning/request.rs";
+
 fn layer(layers: &[&[&str]], module: &str) -> usize {
     let found = layers.iter().position(|layer| layer.contains(&module));
     found.unwrap_or_else(|| panic!("`{module}` has no layer"))
@@ -77,6 +80,7 @@ fn check(layers: &[&[&str]], module: &str, path: &Path, faults: &mut Vec<String>
         files.iter().for_each(|file| check(layers, module, file, faults));
         return;
     }
+    let module = if path.ends_with(TUNE) { "tune" } else { module };
     let source = fs::read_to_string(path).expect("the file can be read");
     let source =
         if layers == CPU { source.replace("crate::", "").replace("cpu::", "crate::") } else { source };

@@ -43,6 +43,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(an_entry_needs_its_workspace, "delegates_workspace_32/1=2 *=10");
     add!(the_ascending_order_has_its_own_entries, "*=10");
     add!(a_winner_that_was_not_reached_again_competes_once, "serving_32_t512/1=5 *=10");
+    add!(further_launches_compete_only_for_options_that_the_serving_kernel_lacks, "*=10");
+    add!(untried_variants_that_are_gone_do_not_keep_a_class_open, "*=10");
     add!(ranks_share_a_file, "*=10");
     // The emulated driver has no times of its own, and a GPU takes none from a test.
     tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
@@ -249,6 +251,8 @@ fn an_entry_counts_where_it_was_measured() {
         (&report.winner().unwrap().name, "of-a-later-version", "another build"),
         (&report.winner().unwrap().name, "warp", "cannot serve this call"),
         (&report.winner().unwrap().name, "sampled-block", "another build"),
+        (&report.winner().unwrap().name, "block-pipelined", "another build"),
+        (&report.winner().unwrap().name, "block-pipelined-around", "another build"),
     ] {
         fs::write(&file, saved.replace(from, to)).unwrap();
         let plan = call.plan(&gpu.clone().with_tuning(&Table::load(&file).unwrap()));
@@ -344,6 +348,37 @@ fn a_winner_that_was_not_reached_again_competes_once() {
     }
     let status = call.of(K).tuning_status(&Env::gpu(gpu.with_tuning(&table))).unwrap();
     assert_eq!(status.left_to_try.unwrap(), rivals);
+}
+
+fn further_launches_compete_only_for_options_that_the_serving_kernel_lacks() {
+    let gpu = gpu();
+    let (call, env) = (Call::new(&gpu), Env::gpu(gpu.clone()));
+    let mut best = gpu.stream().alloc_zeros::<u32>(ROWS * LENGTH).unwrap();
+    let mut names = |k: usize| {
+        let request = max_indices(Segments::rows(&call.keys, ROWS, LENGTH), k, &mut best).index_offsets(5);
+        Vec::from_iter(request.variants(&env).unwrap().iter().map(ToString::to_string))
+    };
+    // That kernel takes up to 4,096 items.
+    let (served, beyond) = (names(4096), names(4097));
+    assert!(served.len() > 1 && !served.iter().any(|name| name.ends_with("-around")), "{served:?}");
+    assert!(beyond.len() > 1 && beyond.iter().all(|name| name.ends_with("-around")), "{beyond:?}");
+}
+
+fn untried_variants_that_are_gone_do_not_keep_a_class_open() {
+    let (gpu, folder) = (gpu(), tempfile::tempdir().unwrap());
+    let (mut call, file) = (Call::new(&gpu), folder.path().join("table.json"));
+    let report = call.of(K).tune_among(&Env::gpu(gpu.clone()), Duration::MAX, Some(&[])).unwrap();
+    table_of(&report).save(&file).unwrap();
+    let untried = r#""untried":["block-pipelined","block-around","serving-t512"]"#;
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""untried":[]"#, untried)).unwrap();
+
+    let mut table = Table::load(&file).unwrap();
+    let env = |table: &Table| Env::gpu(gpu.clone().with_tuning(table));
+    assert!(!call.of(K).is_tuned(&env(&table)).unwrap());
+    let rest = call.of(K).tune_within(&env(&table), Duration::MAX).unwrap();
+    assert_eq!(Vec::from_iter(rest.trials()[1..].iter().map(|trial| &trial.name)), ["serving-t512"]);
+    table.insert(&rest);
+    assert!(call.of(K).is_tuned(&env(&table)).unwrap());
 }
 
 fn ranks_share_a_file() {

@@ -17,12 +17,12 @@ pub(super) struct Preference<'t> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Chosen {
-    pub(super) choice: Choice,
+pub(in crate::gpu) struct Chosen {
+    pub(in crate::gpu) choice: Choice,
     /// Whether the selection within a compaction takes this variant, too, and not the planner's.
     pub(super) overrules: bool,
     /// If a table has an entry for the call: what has become of it.
-    pub(super) entry: Option<Advice>,
+    pub(in crate::gpu) entry: Option<Advice>,
 }
 
 /// All that a choice depends on.

@@ -1,18 +1,17 @@
 //! From a checked call to launches.
 //!
 //! [`planned`] asks the planner, by way of [`choices`], and [`steps`] turns its answer into a list of fills
-//! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it. [`tune`]
-//! times the variants. The other files have the launches that do not select.
+//! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it.
+//! The other files have the launches that do not select.
 
 pub(super) mod beside;
 mod choices;
 mod compact;
 mod describe;
 mod map_indices;
-mod params;
+pub(super) mod params;
 pub(super) mod planned;
 mod route;
 mod run;
 pub(super) mod shard_candidates;
 mod steps;
-mod tune;

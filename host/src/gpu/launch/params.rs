@@ -25,7 +25,7 @@ pub(super) enum Params {
 }
 
 /// A call whose buffers have addresses, and have been checked.
-pub(super) struct LoweredCall<'p> {
+pub(in crate::gpu) struct LoweredCall<'p> {
     planned: &'p Planned,
     whole: Lowered,
     items: KernelParams,
@@ -33,7 +33,7 @@ pub(super) struct LoweredCall<'p> {
 }
 
 impl<'p> LoweredCall<'p> {
-    pub(super) fn of(planned: &'p Planned, workspace_bytes: u64) -> Result<Self, Error> {
+    pub(in crate::gpu) fn of(planned: &'p Planned, workspace_bytes: u64) -> Result<Self, Error> {
         let Planned { numbers, shape, items, compact, places, .. } = planned;
         let whole = lower(numbers, shape, workspace_bytes)?;
         let Some(layout) = compact else {

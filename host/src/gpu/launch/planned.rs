@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 /// A call and its kernels.
 pub(crate) struct Planned {
-    pub(super) numbers: DeviceCall,
-    pub(super) shape: DeviceShape,
+    pub(in crate::gpu) numbers: DeviceCall,
+    pub(in crate::gpu) shape: DeviceShape,
     /// What the whole call asks for, and what serves it.
-    pub(super) demand: Demand,
-    pub(super) chosen: Chosen,
+    pub(in crate::gpu) demand: Demand,
+    pub(in crate::gpu) chosen: Chosen,
     /// The selection of the items.
     pub(super) items: Selection,
     /// The workspace, if the items go through it.
@@ -40,7 +40,7 @@ pub(super) struct Selection {
 impl Gpu {
     /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does
     /// not call the driver.
-    pub(super) fn plan_kernels(
+    pub(in crate::gpu) fn plan_kernels(
         &self,
         numbers: DeviceCall,
         spec: &Spec,
@@ -118,7 +118,7 @@ impl Gpu {
     }
 
     /// The kernels of a call with the workspace that it has.
-    pub(super) fn plan_call<K: Key>(
+    pub(in crate::gpu) fn plan_call<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,

@@ -109,7 +109,7 @@ impl Gpu {
     }
 
     /// The kernels of the launches, in their order.
-    pub(super) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Arc<Function>, 16>, Error> {
+    pub(in crate::gpu) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Arc<Function>, 16>, Error> {
         steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect()
     }
 
@@ -141,7 +141,7 @@ impl Steps {
     ///
     /// All three are of one call, whose buffers are live and ordered with `stream`.
     #[allow(unsafe_code, reason = "a launch is unsafe")]
-    pub(super) unsafe fn enqueue(
+    pub(in crate::gpu) unsafe fn enqueue(
         &self,
         functions: &[Arc<Function>],
         lowered: &LoweredCall<'_>,

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// The steps of a call, in the order of the stream.
 #[derive(Default)]
-pub(super) struct Steps(pub(super) ArrayVec<Step, 16>);
+pub(in crate::gpu) struct Steps(pub(super) ArrayVec<Step, 16>);
 
 /// A fill or a launch.
 pub(super) struct Step {
@@ -52,7 +52,7 @@ pub(super) enum Part {
 
 impl Steps {
     /// Bytes of device memory that the call needs beside its outputs.
-    pub(super) fn workspace_bytes(&self) -> u64 {
+    pub(in crate::gpu) fn workspace_bytes(&self) -> u64 {
         self.0.iter().map(|step| step.workspace.end).max().unwrap_or(0)
     }
 
@@ -82,7 +82,7 @@ const fn span(start: u64, bytes: u64) -> Range<u64> {
 }
 
 impl Planned {
-    pub(super) fn steps(&self) -> Steps {
+    pub(in crate::gpu) fn steps(&self) -> Steps {
         let mut steps = Steps::default();
         match &self.compact {
             None => self.add_direct_call(&mut steps),

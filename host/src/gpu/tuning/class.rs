@@ -10,7 +10,7 @@ const LARGEST_K_OF_SHORT_ROWS: u64 = 4096;
 
 /// A class of calls. The words are those of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::gpu) struct Class {
+pub(super) struct Class {
     pub(super) key_bits: u64,
     pub(super) rows: RangeInclusive<u64>,
     pub(super) length: RangeInclusive<u64>,
@@ -24,15 +24,15 @@ pub(in crate::gpu) struct Class {
 
 /// The numbers in which the calls of a class differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::gpu) struct Size {
-    pub(in crate::gpu) rows: u64,
+pub(super) struct Size {
+    pub(super) rows: u64,
     /// The bound of the lengths. Of ragged segments, their mean.
-    pub(in crate::gpu) length: u64,
-    pub(in crate::gpu) k: u64,
+    pub(super) length: u64,
+    pub(super) k: u64,
 }
 
 impl Size {
-    pub(in crate::gpu) fn of(demand: &Demand) -> Self {
+    pub(super) fn of(demand: &Demand) -> Self {
         Self {
             rows: demand.num_segments,
             length: demand.mean_length.unwrap_or(demand.max_segment_size),
@@ -42,7 +42,7 @@ impl Size {
 }
 
 impl Class {
-    pub(in crate::gpu) fn of(demand: &Demand) -> Self {
+    pub(super) fn of(demand: &Demand) -> Self {
         let size = Size::of(demand);
         let k = between_powers_of_two(size.k);
         Self {
@@ -76,7 +76,7 @@ impl Class {
 
     /// The ends of a call's class, except the call's own size: the fewest and the most rows, each with the
     /// least and the greatest length. The smallest call also has the least `k`, and the largest the greatest.
-    pub(in crate::gpu) fn other_ends(demand: &Demand) -> Vec<Size> {
+    pub(super) fn other_ends(demand: &Demand) -> Vec<Size> {
         let own = Size::of(demand);
         let Self { rows, length, k, .. } = Self::of(demand);
         let corners = [

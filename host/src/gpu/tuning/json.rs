@@ -182,9 +182,4 @@ mod tests {
         );
         assert_eq!(text(&table), file);
     }
-
-    #[test]
-    fn the_table_that_ships_opens() {
-        parse(include_bytes!("../../../tuning/h200.json")).unwrap();
-    }
 }

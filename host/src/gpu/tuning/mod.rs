@@ -36,18 +36,22 @@
 //! cannot serve a call or lacks its workspace, the planner chooses, and [`Plan::reason`](crate::Plan::reason)
 //! says so. Every launch keeps the contract, so a table changes no result that the contract pins.
 
+// `request.rs` has the entry points. They have `measure` check and time the variants, which gives a `report`.
+// A `table` keeps the winner of each `class`, `file` and `json` store it, and `tuned` answers an engine's
+// calls from it.
 mod class;
 mod file;
 mod json;
+mod measure;
 mod report;
 mod table;
 mod tuned;
 
-pub(super) use class::{Class, Size};
+use class::{Class, Size};
 pub use file::TableError;
-pub(super) use report::loses;
+use report::loses;
 pub use report::{Outcome, Report, Trial};
-pub(super) use table::Scope;
+use table::Scope;
 pub use table::Table;
 #[doc(hidden)]
 pub use tuned::Status;

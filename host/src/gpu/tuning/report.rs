@@ -12,10 +12,10 @@ const NOISE: f64 = 1.01;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// None if the winner is not one for the whole class.
-    pub(in crate::gpu) scope: Option<Scope>,
-    pub(in crate::gpu) trials: Vec<Trial>,
-    /// The names of the variants that the time limit has kept out.
-    pub(in crate::gpu) untried: Vec<String>,
+    pub(super) scope: Option<Scope>,
+    pub(super) trials: Vec<Trial>,
+    /// The names of the variants that the time limit has kept out, and that have lost on no input.
+    pub(super) untried: Vec<String>,
 }
 
 /// One launch of a [`Report`].
@@ -96,7 +96,7 @@ impl Report {
         self.trials.iter().filter(|trial| self.is_contender(trial))
     }
 
-    pub(in crate::gpu) fn is_contender(&self, trial: &Trial) -> bool {
+    pub(super) fn is_contender(&self, trial: &Trial) -> bool {
         trial.rounds().is_some() && self.objection_to(trial).is_none()
     }
 
@@ -109,25 +109,33 @@ impl Report {
 
     /// One report for two inputs of the same request, such as full rows and mixed lengths. Its times are the
     /// geometric means of theirs, and a launch has one only if it has both. A launch that is slower than the
-    /// planner's choice on either cannot win. None if the requests differ in their class or in the planner's
-    /// choice.
+    /// planner's choice on either, is wrong or fails has lost, even if the other did not reach it. None if
+    /// the requests differ in their class or in the planner's choice.
     #[must_use]
     pub fn and(&self, other: &Self) -> Option<Self> {
         if self.scope != other.scope || self.planned()?.name != other.planned()?.name {
             return None;
         }
+        let only_there = other.trials.iter().filter(|trial| self.named(&trial.name).is_none());
         let mut trials = Vec::new();
-        for here in &self.trials {
-            let there = other.trials.iter().find(|trial| trial.name == here.name);
-            trials.push(Trial {
-                outcome: here.outcome.and(there.map_or(&Outcome::NotReached, |there| &there.outcome)),
-                objection: self.objection_to(here).or_else(|| other.objection_to(there?)),
-                ..here.clone()
-            });
+        for trial in self.trials.iter().chain(only_there) {
+            let [here, there] = [self, other].map(|report| report.named(&trial.name));
+            let [of_here, of_there] =
+                [here, there].map(|one| one.map_or(&Outcome::NotReached, |one| &one.outcome));
+            let objection =
+                here.and_then(|here| self.objection_to(here)).or_else(|| other.objection_to(there?));
+            trials.push(Trial { outcome: of_here.and(of_there), objection, ..trial.clone() });
         }
-        let mut untried = self.untried.clone();
-        untried.extend(other.untried.iter().filter(|name| !self.untried.contains(name)).cloned());
+        let is_untried = |trial: &&Trial| {
+            let ran_out_of_time = self.untried.contains(&trial.name) || other.untried.contains(&trial.name);
+            ran_out_of_time && trial.outcome == Outcome::NotReached && trial.objection.is_none()
+        };
+        let untried = trials.iter().filter(is_untried).map(|trial| trial.name.clone()).collect();
         Some(Self { scope: self.scope.clone(), trials, untried })
+    }
+
+    fn named(&self, name: &str) -> Option<&Trial> {
+        self.trials.iter().find(|trial| trial.name == name)
     }
 
     /// What speaks against one of its trials, whatever another input shows.
@@ -146,14 +154,14 @@ impl Outcome {
             (Self::Timed(these), Self::Timed(those)) => {
                 Self::Timed([0, 1].map(|round| (these[round] * those[round]).sqrt()))
             }
-            (Self::Timed(_), _) | (_, Self::Wrong) => other.clone(),
+            (Self::Timed(_), _) | (_, Self::Wrong) | (Self::NotReached, Self::Failed(_)) => other.clone(),
             _ => self.clone(),
         }
     }
 }
 
 /// Whether a time exceeds that of the planner's choice by more than the noise.
-pub(in crate::gpu) fn loses(time: f64, planned: f64) -> bool {
+pub(super) fn loses(time: f64, planned: f64) -> bool {
     time > planned * NOISE
 }
 

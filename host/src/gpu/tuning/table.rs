@@ -11,13 +11,13 @@ pub struct Table {
 
 /// What a measurement counts for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::gpu) struct Scope {
-    pub(in crate::gpu) gpu: String,
+pub(super) struct Scope {
+    pub(super) gpu: String,
     /// Those that the engine plans with, which may be fewer than the GPU has.
-    pub(in crate::gpu) multiprocessors: u64,
+    pub(super) multiprocessors: u64,
     /// The hash of the device code.
-    pub(in crate::gpu) modules: String,
-    pub(in crate::gpu) class: Class,
+    pub(super) modules: String,
+    pub(super) class: Class,
 }
 
 /// It has the names of variants, since another version of the library may have other variants.
@@ -106,6 +106,45 @@ mod tests {
         ] {
             table.insert(&report(of_rival));
             assert_eq!(table.entries[0].variant.as_deref(), kept);
+        }
+    }
+
+    /// The entry after these inputs, if the rival was the winner before.
+    fn entry_after(inputs: &[&Report]) -> (Option<String>, Vec<String>) {
+        let all = inputs[1..].iter().fold(inputs[0].clone(), |all, next| all.and(next).unwrap());
+        let mut table = Table::new();
+        table.insert(&report(Outcome::Timed([5.0; 2])));
+        table.insert(&all);
+        let Entry { variant, untried, .. } = table.entries.remove(0);
+        (variant, untried)
+    }
+
+    #[test]
+    fn a_winner_that_loses_on_one_input_and_is_not_reached_on_another_has_lost() {
+        let mut slow_at_an_end = report(Outcome::Timed([5.0; 2]));
+        slow_at_an_end.trials[1].objection = Some("slower at an end".into());
+        let [slow, wrong, failed, unreached] = [
+            Outcome::Timed([30.0; 2]),
+            Outcome::Wrong,
+            Outcome::Failed("no memory".into()),
+            Outcome::NotReached,
+        ]
+        .map(report);
+        let mut without_rival = slow.clone();
+        without_rival.trials.pop();
+        for lost in [&slow, &wrong, &failed, &slow_at_an_end] {
+            for inputs in [&[lost, &unreached][..], &[&unreached, lost], &[&without_rival, lost, &unreached]]
+            {
+                assert_eq!(entry_after(inputs), (None, Vec::new()), "{inputs:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_winner_that_is_fast_on_one_input_and_not_reached_on_another_stays() {
+        let [fast, unreached] = [Outcome::Timed([5.0; 2]), Outcome::NotReached].map(report);
+        for inputs in [[&fast, &unreached], [&unreached, &fast]] {
+            assert_eq!(entry_after(&inputs), (Some("rival".into()), vec!["rival".into()]));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A table as the engines of one GPU see it.
 
 use super::table::Entry;
-use super::{Class, Table, json};
+use super::{Class, Table};
 use crate::gpu::driver::embedded::MODULES_HASH;
 use cluster_topk_abi::plan::{Demand, Planner, Variant};
 use cluster_topk_abi::selector::BackendOverride;
@@ -11,10 +11,6 @@ use std::sync::{Arc, LazyLock};
 
 const OTHER_GPU: Advice = Advice::PassedOver("it was measured on another GPU");
 const OTHER_BUILD: Advice = Advice::PassedOver("it was measured with another build of the kernels");
-
-/// `cargo xtask results` renews the file. A test opens it.
-static SHIPPED: LazyLock<Table> =
-    LazyLock::new(|| json::parse(include_bytes!("../../../tuning/h200.json")).unwrap_or_default());
 
 static VARIANTS_BY_NAME: LazyLock<HashMap<String, Variant>> =
     LazyLock::new(|| Variant::all().map(|variant| (variant.to_string(), variant)).collect());
@@ -66,15 +62,10 @@ pub struct Status {
 }
 
 impl Tuned {
-    /// The entries of `table`, and behind them those that ship for a GPU of this name. None if there are
-    /// none.
+    /// The table as a GPU of this name sees it. None if it is empty.
     pub(in crate::gpu) fn of(table: &Table, gpu: &str) -> Option<Arc<Self>> {
         static IDS: AtomicU64 = AtomicU64::new(1);
-        let mut entries = Vec::from_iter(table.entries.iter().map(|entry| ResolvedEntry::of(entry, gpu)));
-        for entry in SHIPPED.entries.iter().filter(|entry| entry.scope.gpu == gpu) {
-            // Whoever tunes such a class wants all its variants timed, and not the rest of another's run.
-            entries.push(ResolvedEntry { untried: Vec::new(), ..ResolvedEntry::of(entry, gpu) });
-        }
+        let entries = Vec::from_iter(table.entries.iter().map(|entry| ResolvedEntry::of(entry, gpu)));
         if entries.is_empty() {
             return None;
         }
@@ -154,7 +145,7 @@ impl Advice {
 
 impl Status {
     /// `applied` is what has become of the table's advice when the call was planned.
-    pub(in crate::gpu) fn of(
+    pub(super) fn of(
         table: Option<&Tuned>,
         demand: &Demand,
         planner: &Planner,

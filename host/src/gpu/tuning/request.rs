@@ -1,4 +1,4 @@
-//! Requests that are tuned.
+//! Requests that are tuned. This is the crate's module `tune`.
 
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};

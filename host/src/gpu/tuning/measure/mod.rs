@@ -18,10 +18,10 @@ mod rehearsal;
 mod runner;
 mod scratch;
 
-use super::params::LoweredCall;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
+use crate::gpu::launch::params::LoweredCall;
 use crate::gpu::lower::DeviceCall;
 use crate::gpu::lower::acquire::acquire;
 use crate::gpu::tuning::{Report, Status};
@@ -53,7 +53,8 @@ impl Gpu {
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,
     ) -> Result<Vec<Variant>, Error> {
-        let ranked = self.ranked(DeviceCall::of(call, spec.contract), spec, u64::MAX)?;
+        let mut ranked = self.ranked(DeviceCall::of(call, spec.contract), spec, u64::MAX)?;
+        drop_needless_launches(&mut ranked);
         Ok(ranked.iter().map(|one| one.variant).collect())
     }
 
@@ -102,10 +103,22 @@ impl Gpu {
             let others = entrants.split_off(1);
             let named = |name: &String| others.iter().find(|one| one.variant.to_string() == *name);
             entrants.extend(names.iter().filter_map(named));
+        } else {
+            drop_needless_launches(&mut entrants);
         }
         let contest = Contest { gpu: self, spec, planned: &planned, entrants: &entrants, workspace, time };
         // SAFETY: `acquire` has given the buffers their addresses, and `streams` keeps them alive and ordered
         // with the engine's stream until it is dropped.
         unsafe { contest.decide() }
+    }
+}
+
+/// Further launches for options that the serving kernel has are slower than that kernel. So they stay only if
+/// the planner has chosen them, which is the first of the `ranked`, or trusts their estimate.
+fn drop_needless_launches(ranked: &mut Vec<Choice>) {
+    if ranked.iter().any(|one| one.variant.family.is_serving() && one.demand.has_options) {
+        let chosen = ranked[0].variant;
+        ranked
+            .retain(|one| !one.variant.options_in_other_launches || one.is_trusted || one.variant == chosen);
     }
 }
