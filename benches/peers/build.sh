@@ -123,7 +123,6 @@ recipe() {
         step nvcc "${sm_90a[@]}" -DVERSION="\"GVR V2 of FlashInfer $gvr\"" "${own[@]}" "${beside[@]}" -o "$binary" gvr.cu \
             "$kernels/kernels.a" "$dsl/cu13/lib/libcuda_dialect_runtime_static.a"
         ;;
-    probe) step nvcc "${sm_90a[@]}" -DVERSION='"the probe"' -o "$binary" probe.cu ;;
     raft)
         install raft "libraft-cu13==$raft.*" "librmm-cu13==$raft.*" rapids-logger
         own=("-L$to/raft/librmm/lib64" "-L$to/raft/rapids_logger/lib64" -lrmm -lrapids_logger)

@@ -6,7 +6,7 @@
 //! | [`contract`], [`options`] | what is promised and written |
 //! | [`programs`] | runs our benchmark and those of other libraries (`peers/`), and collects what they print |
 //! | [`results`] | rows of measurements, and their files |
-//! | [`report`] | what these say: the comparison, the goals, and the tables of the documentation |
+//! | [`report`] | what these say: the comparison, and the tables of the documentation |
 //! | [`fit`] | the planner's choices beside what was measured |
 //! | [`stage_marks`] | the instructions of the stage clock |
 //! | [`std_peer`] | the standard library's way, for the benchmark of the CPU engine |

@@ -2,7 +2,6 @@
 
 use crate::contract::{Contract, Outputs, Pair};
 use crate::options::{Extra, Options};
-use crate::sets::Set;
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -106,13 +105,6 @@ impl Row {
             .is_some_and(|(name, other)| name.includes(other))
     }
 
-    /// Whether its shape is one of a set.
-    #[must_use]
-    pub fn is_in(&self, set: Set) -> bool {
-        let size = (self.dtype.as_str(), self.segments, self.length, self.k);
-        set.shapes().iter().any(|shape| (shape.dtype.name(), shape.segments, shape.length, shape.k) == size)
-    }
-
     /// The shape, and what is unusual about the row.
     #[must_use]
     pub fn label(&self) -> String {
@@ -206,10 +198,10 @@ impl Run {
         self.machine.iter().cloned().chain(commit).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether other libraries were measured, too. The probe is none.
+    /// Whether other libraries were measured, too.
     #[must_use]
     pub fn has_peers(&self) -> bool {
-        !self.rows.iter().all(|row| row.is_ours() || row.name.starts_with("probe-"))
+        !self.rows.iter().all(Row::is_ours)
     }
 
     /// The bytes per microsecond of a plain read, if the torch program has measured one.

@@ -25,9 +25,6 @@ pub enum Set {
     /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and
     /// 2,048.
     Indexer,
-    /// A shape of each class of the indexer's calls, for the table of the tuner: powers of two, of at most 64
-    /// Mi keys in all.
-    IndexerClasses,
     /// One shape with `k` from 16 to 8,192.
     K,
     /// A shape for each kind of kernel, for options and distributions.
@@ -50,7 +47,6 @@ impl Set {
             Self::Streaming => STREAMING,
             Self::Ragged => RAGGED,
             Self::Indexer => INDEXER,
-            Self::IndexerClasses => &INDEXER_CLASSES,
             Self::K => K,
             Self::Variants => VARIANTS,
             Self::Distributions => DISTRIBUTIONS,
@@ -66,27 +62,6 @@ macro_rules! shapes {
 }
 
 const MI: usize = 1 << 20;
-
-/// 1 to 512 rows of 4,096 to 1,048,576 keys, and the three usual `k`.
-const INDEXER_CLASSES: [Shape; 3 * 84] = {
-    let mut all = [Shape { dtype: Dtype::F32, segments: 0, length: 0, k: 0 }; _];
-    let (mut nth, mut count) = (0, 0);
-    while nth < 3 * 10 * 9 {
-        let shape = Shape {
-            dtype: Dtype::F32,
-            segments: 1 << (nth / 9 % 10),
-            length: 4096 << (nth % 9),
-            k: 2048 >> (nth / 90),
-        };
-        if shape.segments * shape.length <= 64 * MI {
-            all[count] = shape;
-            count += 1;
-        }
-        nth += 1;
-    }
-    assert!(count == all.len());
-    all
-};
 
 const QUICK: &[Shape] = shapes! {
     F32 {

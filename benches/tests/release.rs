@@ -4,7 +4,6 @@
 
 use cluster_topk_benches::fit::Case;
 use cluster_topk_benches::report::figures::Figures;
-use cluster_topk_benches::report::goals::goals;
 use cluster_topk_benches::results::Run;
 use std::collections::BTreeSet;
 use std::fs;
@@ -48,7 +47,7 @@ fn release(folder: &Path, name: &str, arguments: &str) -> (bool, String) {
 }
 
 #[test]
-fn the_parts_survive_each_other_and_give_tables_and_goals() {
+fn the_parts_survive_each_other_and_give_tables() {
     let sglang = "echo '# version: SGLang 0'; echo '# lengths mixed'; echo sglang-index-nondet+fill,f32,1,4096,512,normal,0.01";
     let tests =
         "case $* in *--list*) echo 'slow::a: test';; *) echo 'test slow::a ...'; exec sleep 1000;; esac";
@@ -112,8 +111,6 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     // A head of two lines; both lengths.
     assert_eq!(table("indexer").lines().count(), 2 + 2);
     assert!(table("slowdowns").contains("| one of 10 options |"), "{}", table("slowdowns"));
-    let goals = goals(&runs.map(|(_, run)| run));
-    assert_eq!([0, 1, 2].map(|i| goals[i].verdict()), ["missed", "missed", "not measured"], "{goals:#?}");
 }
 
 #[test]
@@ -141,20 +138,16 @@ fn measured(folder: &Path, part: &str) -> Run {
 }
 
 #[test]
-fn the_variants_and_the_probe_come_first_and_the_probe_is_no_peer() {
-    let probe = "echo '# lengths mixed'; echo probe-lean3-v1-t256-w1+pages+fill,f32,1,64,4,normal,0.01";
-    let folder = gathered("release-first", &[("peers/probe/probe", probe)]);
-    let parts = "--only indexer,probe,variants --seconds warm=0,variants=300";
+fn the_variants_come_first_and_need_no_peers() {
+    let folder = gathered("release-first", &[("peers/silent", "")]);
+    let parts = "--only indexer,variants --seconds warm=0,variants=300";
     let (has_passed, summary) =
         release(&folder, "release", &format!("--results out {parts} -- --host-clock f32,1,64,4"));
     let order = Vec::from_iter(summary.lines().filter_map(|line| Some(line.split_once(": passed")?.0)));
-    assert!(has_passed && order == ["variants", "probe", "indexer"], "{summary}");
+    assert!(has_passed && order == ["variants", "indexer"], "{summary}");
     assert!(!summary.contains("ratios") && !summary.contains("cut short"), "{summary}");
-    let runs = ["variants", "probe"].map(|part| measured(&folder, part));
-    assert!(!runs[1].has_peers());
-    let goals = Vec::from_iter(goals(&runs).into_iter().filter(|goal| goal.measured.is_some()));
-    assert!(goals.len() == 2 && goals[0].wanted.ends_with("serving kernel"), "{goals:#?}");
-    assert!(goals[1].wanted.ends_with("probe") && goals[1].verdict() == "missed", "{goals:#?}");
+    let run = measured(&folder, "variants");
+    assert!(!run.has_peers() && run.rows.iter().any(|row| row.name.contains("-serving-t512")), "{run:?}");
 }
 
 #[test]

@@ -87,6 +87,28 @@ sglang-index-nondet+pages+fill,f32,1,4096,512,normal,mixed,21
     );
 }
 
+#[test]
+fn the_serving_kernel_has_the_times_of_one_run() {
+    let alone = "\
+ours-index-nondet+pages+fill,f32,1,131072,2048,normal,mixed,4
+ours-index-nondet+pages+fill+by-index,f32,1,131072,2048,normal,mixed,16
+ours-index-nondet+fill,f32,1,131072,2048,normal,mixed,3
+ours-index-nondet+fill+by-index,f32,1,131072,2048,normal,mixed,3
+";
+    let compared = "\
+ours-index-nondet+pages+fill,f32,1,131072,2048,normal,full-on-device,7
+ours-index-nondet+pages+fill+by-index,f32,1,131072,2048,normal,full-on-device,8
+sglang-index-nondet+pages+fill,f32,1,131072,2048,normal,full-on-device,1
+";
+    let runs = [run(DESCRIPTION, compared), run(DESCRIPTION, alone)];
+    assert_eq!(rows(&runs[..1], "serving")[0], "| 1 × 131,072 | 7.0 | 8.0 |  |  |");
+    assert_eq!(rows(&runs, "serving")[0], "| 1 × 131,072 |  |  | 4.0 | 16.0 |");
+    let text = Figures::of(&runs).unwrap().table("serving").unwrap();
+    for words in ["all 2 cases", "**2.00** times", "In 1 it", "at worst 4.00", "commit 1234567"] {
+        assert!(text.contains(words), "{words}: {text}");
+    }
+}
+
 /// `gpu-bench` leaves the commit empty.
 #[test]
 fn a_run_names_its_commit() {

@@ -5,7 +5,6 @@ mod api;
 mod device;
 mod fuzz;
 mod gather;
-mod mutants;
 mod package;
 mod passed;
 mod plan;
@@ -16,7 +15,6 @@ mod results;
 mod scratch;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
-mod sweep;
 mod tables;
 mod workspace;
 
@@ -43,8 +41,6 @@ enum Command {
     /// Build the GPU tests, the GPU benchmark and an example, and gather them in a folder that runs on a
     /// machine without Rust.
     Gather(gather::Gather),
-    /// Run mutation tests on validation and planning. Takes an hour.
-    Mutants(mutants::Mutants),
     /// Build the packages to publish, and test them outside the workspace.
     Package(package::Package),
     /// The planner's cost model.
@@ -55,12 +51,8 @@ enum Command {
     /// Build the wheels, the source package and the crates, and run each outside the checkout. Uploads
     /// nothing.
     Release(release::Release),
-    /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and
-    /// the cost model.
+    /// Turn what `run-gpu.sh --release` has measured into the tables, the pictures and the cost model.
     Results(results::Results),
-    /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one
-    /// run.
-    Sweep(sweep::Sweep),
     /// Write the documentation's tables of GPU times from the files in `benches/results`.
     Tables(tables::Tables),
 }
@@ -71,13 +63,11 @@ fn main() -> Result<()> {
         Command::Device(command) => device::run(command),
         Command::Fuzz(arguments) => fuzz::run(&arguments),
         Command::Gather(arguments) => gather::run(&arguments),
-        Command::Mutants(arguments) => mutants::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),
         Command::Plan(command) => plan::run(&command),
         Command::Plot(arguments) => plot::run(&arguments),
         Command::Release(arguments) => release::run(&arguments),
         Command::Results(arguments) => results::run(&arguments),
-        Command::Sweep(arguments) => sweep::run(&arguments),
         Command::Tables(arguments) => tables::run(&arguments),
     }
 }

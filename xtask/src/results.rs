@@ -1,11 +1,10 @@
-//! From what `run-gpu.sh --release` has packed to the goals' figures, the documentation's tables and
-//! pictures, and the cost model.
+//! From what `run-gpu.sh --release` has packed to the documentation's tables and pictures, and the cost
+//! model.
 
 use crate::passed::Record;
 use crate::{plan, plot, process, tables, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,9 +15,6 @@ pub(crate) struct Results {
     /// Files `release.tar.gz`. A part in a later one replaces that in an earlier one.
     #[arg(required = true)]
     archives: Vec<PathBuf>,
-    /// Print the goals, and change no file of the repository.
-    #[arg(long)]
-    goals_only: bool,
 }
 
 /// The measurements of the cost model, in an archive.
@@ -26,10 +22,11 @@ const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
 const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
-/// The table of the tuner.
-const TUNING: &str = "tuning.json";
-/// These help to choose between our own launches, and say nothing about the library as it ships.
-const UNPUBLISHED: [&str; 2] = ["probe.csv", "variants.csv"];
+/// This helps to choose between our own launches, and says nothing about the library as it ships.
+const UNPUBLISHED: &str = "variants.csv";
+/// The indexer's calls, and where they are kept if they were timed without peers.
+const INDEXER: &str = "indexer.csv";
+const SERVING: &str = "h200-serving.csv";
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
 /// The files that the pictures in `docs/plots` are drawn from.
@@ -48,19 +45,11 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     parts.retain(|name| name.ends_with(".csv"));
     let (fits, mut parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
     println!("The logs are in {}.", unpacked.join("logs").display());
-    process::run(tables::benches_program("goals").args(parts.iter().map(|name| unpacked.join(name))))?;
-    if arguments.goals_only {
-        return Ok(());
-    }
 
-    parts.retain(|name| !UNPUBLISHED.contains(&&**name));
+    parts.retain(|name| name != UNPUBLISHED);
     for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
         let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
         ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());
-    }
-    if let Ok(table) = fs::read_to_string(unpacked.join(TUNING)) {
-        ensure!(table.contains("H200"), "{TUNING} is not from an H200");
-        fs::write(workspace::root().join("host/tuning/h200.json"), decided_entries(&table)?)?;
     }
     // One does not depend on the other.
     let documented = document(&unpacked, &parts);
@@ -74,21 +63,6 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
         plan::run(&plan::Command::Fit)?;
     }
     documented
-}
-
-/// A table of the tuner without the classes in which it ran out of time before it found a winner. An entry
-/// that ships counts as finished, so these would keep users from tuning their classes.
-fn decided_entries(table: &str) -> Result<String> {
-    let table: Value = serde_json::from_str(table)?;
-    let entries = table["entries"].as_array().with_context(|| format!("{TUNING} has no entries"))?;
-    let is_decided = |entry: &&Value| {
-        let (variant, untried) =
-            (&entry["variant"], entry["untried"].as_array().map_or(&[][..], Vec::as_slice));
-        // A variant that is also untried has won with one kind of lengths, and was not reached with the next.
-        untried.is_empty() || !variant.is_null() && !untried.contains(variant)
-    };
-    let lines = Vec::from_iter(entries.iter().filter(is_decided).map(|entry| format!("\n  {entry}")));
-    Ok(format!("{{\"version\": {}, \"entries\": [{}\n]}}\n", table["version"], lines.join(",")))
 }
 
 /// The measurements of the cost model after a run that may have been cut. It replaces all launches of each
@@ -124,14 +98,46 @@ fn files(folder: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
+/// Whether a file of measurements has a row of another library.
+fn has_peers(file: &Path) -> Result<bool> {
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let mut rows = text.lines().filter(|line| !line.starts_with('#')).skip(1);
+    Ok(rows.any(|row| !row.starts_with("ours-")))
+}
+
+/// Copies the parts to the folder `results`. One without peers never replaces a comparison with them.
+fn publish(unpacked: &Path, parts: &[String], results: &Path) -> Result<()> {
+    let mut compared = BTreeSet::new();
+    for name in parts {
+        if has_peers(&unpacked.join(name))? {
+            compared.insert(name.as_str());
+        }
+    }
+    let replaces_all = COMPARISONS.iter().all(|name| compared.contains(name));
+    for name in files(results)? {
+        let is_outdated = replaces_all || name == SERVING && compared.contains(INDEXER);
+        if is_outdated && !RECORD.contains(&&*name) {
+            fs::remove_file(results.join(name))?;
+        }
+    }
+    for name in parts {
+        let is_alone = !compared.contains(name.as_str());
+        let to =
+            results.join(if is_alone && name == INDEXER { SERVING.into() } else { format!("h200-{name}") });
+        if is_alone && to.exists() && has_peers(&to)? {
+            println!("{name} has no peers, so {} stays as it is.", to.display());
+        } else {
+            fs::copy(unpacked.join(name), to)?;
+        }
+    }
+    Ok(())
+}
+
 /// Copies the parts to `benches/results`, and writes the tables and the pictures.
 fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
     let [results, drawn, shown] =
         ["benches/results", "target/plots", "docs/plots"].map(|path| workspace::root().join(path));
-    if COMPARISONS.iter().all(|name| parts.iter().any(|part| part == name)) {
-        let mut old = files(&results)?.into_iter().filter(|name| !RECORD.contains(&&**name));
-        old.try_for_each(|name| fs::remove_file(results.join(name)))?;
-    }
+    publish(unpacked, parts, &results)?;
     if let [Ok(tested), Ok(verdicts)] = TESTED.map(|name| fs::read_to_string(unpacked.join(name))) {
         let [passed, reached] = RECORD.map(|name| fs::read_to_string(results.join(name)).unwrap_or_default());
         let Record { passed, reached } = Record { passed, reached }.after(&tested, &verdicts);
@@ -139,9 +145,6 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
             .iter()
             .zip([passed, reached])
             .try_for_each(|(name, text)| fs::write(results.join(name), text))?;
-    }
-    for name in parts {
-        fs::copy(unpacked.join(name), results.join(format!("h200-{name}")))?;
     }
     tables::run(&tables::Tables { check: false })?;
     // A picture of an earlier run must not pass for a new one.
@@ -160,20 +163,32 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{decided_entries, merged};
+    use super::*;
+    use crate::scratch::Scratch;
 
     #[test]
-    fn an_unfinished_class_ships_only_with_a_winner() {
-        let [finished, unfinished, won] = [
-            r#"{"variant":null}"#,
-            r#"{"untried":["a"],"variant":null}"#,
-            r#"{"untried":["a"],"variant":"b"}"#,
-        ];
-        let unconfirmed = r#"{"untried":["b"],"variant":"b"}"#;
-        let table =
-            format!(r#"{{"version": 2, "entries": [{finished}, {unfinished}, {won}, {unconfirmed}]}}"#);
-        let expected = format!("{{\"version\": 2, \"entries\": [\n  {finished},\n  {won}\n]}}\n");
-        assert_eq!(decided_entries(&table).unwrap(), expected);
+    fn only_a_comparison_replaces_a_comparison() {
+        let scratch = Scratch::new().unwrap();
+        let [unpacked, results] = ["unpacked", "results"].map(|name| scratch.join(name));
+        [&unpacked, &results].into_iter().try_for_each(fs::create_dir_all).unwrap();
+        // Publishes these parts with this text, and gives the files that result.
+        let after = |parts: &[&str], text: &str| {
+            parts.iter().try_for_each(|name| fs::write(unpacked.join(name), text)).unwrap();
+            publish(&unpacked, &Vec::from_iter(parts.iter().map(ToString::to_string)), &results).unwrap();
+            let with_text = |name: String| (name.clone(), fs::read_to_string(results.join(name)).unwrap());
+            BTreeSet::from_iter(files(&results).unwrap().into_iter().map(with_text))
+        };
+        let [old, alone, new] =
+            ["name\nours-a,1\ncub-a,2\n", "# peers:\nname\nours-a,3\n", "name\ncub-a,4\n"];
+        let file = |name: &str, text: &str| (name.to_owned(), text.to_owned());
+
+        let mut expected = BTreeSet::from(COMPARISONS.map(|name| file(&format!("h200-{name}"), old)));
+        assert_eq!(after(&COMPARISONS, old), expected);
+        expected.insert(file("h200-serving.csv", alone));
+        assert_eq!(after(&COMPARISONS, alone), expected);
+        expected.retain(|(name, _)| name != "h200-serving.csv" && name != "h200-indexer.csv");
+        expected.insert(file("h200-indexer.csv", new));
+        assert_eq!(after(&["indexer.csv"], new), expected);
     }
 
     #[test]

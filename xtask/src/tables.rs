@@ -4,7 +4,6 @@
 use crate::process;
 use anyhow::Result;
 use clap::Args;
-use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Tables {
@@ -14,12 +13,7 @@ pub(crate) struct Tables {
 }
 
 pub(crate) fn run(arguments: &Tables) -> Result<()> {
-    process::run(benches_program("tables").args(arguments.check.then_some("--check")))
-}
-
-/// The command that runs a program of the benchmarks; its arguments may follow.
-pub(crate) fn benches_program(name: &str) -> Command {
     let mut cargo = process::cargo();
-    cargo.args(["run", "--quiet", "--package", "cluster-topk-benches", "--bin", name, "--"]);
-    cargo
+    cargo.args(["run", "--quiet", "--package", "cluster-topk-benches", "--bin", "tables", "--"]);
+    process::run(cargo.args(arguments.check.then_some("--check")))
 }

@@ -1,7 +1,7 @@
 //! The text of each table of the documentation.
 
 use super::slowdown::Slowdown;
-use super::{Line, Pair, Ratio, Summary, Table};
+use super::{Line, Pair, Ratio, Summary, Table, serving};
 use crate::options::Options;
 use crate::results::{INDEXER, INDICES, LIBRARIES, PAGED, Row, Run, SERVERS, USUAL, library, rounded};
 use std::collections::BTreeSet;
@@ -96,7 +96,7 @@ impl<'a> Figures<'a> {
             if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
                 return Err(format!("{file} needs a line `# {field}: …`"));
             }
-            // A run without peers is for the tables `slowdowns` and `first-calls`.
+            // A run without peers is for the tables `serving`, `slowdowns` and `first-calls`.
             let all = Line::beside_peers(&run.rows).into_iter().filter(|_| run.has_peers());
             let new = all.filter(|line| seen.insert((&line.ours.name, line.ours.case())));
             lines.extend(new.map(|line| (line, run)));
@@ -108,8 +108,8 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`. A
-    /// table without rows is an empty text.
+    /// The table `standing`, `losses`, `times`, `indexer`, `serving`, `jobs`, `slowdowns`, `first-calls` or
+    /// `runs`. A table without rows is an empty text.
     ///
     /// # Errors
     ///
@@ -127,6 +127,7 @@ impl<'a> Figures<'a> {
                 Some((INDICES, "indices only")),
             ),
             "indexer" => self.times(|row| is_of(row, INDEXER, INDEXER_TIMES), Some((PAGED, "page table"))),
+            "serving" => serving::table(self.runs.iter().map(|(_, run)| run)),
             "jobs" => self.times(|row| row.job().is_some(), None),
             "slowdowns" => self.slowdowns(),
             "first-calls" => self.first_calls(),

@@ -2,7 +2,7 @@
 
 use super::Ratio;
 use crate::options::Options;
-use crate::results::{Name, Row, library};
+use crate::results::{ASCENDING, Name, Row, library};
 use std::collections::BTreeSet;
 
 /// One of our rows, and the rows of the same run that it is held against.
@@ -51,6 +51,15 @@ impl<'a> Line<'a> {
                 && ours.name.split_once('+').is_some_and(|(plain, _)| other.name == plain)
         };
         Self::all(rows, |row| row.name.contains('+'), belongs)
+    }
+
+    /// Our calls for ascending indices beside the same calls in any order.
+    #[must_use]
+    pub fn beside_any_order(rows: &'a [Row]) -> Vec<Self> {
+        let belongs = |ours: &Row, other: &Row| {
+            other.case() == ours.case() && ours.name.strip_suffix(ASCENDING) == Some(other.name.as_str())
+        };
+        Self::all(rows, |row| row.name.ends_with(ASCENDING), belongs)
     }
 
     /// Our plain calls on other keys than normal ones, beside the same calls on normal ones.

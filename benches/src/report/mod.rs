@@ -10,16 +10,15 @@
 //! | report | for |
 //! | --- | --- |
 //! | [`comparison`] | the end of `gpu-bench --peers` |
-//! | [`goals`] | the program `goals` |
 //! | [`figures`], placed by [`pages`] | the tables of the documentation |
 //! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
 
 pub mod comparison;
 pub mod cpu;
 pub mod figures;
-pub mod goals;
 mod line;
 pub mod pages;
+mod serving;
 mod slowdown;
 mod summary;
 mod table;

@@ -5,8 +5,7 @@
 //! loads, by `cluster-topk-emulated-ptx`, in launches of `cluster-topk-emulate`. That checks shared memory
 //! and barriers in full, and accesses to device memory for their bounds and, from a launch's first write to a
 //! buffer on, for races. If `EMULATED_PROFILE` names a directory, it prints how many instructions each launch
-//! has executed, and writes there how often each line of the kernel was: `cargo xtask device sass KERNEL
-//! --profile FILE` prints the machine code with these counts.
+//! has executed, and records its work there.
 //!
 //! | variable | default | what it sets |
 //! | --- | --- | --- |

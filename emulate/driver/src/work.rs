@@ -1,6 +1,6 @@
-//! The work of a program, in files of the directory that `EMULATED_PROFILE` names.
+//! The work of a program, in a file of the directory that `EMULATED_PROFILE` names.
 //!
-//! `KERNEL.csv` says how often the last launch of a kernel executed each line. `work.csv` gets a row for each
+//! `work.csv` gets a row for each
 //! fill, `memset,BYTES`, and for each launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST
 //! BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
 //! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, and `ADDRESS:BYTES` for each buffer
@@ -26,27 +26,21 @@ pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
         "{kernel}: {all} instructions in {} warps, {busiest} in the busiest block; on the longest path {barriers} block barriers, {cluster_barriers} cluster barriers, {loads} dependent loads",
         profile.warps
     );
-    let lines: String = profile.lines.iter().map(|(line, count)| format!("{line},{count}\n")).collect();
-    write(&format!("{kernel}.csv"), OpenOptions::new().truncate(true), &lines);
     let read = profile.read.iter().filter(|(_, bytes)| **bytes > 0);
     let read: String = read.map(|(address, bytes)| format!(",{address}:{bytes}")).collect();
-    write(
-        "work.csv",
-        OpenOptions::new().append(true),
-        &format!(
-            "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}\n",
-            profile.in_flight
-        ),
-    );
+    append(&format!(
+        "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}\n",
+        profile.in_flight
+    ));
 }
 
 pub(crate) fn filled(bytes: usize) {
-    write("work.csv", OpenOptions::new().append(true), &format!("memset,{bytes}\n"));
+    append(&format!("memset,{bytes}\n"));
 }
 
-fn write(name: &str, options: &mut OpenOptions, text: &str) {
-    let Some(path) = directory().map(|directory| directory.join(name)) else { return };
-    let file = options.create(true).write(true).open(&path);
+fn append(text: &str) {
+    let Some(path) = directory().map(|directory| directory.join("work.csv")) else { return };
+    let file = OpenOptions::new().create(true).append(true).open(&path);
     if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
         eprintln!("emulated driver: {}: {error}", path.display());
     }

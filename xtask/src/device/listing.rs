@@ -44,7 +44,7 @@ pub(super) enum Operation {
 }
 
 /// The kernel whose code a line starts.
-pub(super) fn section(line: &str) -> Option<&str> {
+fn section(line: &str) -> Option<&str> {
     line.trim_ascii_start().strip_prefix(".section")?.trim_start().strip_prefix(".text.")?.split(',').next()
 }
 

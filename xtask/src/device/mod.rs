@@ -28,7 +28,6 @@ mod ptxas;
 mod record;
 mod reports;
 mod rust_src;
-mod sass;
 mod sites;
 mod target;
 mod toolchain;
@@ -75,18 +74,6 @@ pub(crate) enum Command {
     },
     /// Run clippy over the device code as it is compiled for GPUs.
     Lint,
-    /// Compile, then print one kernel's machine code.
-    Sass {
-        /// The entry point.
-        entry: String,
-        /// The architecture to assemble for.
-        #[arg(long, default_value = "sm_90")]
-        arch: String,
-        /// Also print how often each instruction was executed: a file that the emulated driver has written
-        /// (`EMULATED_PROFILE`).
-        #[arg(long)]
-        profile: Option<PathBuf>,
-    },
 }
 
 pub(crate) fn run(command: Command) -> Result<()> {
@@ -98,6 +85,5 @@ pub(crate) fn run(command: Command) -> Result<()> {
         Command::Check(arguments) => check::check(&arguments),
         Command::Compare { before, arch } => compare::compare(&before, &arch),
         Command::Lint => build::lint(),
-        Command::Sass { entry, arch, profile } => sass::sass(&entry, &arch, profile.as_deref()),
     }
 }

@@ -139,7 +139,7 @@ struct Target {
 }
 
 /// `cargo build` with [`PROFILE`].
-pub(crate) fn cargo_build() -> Command {
+fn cargo_build() -> Command {
     let mut cargo = process::cargo();
     cargo.args(["build", "--profile", "gathered"]);
     for setting in PROFILE {

@@ -23,8 +23,6 @@ const PEERS: [&str; 13] = [
     "vllm",
     "vllm_sample.py",
 ];
-/// It is ours, so it gets a folder of its own, which a comparison with the peers does not enter.
-const PROBE: &str = "probe";
 /// The modules of the scripts.
 const LIB: &str = "lib";
 
@@ -32,11 +30,10 @@ const LIB: &str = "lib";
 /// there is a file `NAME.failed` with the reason, which the comparison shows.
 pub(super) fn gather(out: &Path) -> Result<u64> {
     let built = workspace::root().join("target/peers");
-    [PROBE, LIB].iter().try_for_each(|folder| fs::create_dir_all(out.join(folder)))?;
+    fs::create_dir_all(out.join(LIB))?;
     let mut total = 0;
-    for (program, to) in
-        PEERS.map(|peer| (peer, out.join(peer))).into_iter().chain([(PROBE, out.join(PROBE).join(PROBE))])
-    {
+    for program in PEERS {
+        let to = out.join(program);
         eprintln!("building {program}");
         let mut build = Command::new(workspace::root().join("benches/peers/build.sh"));
         match process::output(build.arg(&built).arg(program)) {

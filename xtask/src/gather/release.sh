@@ -9,11 +9,11 @@ set -uo pipefail
 # so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 variants=75 probe=35 indexer=75 tests=170 tune=90 bf16=35 peers=115 jobs=60)
+    plan=(warm=30 variants=130 indexer=75 tests=170 bf16=35 peers=115 jobs=60)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
 else
-    plan=(warm=30 sanitizers=330 python=120 candle=40)
+    plan=(warm=30 sanitizers=400 python=120 candle=40)
 fi
 declare -A seconds
 for part in "${plan[@]}"; do seconds[${part%=*}]=${part#*=}; done
@@ -90,7 +90,6 @@ paged="--set indexer --outputs index --lengths full-on-device --lengths mixed --
 indexer="--peers peers --options fill $paged"
 declare -A fitted=([fit]=plain [fit-options]=options) timed=(
     [variants]="$paged --serving-variants"
-    [probe]="$paged --peers peers/probe"
     [bf16]="$indexer --dtype bf16"
     [peers]="$both $(echo --set={peers,attention,routing,sampling,k,quick,long,streaming})"
     [indexer]="$indexer --options fill+by-index --options pages+fill+by-index"
@@ -108,7 +107,6 @@ part_warm() {
     for one in "${plan[@]%=*}"; do
         options=${timed[$one]-}
         [[ ! -v fitted[$one] ]] || options="--fit /dev/null --fit-only ${fitted[$one]}"
-        [[ $one != tune ]] || options="--tune /dev/null $paged"
         if [[ -n $options ]] && is_chosen "$one"; then jobs+=("$options ${extra[*]} --warm "{1..4}/4); fi
     done
     # shellcheck disable=SC2016 # the inner shell expands it
@@ -162,14 +160,6 @@ part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,
 fit() {
     rm -f "$work/$part.csv"
     limited ./gpu-bench --fit "$work/$part.csv" --fit-only "${fitted[$part]}" "${extra[@]}"
-}
-
-# The table that ships. It is whole after each shape, and has at most the 90 s of the plan, whatever earlier parts have left.
-part_tune() {
-    rm -f "$work/tuning.json"
-    left=$((left < seconds[tune] ? left : seconds[tune]))
-    # shellcheck disable=SC2086 # these are several words
-    limited ./gpu-bench --tune "$work/tuning.json" --tune-milliseconds 100 ${paged/indexer/indexer-classes} --lengths short "${extra[@]}"
 }
 
 # Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.
