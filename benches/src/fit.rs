@@ -5,8 +5,8 @@ use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, RowLengths, ServingCosts, Time,
-    Variant,
+    Choice, CostModel, Demand, DeviceLimits, Family, PathCosts, Planner, ReadCosts, RowLengths, ServingCosts,
+    Time, Variant,
 };
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::BackendOverride;
@@ -177,27 +177,40 @@ impl Case {
         offers.min_by_key(|offer| (!offer.launch.has_sound_estimate, offer.time))
     }
 
-    /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind
-    /// of them, but by its estimates. Those of slow launches count less, and that of a published launch,
-    /// which stands alone or twice in its case, must not be wrong by a fifth.
-    fn loss_of_estimates(&self, costs: CostModel) -> f64 {
-        let times =
-            |variant| self.measured.iter().filter(move |(one, _)| *one == variant).map(|(_, time)| *time);
-        let fastest =
-            self.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap_or(f64::INFINITY);
+    /// Of the measured launches, the one with the least estimate for rows that may be short, and its time.
+    #[must_use]
+    pub fn preferred(&self, costs: CostModel) -> Option<(Variant, f64)> {
+        let planner = h200(ClusterPolicy::DEFAULT, costs);
+        let estimate = |variant| Some(planner.offer(variant, &self.demand, RowLengths::MayBeShort)?.time);
+        self.measured.iter().copied().min_by_key(|&(variant, _)| estimate(variant).unwrap_or(u64::MAX))
+    }
+
+    /// How much longer that one takes than the fastest.
+    #[must_use]
+    pub fn regret_with_lengths(&self, costs: CostModel) -> Option<f64> {
+        self.regret_of(self.preferred(costs)?.0, |_| true)
+    }
+
+    /// With lengths on the device a launch for long rows may be the fastest, and none of these was measured.
+    /// So the estimates count, too: those of slow launches less, and that of the preferred one must not be
+    /// wrong by a fifth.
+    fn loss_with_lengths(&self, costs: CostModel) -> f64 {
+        let Some((preferred, _)) = self.preferred(costs) else { return 0.0 };
+        let fastest = self.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
         let loss = |(variant, ratio): (Variant, f64)| {
-            let is_published = self.measured.len() == 1 || times(variant).count() > 1;
-            let gross = if is_published { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
-            let slowest = times(variant).max_by(f64::total_cmp).unwrap_or(0.0);
-            (ratio.ln() / 3.0 * (fastest / slowest).powi(2)).powi(2) + gross.powi(2) * 10.0
+            let time =
+                self.measured.iter().find(|(one, _)| *one == variant).map_or(fastest, |(_, time)| *time);
+            let gross = if variant == preferred { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
+            (ratio.ln() / 6.0 * (fastest / time).powi(2)).powi(2) + gross.powi(2) * 10.0
         };
-        self.ratios_by_choice(costs).map(loss).sum()
+        let regret = self.regret_of(preferred, |_| true).unwrap_or(0.0);
+        (2.0 * regret).powi(2) + self.ratios_by_choice(costs).map(loss).sum::<f64>()
     }
 
     /// How badly a model serves this case, which is also given with a bias against the grid.
     fn loss(&self, biased: &Self, costs: CostModel) -> f64 {
         if self.demand.lengths_vary {
-            return self.loss_of_estimates(costs);
+            return self.loss_with_lengths(costs);
         }
         let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
         let cluster =
@@ -246,26 +259,8 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
         overflow_kib,
         serving,
     } = model;
-    let ServingCosts {
-        launch,
-        search,
-        exchange,
-        batch,
-        kilo_thread,
-        usual_kilo_thread,
-        kilo_slot,
-        kilo_key,
-        idle_percent,
-        stream,
-        sample,
-        streaming_kilo_thread,
-        streamed_kilo_key,
-        kilo_candidate,
-        division,
-        handover,
-        kilo_item,
-        mebibyte,
-    } = serving;
+    let ServingCosts { division, short, long, held, streamed } = serving;
+    let paths = [short, long, held, streamed].into_iter().flat_map(coefficients_of_path);
     let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
         .into_iter()
         .chain(large_k_chunk);
@@ -274,30 +269,48 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
         .flat_map(|ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
             [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
         });
-    times
-        .flat_map(|Time { alone, sharing }| [alone, sharing])
-        .chain(reads)
-        .chain(stream)
-        .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
-        .chain([
-            launch,
-            search,
-            exchange,
-            batch,
-            kilo_thread,
-            usual_kilo_thread,
-            kilo_slot,
-            kilo_key,
-            idle_percent,
-            sample,
-            streaming_kilo_thread,
-            streamed_kilo_key,
-            kilo_candidate,
-            division,
-            handover,
-            kilo_item,
-            mebibyte,
-        ])
+    times.flat_map(|Time { alone, sharing }| [alone, sharing]).chain(reads).chain(paths).chain([
+        unit,
+        held_workspace,
+        unlisted_kilo_item,
+        overflow_kib,
+        division,
+    ])
+}
+
+fn coefficients_of_path(path: &mut PathCosts) -> [&mut u64; 14] {
+    let PathCosts {
+        launch,
+        wait,
+        cluster,
+        doubling,
+        handover,
+        batch,
+        mebibyte,
+        kilo_thread,
+        pair,
+        kilo_key,
+        kilo_sampled,
+        kilo_candidate,
+        kilo_item,
+        idle_percent,
+    } = path;
+    [
+        launch,
+        wait,
+        cluster,
+        doubling,
+        handover,
+        batch,
+        mebibyte,
+        kilo_thread,
+        pair,
+        kilo_key,
+        kilo_sampled,
+        kilo_candidate,
+        kilo_item,
+        idle_percent,
+    ]
 }
 
 const fn h200(policy: ClusterPolicy, costs: CostModel) -> Planner {

@@ -2,8 +2,8 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts};
+use cluster_topk_abi::selector::BackendOverride;
 use cluster_topk_benches::fit::{Case, fit, is_staging, measurements, shapes, variant_of};
-use cluster_topk_benches::results::Row;
 use cluster_topk_benches::shape::Shape;
 
 fn cases() -> Vec<Case> {
@@ -78,26 +78,34 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     }
 }
 
-/// The rows without a page table name the launches of the published run of the set `indexer`, as far as
-/// the present kernels have their paths.
+/// With lengths on the device, among the launches whose registers hold the rows.
 #[test]
-fn the_launches_of_the_indexer_are_estimated_within_a_fifth() {
-    let rows = measurements();
-    let published = rows.iter().filter(|row| row.name.ends_with("+fill") && !row.name.contains("+pages"));
-    let same = |one: &Row| {
-        let of_launch = |row: &&Row| {
-            Row { name: row.name.replace("+pages", ""), microseconds: one.microseconds, ..(*row).clone() }
-                == *one
-        };
-        Vec::from_iter(rows.iter().filter(of_launch).cloned())
-    };
-    let mut judged = 0;
-    for case in published.flat_map(|row| Case::all(&same(row))) {
-        let ratios = case.ratios(CostModel::H200);
-        assert!(ratios.iter().all(|ratio| (0.8..=1.2).contains(ratio)), "{ratios:?}: {case:?}");
-        judged += ratios.len();
+fn the_indexer_gets_the_fastest_launch_and_an_estimate_within_a_fifth() {
+    let cases = Vec::from_iter(cases().into_iter().filter(|case| case.demand.lengths_vary));
+    for case in &cases {
+        let preferred = case.preferred(CostModel::H200).unwrap();
+        assert!(case.regret_with_lengths(CostModel::H200).unwrap() <= TOLERATED, "{preferred:?}: {case:?}");
+        let ratios = Case { measured: vec![preferred], ..case.clone() }.ratios(CostModel::H200);
+        assert!(matches!(ratios[..], [0.8..=1.2]), "{ratios:?}: {case:?}");
     }
-    assert_eq!(judged, 38);
+    assert_eq!(cases.len(), 33);
+}
+
+/// The other kernels were timed on these calls, and the usual path for long rows was not. Its estimate has a
+/// margin of a quarter, so it may exceed their time a little.
+#[test]
+fn a_plain_call_takes_the_path_for_long_rows_only_if_that_is_faster() {
+    let mut taken = 0;
+    for case in plain_cases() {
+        let demand = Demand { has_usual_rows: true, ..case.demand };
+        let choice = Planner::H200.choose(&demand, BackendOverride::Automatic, u64::MAX).unwrap();
+        if choice.launch.serving.is_some_and(|plan| plan.readers > 0) {
+            let fastest = case.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
+            assert!(choice.time as f64 / 1000.0 <= 1.06 * fastest, "{choice:?}: {case:?}");
+            taken += 1;
+        }
+    }
+    assert!(taken >= 10, "{taken}");
 }
 
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.

@@ -57,9 +57,8 @@
 //! The 64 best of 1,048,576 keys. No warp, block or cluster holds so many in registers, so those families are
 //! dropped. `held-workspace` spreads the row over 65 blocks, which is fastest, but these hand their
 //! candidates to a second launch through the workspace. A call without one gets a cluster that reads the row
-//! once, and its plan says how much workspace would help. Wider clusters of the serving kernel have a lower
-//! estimate than that cluster. But that kernel is trusted for a plain call only if this has [usual
-//! rows](Demand::has_usual_rows).
+//! once, and its plan says how much workspace would help. The serving kernel is no rival: it is trusted for
+//! a plain call only if this has [usual rows](Demand::has_usual_rows).
 //!
 //! ```
 //! # use cluster_topk_abi::key_order::KeyWidth;
@@ -76,7 +75,7 @@
 //!
 //! let mut all = Planner::H200.variants(&call, Automatic);
 //! let serving = all.find(|one| one.variant.to_string() == "serving-cluster-t1024-w16").unwrap();
-//! assert!(serving.time < without.time && !serving.is_trusted);
+//! assert!(!serving.is_trusted);
 //! # Ok::<(), cluster_topk_abi::plan::NoPlan>(())
 //! ```
 //!
@@ -84,9 +83,9 @@
 //!
 //! The indices of the 2,048 best floats in each of 32 rows of up to 32,768 keys, as an indexer of sparse
 //! attention asks for them. A family that is sized for the longest row would take as long for a short one, so
-//! only the serving kernel is trusted. Its estimates are the mean of full rows and of mixed lengths. The
-//! three lowest are for the clusters that have just enough threads to hold a full row in registers, 16 keys
-//! in each. Fewer threads would have to take a slower path, and more would not all run at once.
+//! only the serving kernel is trusted. Its estimates weigh full rows three times as much as
+//! mixed lengths. The lowest is for clusters that have just enough threads to hold a full row in registers,
+//! 16 keys in each. Fewer threads would have to stream it, and more would not all run at once.
 //!
 //! ```
 //! # use cluster_topk_abi::key_order::KeyWidth;
@@ -98,10 +97,8 @@
 //! assert!(trusted.iter().all(|one| one.variant.family.is_serving()));
 //!
 //! trusted.sort_by_key(|one| one.time);
-//! for one in &trusted[..3] {
-//!     assert_eq!(one.variant.width * one.launch.shape.threads * 16, 32_768);
-//! }
 //! assert_eq!(trusted[0].variant.to_string(), "serving-cluster-t256-w8");
+//! assert_eq!(trusted[0].variant.width * trusted[0].launch.shape.threads * 16, 32_768);
 //! assert_eq!(Planner::H200.choose(&call, Automatic, 0), Ok(trusted[0]));
 //! ```
 
@@ -127,7 +124,7 @@ mod variant;
 
 pub use choice::Choice;
 use cost::GUESSED;
-pub use cost::{CostModel, ReadCosts, ServingCosts, Time};
+pub use cost::{CostModel, PathCosts, ReadCosts, ServingCosts, Time};
 pub use demand::{Around, Demand, Loads};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use family::{

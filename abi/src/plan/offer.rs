@@ -85,7 +85,8 @@ impl Planner {
         let Choice { launch, demand, .. } = choice;
         let mut time = match lengths {
             RowLengths::Full => launch.time,
-            RowLengths::MayBeShort => launch.time.midpoint(launch.mixed_time),
+            // Full rows count for more, since the slowest calls set a server's latency.
+            RowLengths::MayBeShort => launch.time.midpoint(launch.time.midpoint(launch.mixed_time)),
         };
         if has_list(launch.family, demand) {
             time = percent_of(time, GUESSED.options_percent);
@@ -140,6 +141,6 @@ const fn time_around(around: Around) -> u64 {
     }
 }
 
-const fn percent_of(time: u64, percent: u64) -> u64 {
+pub(super) const fn percent_of(time: u64, percent: u64) -> u64 {
     time.saturating_mul(percent) / 100
 }

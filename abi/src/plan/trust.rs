@@ -1,17 +1,17 @@
 //! Which estimates hold for a call.
 //!
 //! An estimate is *trusted* if it was made for calls like this one. That does not mean that it was measured:
-//! the costs of short rows, streamed rows and divided launches are guesses. An estimate for another kind of
-//! call may be far off, so the planner takes it only if no trusted variant serves the call.
+//! the costs of short segments and of the serving kernel's long rows were not. An estimate for another kind
+//! of call may be far off, so the planner takes it only if no trusted variant serves the call.
 
 use super::call::{Call, CallKind};
 use super::{Launch, Variant};
-use crate::params::{ServingPlan, Start};
+use crate::params::{Assignment, ServingPlan, Start};
 use crate::selector::Backend;
 
 /// Whether the estimate of the variant's `launch` holds for the call.
 pub(super) fn is_trusted(call: &Call, variant: Variant, launch: &Launch) -> bool {
-    may_be_trusted(call, variant) && launch.has_sound_estimate && takes_a_timed_path(call, launch)
+    may_be_trusted(call, variant) && launch.has_sound_estimate && takes_a_usual_path(call, launch)
 }
 
 /// The rules that need no launch, and so can spare the work of making one.
@@ -30,9 +30,8 @@ fn has_needless_launches(call: &Call, variant: Variant) -> bool {
     variant.options_in_other_launches && demand.can_be_listed() && !spares_a_block
 }
 
-/// The serving kernel competes for a plain call only if every row takes the usual path, which is the one that
-/// was timed.
-fn takes_a_timed_path(call: &Call, launch: &Launch) -> bool {
+/// The serving kernel competes for a plain call only if every row takes a usual path.
+fn takes_a_usual_path(call: &Call, launch: &Launch) -> bool {
     let (CallKind::UsualRows, Some(plan)) = (call.kind, &launch.serving) else {
         return true;
     };
@@ -41,8 +40,8 @@ fn takes_a_timed_path(call: &Call, launch: &Launch) -> bool {
         // it is.
         Start::Early => call.demand.len() > ServingPlan::WARP_LEN,
         // They may take several waves. The baseline's estimates are guesses that hold only beside each other,
-        // and cannot be compared with that.
-        Start::AfterLength => call.backend != Backend::Baseline,
+        // and cannot be compared with that. A plain call has no lengths to divide its rows by.
+        Start::AfterLength => call.backend != Backend::Baseline && plan.assignment == Assignment::Own,
         Start::General => false,
     }
 }

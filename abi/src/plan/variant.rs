@@ -28,8 +28,6 @@ pub enum Form {
     Half,
     /// The serving kernel loads no key before it knows the length of the row.
     Late,
-    /// The serving kernel streams rows that it could hold.
-    Streamed,
     /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
     Divided,
 }
@@ -68,7 +66,6 @@ impl fmt::Display for Variant {
             Form::Usual => "",
             Form::Half => "-half",
             Form::Late => "-late",
-            Form::Streamed => "-streamed",
             Form::Divided => "-divided",
         };
         f.write_str(form)?;

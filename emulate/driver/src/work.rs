@@ -3,8 +3,8 @@
 //! `work.csv` gets a row for each
 //! fill, `memset,BYTES`, and for each launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST
 //! BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
-//! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, and `ADDRESS:BYTES` for each buffer
-//! that it has read.
+//! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, `ADDRESS:BYTES` for each buffer
+//! that it has read, and `stage NAME` for each stage that it has begun.
 
 use cluster_topk_emulated_ptx::Profile;
 use std::fs::OpenOptions;
@@ -28,8 +28,9 @@ pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
     );
     let read = profile.read.iter().filter(|(_, bytes)| **bytes > 0);
     let read: String = read.map(|(address, bytes)| format!(",{address}:{bytes}")).collect();
+    let stages: String = profile.stages.iter().map(|name| format!(",stage {name}")).collect();
     append(&format!(
-        "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}\n",
+        "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}{stages}\n",
         profile.in_flight
     ));
 }

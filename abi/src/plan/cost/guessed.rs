@@ -28,6 +28,9 @@ pub(in crate::plan) struct Guessed {
     pub short_rows_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
     pub behind_warps_percent: u64,
+    /// The serving kernel's usual path for long rows in a plain call, which writes keys, too. Its rivals
+    /// there were timed, so it has to win by more than its estimate may be off.
+    pub long_plain_rows_percent: u64,
 }
 
 pub(in crate::plan) const GUESSED: Guessed = Guessed {
@@ -43,6 +46,7 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     options_percent: 140,
     short_rows_percent: 200,
     behind_warps_percent: 50,
+    long_plain_rows_percent: 115,
 };
 
 const WAVE_KEYS: u32 = 4096;

@@ -2,8 +2,9 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`]: long segments, the usual path | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | [`CostModel`]: streamed rows, divided launches | guessed, until that file has such calls |
+//! | [`CostModel`]: long segments, the serving kernel's rows in registers | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | [`ServingCosts::long`] | estimated: fitted to a simulation of the machine code, until that file has such calls |
+//! | [`ServingCosts`]: the general path | guessed |
 //! | `guessed.rs`: short segments, options, lengths that vary | guessed |
 
 mod guessed;
@@ -58,46 +59,53 @@ pub struct CostModel {
     pub serving: ServingCosts,
 }
 
-/// How long parts of a launch of the serving kernel take, in nanoseconds. Those for 1,024 of something are a
-/// multiprocessor's.
+/// How long parts of a launch of the serving kernel take, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ServingCosts {
-    /// A launch that does nothing.
-    pub launch: u64,
-    /// What a block waits for memory and barriers in each search.
-    pub search: u64,
-    /// What a cluster waits in each search: twice this, and once more for each doubling of its width.
-    pub exchange: u64,
-    /// What a block waits for 64 bytes of each thread.
-    pub batch: u64,
-    /// The instructions of 1,024 threads in a search, without those for keys.
-    pub kilo_thread: u64,
-    /// The same on the usual path.
-    pub usual_kilo_thread: u64,
-    /// 1,024 keys in shared memory.
-    pub kilo_slot: u64,
-    /// 1,024 keys on the usual path.
-    pub kilo_key: u64,
-    /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
-    pub idle_percent: u64,
-    /// What stands for `batch` and `mebibyte` in a stream.
-    pub stream: [u64; 2],
-    /// What a block waits for its sample.
-    pub sample: u64,
-    /// The instructions of 1,024 threads for a streamed row, without those for keys.
-    pub streaming_kilo_thread: u64,
-    /// 1,024 streamed keys.
-    pub streamed_kilo_key: u64,
-    /// 1,024 candidates among them.
-    pub kilo_candidate: u64,
     /// Dividing the rows by their lengths.
     pub division: u64,
+    /// The usual path for a row in registers.
+    pub short: PathCosts,
+    /// The usual path for a longer one.
+    pub long: PathCosts,
+    /// The general path for a row in shared memory.
+    pub held: PathCosts,
+    /// The general path for a longer one.
+    pub streamed: PathCosts,
+}
+
+/// How long parts of a path of the serving kernel take, in nanoseconds. Those for 1,024 of something are a
+/// multiprocessor's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PathCosts {
+    /// A launch, once for all its waves.
+    pub launch: u64,
+    /// What a block waits for memory and barriers, whatever the row's length.
+    pub wait: u64,
+    /// What a cluster waits besides.
+    pub cluster: u64,
+    /// What each doubling of its width adds to that.
+    pub doubling: u64,
     /// Bringing the candidates of a split row to its last block.
     pub handover: u64,
-    /// 1,024 selected items.
-    pub kilo_item: u64,
+    /// What a block waits for the keys that it has in flight together.
+    pub batch: u64,
     /// A MiB that the whole device reads.
     pub mebibyte: u64,
+    /// The instructions of 1,024 threads, without those for keys.
+    pub kilo_thread: u64,
+    /// What each pair of blocks in their cluster adds to these: each block reads the counts of all.
+    pub pair: u64,
+    /// 1,024 keys.
+    pub kilo_key: u64,
+    /// 1,024 keys of a sample.
+    pub kilo_sampled: u64,
+    /// 1,024 candidates that it leaves.
+    pub kilo_candidate: u64,
+    /// 1,024 selected items.
+    pub kilo_item: u64,
+    /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
+    pub idle_percent: u64,
 }
 
 /// How long parts of a launch take whose blocks read their keys once, in nanoseconds.

@@ -84,14 +84,14 @@ impl Family {
                 &Traits { has_options_form: true, trusted_for: &[Plain, UsualRows, Options], ..GRID }
             }
             Self::Serving(_) => &Traits {
-                forms: &[Form::Usual, Form::Late, Form::Streamed, Form::Divided],
+                forms: &[Form::Usual, Form::Late, Form::Divided],
                 has_options_form: true,
                 trusted_for: &[UsualRows, Options, Lengths],
                 ..BASELINE
             },
             Self::ServingCluster(_) => &Traits {
                 widths: &[2, 4, 8, 16],
-                forms: &[Form::Usual, Form::Late, Form::Streamed],
+                forms: &[Form::Usual, Form::Late],
                 has_options_form: true,
                 trusted_for: &[UsualRows, Options, Lengths],
                 is_for_long_rows: false,

@@ -41,8 +41,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, default_values = ["full"])]
     pub(crate) lengths: Vec<Lengths>,
     /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
-    /// by-index; or none or all. `each` stands for none, each one alone, and all. Appended to a row's
-    /// name.
+    /// by-index; or none or all. `each` stands for none, each one alone, and all. A prefill also has
+    /// starts and row-map. Appended to a row's name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
     /// What is written of each item.

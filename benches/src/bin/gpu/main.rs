@@ -52,6 +52,7 @@ use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::{Dtype, Shape};
 use every_kernel::FitFile;
@@ -66,6 +67,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let maps_indices = |options: &Options| options.has(Extra::Offsets) || options.has(Extra::Pages);
     if arguments.outputs.contains(&Outputs::Keys) && arguments.options().iter().any(maps_indices) {
         return Err("the options `offsets` and `pages` need indices among the outputs".into());
+    }
+    let has_starts = arguments.options().iter().any(|options| options.has(Extra::Starts));
+    if has_starts && arguments.lengths.contains(&Lengths::Full) {
+        return Err("the option `starts` needs `--lengths` on the device".into());
     }
     let writes_a_file = arguments.peers.is_some() || arguments.csv.is_some();
     if writes_a_file && !arguments.alone && arguments.warm.is_none() {

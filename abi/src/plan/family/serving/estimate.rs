@@ -2,7 +2,7 @@
 
 use super::resident_blocks;
 use crate::params::{Assignment, Sample, ServingPlan, Start, UsualRows};
-use crate::plan::{Demand, DeviceLimits, LaunchShape, ServingCosts};
+use crate::plan::{Demand, DeviceLimits, LaunchShape, PathCosts};
 
 /// What a thread loads at once, unless it streams.
 const BATCH_BYTES: u64 = 64;
@@ -22,8 +22,12 @@ pub(super) struct Estimate<'a> {
 impl Estimate<'_> {
     /// If all rows are as long as they may be.
     pub(super) fn with_full_rows(&self) -> u64 {
-        let of_rows = Rows::of(self, self.rows(), self.demand.usual_len()).time();
-        self.launching().saturating_add(of_rows)
+        self.launching().saturating_add(self.full_rows().time())
+    }
+
+    /// Whether full rows take the usual path for long rows.
+    pub(super) fn has_long_usual_rows(&self) -> bool {
+        self.full_rows().path == Path::Long
     }
 
     /// If most rows are short.
@@ -39,9 +43,12 @@ impl Estimate<'_> {
     }
 
     fn launching(&self) -> u64 {
-        let costs = &self.limits.costs.serving;
-        let dividing = if self.is_divided() { costs.division } else { 0 };
-        costs.launch + dividing
+        let dividing = if self.is_divided() { self.limits.costs.serving.division } else { 0 };
+        self.full_rows().costs.launch + dividing
+    }
+
+    fn full_rows(&self) -> Rows<'_> {
+        Rows::of(self, self.rows(), self.demand.usual_len())
     }
 
     fn rows(&self) -> u64 {
@@ -71,18 +78,36 @@ impl Estimate<'_> {
 /// Where a block has its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Path {
-    /// In registers.
-    Usual,
-    /// In shared memory.
+    /// In registers, on the usual path.
+    Short,
+    /// They pass through on the usual path, and the candidates stay.
+    Long,
+    /// In shared memory, on the general path.
     Held,
-    /// They pass through, and the candidates stay.
+    /// They pass through on the general path.
     Streamed,
+}
+
+impl Path {
+    const fn streams(self) -> bool {
+        matches!(self, Self::Long | Self::Streamed)
+    }
+
+    const fn costs(self, limits: &DeviceLimits) -> &PathCosts {
+        let costs = &limits.costs.serving;
+        match self {
+            Self::Short => &costs.short,
+            Self::Long => &costs.long,
+            Self::Held => &costs.held,
+            Self::Streamed => &costs.streamed,
+        }
+    }
 }
 
 /// Rows of one length, as a launch serves them.
 struct Rows<'a> {
     launch: &'a Estimate<'a>,
-    costs: &'a ServingCosts,
+    costs: &'a PathCosts,
     count: u64,
     len: u64,
     path: Path,
@@ -100,12 +125,16 @@ impl<'a> Rows<'a> {
         let Estimate { shape, plan, demand, limits } = *launch;
         let len = u64::from(len);
         let fits_registers = len <= u64::from(shape.cluster_width) * launch.keys_in_registers();
-        let is_usual = plan.start != Start::General && fits_registers && demand.mean_length.is_none();
-        let alone_len = if is_usual { launch.keys_in_registers() } else { plan.alone_len.into() };
+        let is_usual = plan.start != Start::General && demand.mean_length.is_none();
+        // All blocks of a cluster take a usual row that one cannot have in its registers.
+        let is_by_registers = is_usual && !launch.is_divided();
+        let alone_len = if is_by_registers { launch.keys_in_registers() } else { plan.alone_len.into() };
         let parts = if len > alone_len { launch.parts_of_shared_row(count, len) } else { 1 };
         let is_split = launch.is_divided() && parts > 1;
-        let path = if is_usual {
-            Path::Usual
+        let path = if is_usual && fits_registers {
+            Path::Short
+        } else if is_usual && plan.readers > 0 {
+            Path::Long
         } else if len.div_ceil(parts) <= plan.held.into() && !demand.has_absent_keys && !is_split {
             Path::Held
         } else {
@@ -122,7 +151,7 @@ impl<'a> Rows<'a> {
         let blocks_of_busiest = (count * u64::from(resident)).div_ceil(rows_at_once);
         Self {
             launch,
-            costs: &limits.costs.serving,
+            costs: path.costs(limits),
             count,
             len,
             path,
@@ -150,26 +179,26 @@ impl<'a> Rows<'a> {
         let costs = self.costs;
         let width = self.launch.shape.cluster_width;
         let is_shared = self.parts > 1;
-        let for_sample = if self.path == Path::Streamed { costs.sample } else { 0 };
         let for_handover = if is_shared && self.launch.is_divided() { costs.handover } else { 0 };
-        let for_cluster =
-            if is_shared && width > 1 { costs.exchange * u64::from(width.ilog2() + 2) } else { 0 };
-        costs.search + for_sample + for_handover + for_cluster
+        let for_cluster = if is_shared && width > 1 {
+            costs.cluster + costs.doubling * u64::from(width.ilog2())
+        } else {
+            0
+        };
+        costs.wait + for_handover + for_cluster
     }
 
     /// Reading the keys is bound by the device's bandwidth, or by the bytes that a block has in flight.
     fn reading(&self) -> u64 {
         let Estimate { plan, demand, limits, .. } = *self.launch;
-        let is_streamed = self.path == Path::Streamed;
-        let [batch, mebibyte] =
-            if is_streamed { self.costs.stream } else { [self.costs.batch, self.costs.mebibyte] };
+        let PathCosts { batch, mebibyte, .. } = *self.costs;
         let row_bytes = self.len * u64::from(demand.key_width.bytes());
 
         let on_h200 = self.count.saturating_mul(row_bytes * mebibyte / 1024) / 1024;
         let by_bandwidth = on_h200.saturating_mul(DeviceLimits::H200.multiprocessors.into())
             / u64::from(limits.multiprocessors);
 
-        let in_flight = if is_streamed {
+        let in_flight = if self.path.streams() {
             u64::from(2 * plan.readers * ServingPlan::TURN_BYTES).max(16 * self.threads())
         } else {
             BATCH_BYTES * self.threads()
@@ -181,14 +210,10 @@ impl<'a> Rows<'a> {
     /// The time of a block's instructions for its threads, candidates and items.
     fn instructions_besides_keys(&self) -> u64 {
         let costs = self.costs;
-        let kilo_thread = match self.path {
-            Path::Usual => costs.usual_kilo_thread,
-            Path::Held => costs.kilo_thread,
-            Path::Streamed => costs.streaming_kilo_thread,
-        };
         // The blocks of a cluster share these. The last block of a split row has them all.
         let selecting_blocks = if self.launch.is_divided() { 1 } else { self.parts };
-        let for_threads = self.threads() * kilo_thread;
+        let pairs = selecting_blocks * (selecting_blocks - 1) / 2;
+        let for_threads = self.threads() * (costs.kilo_thread + pairs * costs.pair);
         let for_candidates = self.candidates() * costs.kilo_candidate / selecting_blocks;
         let for_items = u64::from(self.launch.demand.items()) * costs.kilo_item / selecting_blocks;
         (for_threads + for_candidates + for_items) / 1024
@@ -196,18 +221,13 @@ impl<'a> Rows<'a> {
 
     /// The time of a block's instructions for its keys.
     fn instructions_for_keys(&self) -> u64 {
-        let costs = self.costs;
-        let time = match self.path {
+        let keys = match self.path {
             // The first blocks of a cluster hold all that they can.
-            Path::Usual => self.len.min(self.launch.keys_in_registers()) * costs.kilo_key,
-            Path::Held => self.len * costs.kilo_slot / self.parts,
-            Path::Streamed => {
-                let streamed = self.len / self.parts;
-                let sampled = self.len / u64::from(self.sample().step);
-                (streamed + 3 * sampled) * costs.streamed_kilo_key
-            }
+            Path::Short => self.len.min(self.launch.keys_in_registers()),
+            _ => self.len / self.parts,
         };
-        time / 1024
+        let sampled = if self.path.streams() { self.len / u64::from(self.sample().step) } else { 0 };
+        (keys * self.costs.kilo_key + sampled * self.costs.kilo_sampled) / 1024
     }
 
     /// What the busiest multiprocessor takes if the instructions of a block take `of_block`.
@@ -221,14 +241,14 @@ impl<'a> Rows<'a> {
     /// The part of the `shorter` of reading and computing that adds to the time. A block reads nothing during
     /// its instructions `besides_keys`. Others on its multiprocessor do meanwhile, unless all stream in step.
     fn not_hidden(&self, shorter: u64, besides_keys: u64) -> u64 {
-        let are_in_step = self.path != Path::Usual && self.waves <= 1;
+        let are_in_step = self.path != Path::Short && self.waves <= 1;
         let overlapping = if are_in_step { 1 } else { self.blocks_at_once };
         shorter.min(2 * self.blocks_of_busiest * besides_keys) / (2 * overlapping)
     }
 
     /// The keys of a row that its sample leaves.
     fn candidates(&self) -> u64 {
-        if self.path != Path::Streamed {
+        if !self.path.streams() {
             return 0;
         }
         let Sample { step, rank } = self.sample();

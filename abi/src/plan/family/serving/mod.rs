@@ -7,6 +7,8 @@ mod sample;
 
 use super::{Demand, DeviceLimits, Form, KernelName, Launch, LaunchShape, Planner, Variant, warp};
 use crate::params::{Assignment, LaunchParams, ServingPlan};
+use crate::plan::GUESSED;
+use crate::plan::offer::percent_of;
 use crate::policy::ServingMemory;
 use estimate::Estimate;
 use layout::Layout;
@@ -69,11 +71,7 @@ pub(super) fn launch(
     }
     let limits = &planner.limits;
     let is_divided = form == Form::Divided;
-    let mode = match form {
-        Form::Late => ServingMode::AfterLength,
-        Form::Streamed => ServingMode::Streams,
-        _ => planner.serving_mode,
-    };
+    let mode = if form == Form::Late { ServingMode::AfterLength } else { planner.serving_mode };
     let (shape, plan) = Layout { threads: size.threads(), width, is_divided, mode, demand, limits }.plan()?;
     if is_divided && !can_divide(shape, &plan, demand) {
         return None;
@@ -82,11 +80,15 @@ pub(super) fn launch(
     let kernel = kernel(demand, size, width);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let estimate = Estimate { shape, plan: &plan, demand, limits };
+    let mut time = estimate.with_full_rows();
+    if demand.is_known && !demand.has_options && estimate.has_long_usual_rows() {
+        time = percent_of(time, GUESSED.long_plain_rows_percent);
+    }
     let mut launch = Launch {
         serving: Some(plan),
         mixed_time: estimate.with_mixed_lengths(),
         has_sound_estimate: has_sound_estimate(variant, size, &plan, planner, demand),
-        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), estimate.with_full_rows())
+        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     };
     if is_divided {
         // Each split row has a slab for its candidates, and at least two blocks.
