@@ -51,8 +51,12 @@ impl Engine {
             return Ok(engine.clone());
         }
         let engine = match device {
-            // Not rayon's global pool, which could not be replaced after a fork.
-            Device::Cpu => Self::Cpu(Box::leak(py.detach(|| Cpu::with_threads(0)).map_err(raised)?.into())),
+            Device::Cpu => {
+                // Not rayon's global pool, which could not be replaced after a fork. Where no pool can be
+                // started, the caller's thread does the work.
+                let cpu = py.detach(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
+                Self::Cpu(Box::leak(cpu.map_err(raised)?.into()))
+            }
             Device::Gpu(ordinal) => {
                 // Before anything is leaked. Another thread may replace the table while this one lacks the
                 // GIL.

@@ -104,6 +104,19 @@ os.wait()
     assert run(program) == "[1048575]\n"
 
 
+def test_where_no_thread_can_start_the_caller_does_the_work():
+    program = """
+import numpy as np
+from cluster_topk import Accumulator, merge, prepare, sample, sparsify, topk
+prepare("float32", "cpu")
+x = np.arange(1 << 19, dtype="float32")
+print(topk(x, 1).indices, topk(x.reshape(512, -1), 1).indices[-1], sparsify(x, 1).argmax())
+print(sample(x, 1, seed=0, position=0).tokens, merge([topk(x, 2)], 1).indices, Accumulator(1).add(x).indices)
+"""
+    # More stack than there is address space.
+    assert run(program, RUST_MIN_STACK=str(2**60)) == "[524287] [1023] 524287\n524287 [524287] [524287]\n"
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="the limit is that of Linux")
 def test_under_a_limit_on_memory():
     """Rows of 64 MiB are not copied for a mask or the order of NaNs. Scratch that cannot be had is an exception."""

@@ -48,12 +48,16 @@ impl Cpu {
 
 #[cfg(feature = "rayon")]
 impl Cpu {
-    /// The CPU engine on a pool of its own (feature `rayon`).
+    /// The CPU engine on a pool of its own (feature `rayon`). For one thread it starts none, and works on the
+    /// calling thread.
     ///
     /// # Errors
     ///
     /// [`Error::ThreadPool`] when the threads cannot be started; 0 threads means as many as there are cores.
     pub fn with_threads(threads: usize) -> Result<Self, Error> {
+        if threads == 1 {
+            return Ok(Self { pool: Pool::CallingThread });
+        }
         let built = rayon::ThreadPoolBuilder::new().num_threads(threads).build();
         let pool = built.map_err(|e| Error::ThreadPool { threads, source: ThreadPoolError(Arc::new(e)) })?;
         Ok(Self::with_pool(Arc::new(pool)))
@@ -62,7 +66,7 @@ impl Cpu {
     /// The CPU engine on the caller's pool (feature `rayon`).
     #[must_use]
     pub const fn with_pool(pool: Arc<rayon::ThreadPool>) -> Self {
-        Self { pool: Pool(Some(pool)) }
+        Self { pool: Pool::Own(pool) }
     }
 }
 

@@ -186,5 +186,6 @@ fn without_threads_the_caller_does_the_work() {
         assert!(best.into_iter().eq((1..=rows).map(|row| (row * length - 1) as u32)));
     }
     assert_eq!(Cpu::new().threads(), 1);
+    assert_eq!(Cpu::with_threads(1).unwrap().threads(), 1);
     assert!(matches!(Cpu::with_threads(2), Err(cluster_topk::Error::ThreadPool { threads: 2, .. })));
 }

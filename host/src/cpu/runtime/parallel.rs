@@ -17,21 +17,27 @@ static HAS_GLOBAL_POOL: LazyLock<bool> =
         Err(_) => std::panic::catch_unwind(rayon::current_num_threads).is_ok(),
     });
 
-/// The caller's pool; none stands for rayon's global one.
+/// The threads that share a call.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pool(pub(crate) Option<Arc<rayon::ThreadPool>>);
+pub(crate) enum Pool {
+    /// rayon's global pool.
+    #[default]
+    Global,
+    Own(Arc<rayon::ThreadPool>),
+    CallingThread,
+}
 
 impl Pool {
-    pub(crate) const GLOBAL: Self = Self(None);
+    pub(crate) const GLOBAL: Self = Self::Global;
 
     pub(crate) fn threads(&self) -> usize {
-        match &self.0 {
-            Some(pool) => pool.current_num_threads(),
-            None if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
+        match self {
+            Self::Own(pool) => pool.current_num_threads(),
+            Self::Global if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
                 rayon::current_num_threads()
             }
             // With one thread the engine calls nothing of rayon.
-            None => 1,
+            Self::Global | Self::CallingThread => 1,
         }
     }
 
@@ -43,9 +49,9 @@ impl Pool {
     }
 
     fn install_dyn(&self, work: &mut (dyn FnMut() + Send)) {
-        match &self.0 {
-            Some(pool) => pool.install(work),
-            None => work(),
+        match self {
+            Self::Own(pool) => pool.install(work),
+            Self::Global | Self::CallingThread => work(),
         }
     }
 
@@ -57,9 +63,10 @@ impl Pool {
             (0..others).for_each(|_| scope.spawn(|_| work()));
             work();
         }
-        match &self.0 {
-            Some(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
-            None => rayon::in_place_scope(|scope| share(scope, others, work)),
+        match self {
+            Self::Own(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
+            Self::Global => rayon::in_place_scope(|scope| share(scope, others, work)),
+            Self::CallingThread => work(),
         }
     }
 }
