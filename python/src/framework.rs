@@ -8,6 +8,7 @@ use crate::dtype;
 use crate::exchange::Exchange;
 use crate::inputs::Masked;
 use cluster_topk::KeyType;
+use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use dlpark::ffi::{DLDevice, DLDeviceType};
 use dlpark::python::from_dlpack;
 use dlpark::{DlpackFlags, TensorRef};
@@ -176,6 +177,23 @@ impl<'py> Framework<'py> {
     /// An array of the numbers in a list.
     pub(crate) fn listed(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
         self.call(intern!(self.py(), "listed"), (&self.first, list.name, &list.value, dtype::name(dtype)))
+    }
+
+    /// The contract that was `asked` for, or a stronger one if the framework needs a second call to give the
+    /// same items in the same order. The CPU engine gives that under any contract.
+    pub(crate) fn repeating(&self, asked: Contract) -> PyResult<Contract> {
+        let mut repeating = asked;
+        if asked.determinism == Determinism::NotGuaranteed && asked.tie_break == TieBreak::Unspecified {
+            repeating.determinism = Determinism::RunToRun;
+        }
+        if matches!(asked.ordering, OutputOrdering::Unsorted | OutputOrdering::Sorted) {
+            repeating.ordering = OutputOrdering::StableSorted;
+        }
+        if repeating == asked || self.device == Device::Cpu {
+            return Ok(asked);
+        }
+        let must_repeat = self.call(intern!(self.py(), "must_repeat"), (&self.first,))?.is_truthy()?;
+        Ok(if must_repeat { repeating } else { asked })
     }
 
     /// The words for a mask, if it is an array of booleans.

@@ -246,3 +246,20 @@ def test_a_graph_draws_for_the_position_of_its_launch(kind):
         position.set(step)
         replay()
         assert tokens.get() == sample(host, 50, seed=3, position=step).tokens
+
+
+@pytest.mark.parametrize("name", ["seed", "position"])
+def test_a_list_takes_the_numbers_that_stand_alone(kind, name):
+    def tokens(logits, number):
+        return kind.get(sample(logits, **{"seed": 1, "position": 2, name: number}).tokens).tolist()
+
+    x, numbers = kind.put(np.zeros((3, 500), "float32")), [2**63 + 5, -7, np.uint64(2**64 - 1)]
+    alone = [tokens(x[0], number) for number in numbers]
+    assert len(set(alone)) == 3
+    for logits in [x, x.clone().requires_grad_()] if kind.is_torch else [x]:
+        assert tokens(logits, numbers) == alone
+        assert tokens(logits[None], [numbers]) == [alone]
+
+
+def test_a_list_takes_words_without_a_sign(kind):
+    assert kind.get(topk(kind.put(np.arange(40)), 2, mask=[2**31 + 4, 0]).indices).tolist() == [31, 2]

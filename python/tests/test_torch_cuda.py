@@ -1,12 +1,15 @@
 """torch's streams, graphs and allocator, on a GPU."""
 
+import io
 import threading
+from contextlib import contextmanager
 
 import pytest
 import torch
 from test_torch import assert_equal, distinct
+from torch.utils.checkpoint import checkpoint
 
-from cluster_topk import topk
+from cluster_topk import plan, select, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch-cuda")
 # Either order of NaNs; the whole GPU for a row; a sort in the workspace.
@@ -111,3 +114,68 @@ def test_the_gpu_of_the_tensor_tells_whether_a_graph_is_captured(kind):
     graph.replay()
     assert_equal(beside, torch.topk(x, 3))
     assert_equal(out, torch.topk(other, 3))
+
+
+ANY_TIES = {"determinism": "not_guaranteed", "order": "sorted"}
+# For 2 x 4,096 keys: calls whose contract leaves the order open, or the choice among equal keys.
+UNORDERED = {
+    "topk": lambda x: topk(x, 64, sorted=False),
+    "any ties": lambda x: topk(x, 64, **ANY_TIES),
+    "with lengths": lambda x: topk(x, 64, order="unsorted", lengths=[4096, 4000]),
+    "select": lambda x: select(x, 64, sorted=False),
+    "operator": lambda x: torch.ops.cluster_topk.topk(x, 64, sorted=False),
+    "topk_packed": lambda x: topk_packed(x.view(-1), 64, offsets=[0, 4096, 8192], sorted=False, size=128),
+}
+
+
+def tied(kind):
+    """Each key is there 48 times in all, so the k-th has ties."""
+    return (distinct(kind, 2, 4096) / 48).floor()
+
+
+@contextmanager
+def deterministic_algorithms():
+    torch.use_deterministic_algorithms(True)
+    # On the emulated driver that fill allocates, and so would call itself.
+    torch.utils.deterministic.fill_uninitialized_memory = False
+    try:
+        yield
+    finally:
+        torch.use_deterministic_algorithms(False)
+        torch.utils.deterministic.fill_uninitialized_memory = True
+
+
+@pytest.mark.parametrize("use_reentrant", [False, True])
+@pytest.mark.parametrize("name", UNORDERED)
+def test_a_checkpoint_has_the_gradient_of_its_first_pass(kind, name, use_reentrant):
+    import cluster_topk.ops  # noqa: F401
+
+    x, weights = tied(kind).requires_grad_(), distinct(kind, 2, 64) + 1
+    # The first pass of the reentrant form records no derivative.
+    with deterministic_algorithms() if use_reentrant else torch.enable_grad():
+        values, indices = checkpoint(lambda x: tuple(UNORDERED[name](x)[:2]), x, use_reentrant=use_reentrant)
+        (values.view(2, 64) * weights).sum().backward()
+    assert_equal([x.grad], [torch.zeros_like(x).scatter(1, indices.view(2, 64), weights)])
+    # Two passes in an open order may agree by chance.
+    assert (values.detach().view(2, 64).diff() <= 0).all()
+
+
+def test_the_plan_is_that_of_the_call_that_repeats(kind):
+    def planned(x, **options):
+        return plan(x, 64, file=io.StringIO(), **options)
+
+    x = tied(kind)
+    assert planned(x, sorted=False) != planned(x)
+    assert planned(x.clone().requires_grad_(), sorted=False) == planned(x)
+    with deterministic_algorithms():
+        assert planned(x, sorted=False) == planned(x)
+        assert planned(x, **ANY_TIES) == planned(x, determinism="run_to_run")
+        assert planned(x, order="sorted_by_index") != planned(x)
+
+
+def test_a_call_that_repeats_still_refuses_a_wrong_contract(kind):
+    x = tied(kind).requires_grad_()
+    with pytest.raises(ValueError, match="order is 'sorted', but sorted is False"):
+        topk(x, 1, sorted=False, order="sorted")
+    with pytest.raises(TypeError, match="sorted is of"):
+        topk(x, 1, sorted=0)

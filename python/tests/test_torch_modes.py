@@ -3,7 +3,9 @@
 import re
 from contextlib import contextmanager
 from functools import cache, partial
+from itertools import accumulate
 
+import numpy as np
 import pytest
 import torch
 from test_torch import distinct
@@ -14,7 +16,18 @@ from torch.nn.functional import normalize
 from torch.testing import assert_close
 
 import cluster_topk.ops  # noqa: F401
-from cluster_topk import Accumulator, filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
+from cluster_topk import (
+    Accumulator,
+    filter_logits,
+    merge,
+    route,
+    sample,
+    select,
+    sparsify,
+    token_mask,
+    topk,
+    topk_packed,
+)
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 DRAW = {"seed": 1, "position": 2}
@@ -550,3 +563,136 @@ def test_an_exported_k_that_varies_is_raised_to_min_tokens(kind):
     lengths = ({0: torch.export.Dim.AUTO},)
     program = torch.export.export(module, (distinct(kind, 4),), dynamic_shapes=lengths).module()
     assert program(kind.put([9, 5, 2, 2], "float32")).tolist() == [9, 5, 2, 2]
+
+
+def peak_bytes(kind, call):
+    """The most memory that the call holds at one time, its results included."""
+    if kind.device == "cuda":
+        before = torch.cuda.memory_allocated()
+        torch.cuda.reset_peak_memory_stats()
+        call()
+        return torch.cuda.max_memory_allocated() - before
+    with torch.autograd.profiler.profile(profile_memory=True) as profile:
+        call()
+    changes = [event for event in profile.kineto_results.events() if event.name() == "[memory]"]
+    return max(accumulate(event.nbytes() for event in sorted(changes, key=lambda event: event.start_ns())))
+
+
+# For logits of the shape (2, 8, 1000).
+OF_A_VIEW = {
+    "topk": lambda x: topk(x[..., :990], 4).values,
+    "topk of the last position": lambda x: topk(x[:, -1], 4).values,
+    "topk along another dimension": lambda x: topk(x.view(2, 1000, 8), 4, 1).values,
+    "topk with a mask": lambda x: topk(x[..., :990], 4, skip_negative_infinity=True).values,
+    "topk of ragged rows": lambda x: topk(x.view(-1)[::2], 4, offsets=[0, 3000, 8000]).values,
+    "select": lambda x: select(x[..., :990], 4).values,
+    "topk_packed": lambda x: topk_packed(x.view(-1)[::2], 4, offsets=[0, 3000, 8000], size=8).values,
+    "sparsify": lambda x: sparsify(x[..., :990], 4),
+    "filter_logits": lambda x: filter_logits(x[..., :990], 4),
+    "route": lambda x: route(x[..., :990], 4, activation="sigmoid").weights,
+    "sample": lambda x: sample(x[..., :990], 4, **DRAW).tokens,
+}
+
+
+@pytest.mark.parametrize("name", OF_A_VIEW)
+def test_a_gradient_takes_no_copy_of_a_view(kind, name):
+    call, x = OF_A_VIEW[name], distinct(kind, 2, 8, 1000)
+    leaf = x.clone().requires_grad_()
+    assert_close(call(leaf), call(x))
+    added = peak_bytes(kind, lambda: call(leaf)) - peak_bytes(kind, lambda: call(x))
+    # These keep a boolean for each logit. All keep a few small arrays, each of at least 512 bytes on a GPU.
+    booleans = x.numel() if name in ("sparsify", "filter_logits") else 0
+    assert added < booleans + (16_000 if name == "route" else 7000)
+
+
+@pytest.mark.parametrize("transform", ["backward", "forward", "hessian", "vmap of jacrev"])
+def test_the_derivatives_of_a_view(kind, transform):
+    def squares(function):
+        return TRANSFORMS[transform](lambda x: function(x[..., :5], 2, 1).values.square())
+
+    x = distinct(kind, 2, 3, 6)
+    with without_loops_of_vmap():
+        found = squares(topk)(x)
+    assert_close(found, squares(torch.topk)(x))
+
+
+def test_a_view_may_be_written_before_the_backward_pass(kind):
+    def found(function):
+        x = distinct(kind, 2, 3, 6).requires_grad_()
+        logits = x * 2
+        values = function(logits[..., :5], 2).values
+        logits.zero_()
+        return torch.autograd.grad(values.square().sum(), x)
+
+    assert_close(found(topk), found(torch.topk))
+
+
+def compiled_as_eager(call, *arguments, backend="aot_eager"):
+    """Calls one compiled function with each tuple of arguments."""
+    torch._dynamo.reset()
+    program = torch.compile(call, fullgraph=True, backend=backend)
+    for each in arguments:
+        assert_close(program(*each), call(*each))
+    return program
+
+
+def test_compiled_sampling_takes_numbers_of_numpy(kind):
+    def call(x, seed, position, temperature, share):
+        filters = {"temperature": temperature, "min_p": share / 4, "top_p": share}
+        return (
+            sample(x, seed=seed, position=position, survivors=True, **filters),
+            sample(x, seed=np.int64(3), position=0).tokens,
+            sample(x, seed=[position, 7], position=0, temperature=[temperature, 1]).tokens,
+            filter_logits(x, **filters),
+        )
+
+    x = distinct(kind, 2, 40) / 16
+    # The compiler of torch 2.5 takes no uint64.
+    seeds = np.uint64([2**63 + 5, 4]) if torch.__version__ >= "2.11" else np.int64([-5, 4])
+    first = x, seeds[0], np.int32(1), np.float32(3), np.float64(0.9)
+    second = x, seeds[1], np.int32(2), np.float32(0.5), np.float64(0.7)
+    program = compiled_as_eager(call, first, second)
+    with pytest.raises(ValueError, match="the temperature is -1"):
+        program(*second[:3], np.float32(-1), second[4])
+    with pytest.raises(ValueError if kind.device == "cuda" else TypeError, match="seed"):
+        sample(x.requires_grad_(), seed=torch.tensor(1.0), position=0)
+
+
+needs_integers_of_data = pytest.mark.skipif(torch.__version__ < "2.11", reason="fullgraph=True does not trace them")
+
+
+def with_any_k(x, k):
+    return (
+        topk(x, k).values,
+        sample(x, k, **DRAW).tokens,
+        filter_logits(x, k),
+        filter_logits(x, k, min_tokens_to_keep=1),
+        filter_logits(x, k, min_tokens_to_keep=2, keep_ties=True),
+        filter_logits(x, 1, min_tokens_to_keep=k),
+        route(x, k, activation="sigmoid").weights,
+        sparsify(x, k),
+    )
+
+
+@needs_integers_of_data
+@pytest.mark.parametrize("dtype", [np.int64, np.int32])
+def test_compiled_counts_may_be_numbers_of_numpy(kind, dtype):
+    def call(x, k):
+        return *with_any_k(x, k), topk(x, 2, lengths=[k, 9], index_offsets=k).indices
+
+    x = distinct(kind, 2, 20)
+    compiled_as_eager(call, (x, dtype(3)), (x, dtype(5)))
+
+
+@needs_integers_of_data
+@pytest.mark.filterwarnings("ignore:a 0 in k")
+def test_a_compiled_k_may_depend_on_data(kind):
+    x = distinct(kind, 2, 20)
+    compiled_as_eager(lambda x: with_any_k(x, x[0][x[0] > 25].shape[0]), (x,), (x.flip(0),), (-x,))
+
+
+def test_a_compiled_token_mask_takes_any_length(kind):
+    def call(x, ids):
+        return [token_mask(ids, x.shape[-1], allowed=allowed) for allowed in (False, True)]
+
+    compiled_as_eager(call, *((distinct(kind, 2, length), kind.put([1, 45])) for length in (40, 70, 64)))

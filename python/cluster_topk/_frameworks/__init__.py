@@ -2,6 +2,7 @@
 
 from .base import Framework
 from .cupy import CuPy
-from .lookup import FRAMEWORKS, direct, framework_of, is_compiling, looked_up
+from .lookup import FRAMEWORKS, direct, framework_of, looked_up
+from .tracing import is_compiling
 
 __all__ = ["FRAMEWORKS", "CuPy", "Framework", "direct", "framework_of", "is_compiling", "looked_up"]

@@ -91,6 +91,10 @@ class Framework(ABC):
         """`max` of two integers, which in a trace may be symbols."""
         return max(one, other)
 
+    def assume(self, condition: Any) -> None:
+        """Has a trace that cannot tell take the condition for true, and check it when it runs."""
+        return
+
     def can_stack(self, parts: Sequence[Any]) -> bool:
         """Whether the framework's `stack` may join these arrays."""
         return True
@@ -108,6 +112,10 @@ class Framework(ABC):
 
     def needs_operator(self, x: Any, out: Any) -> bool:
         """Whether the framework has to know of a call, for a gradient or a trace."""
+        return False
+
+    def must_repeat(self, x: Any) -> bool:
+        """Whether a second call must give the same items in the same order, whatever contract it names."""
         return False
 
     def is_plain_on_cpu(self, x: Any) -> bool:

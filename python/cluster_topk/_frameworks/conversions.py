@@ -8,9 +8,13 @@ from operator import index
 from typing import TYPE_CHECKING, Any
 
 from .._warn import warn
+from .tracing import is_traced_numpy_number
 
 if TYPE_CHECKING:
     from .base import Framework
+
+# Of these arguments only the bits count, so they may have a sign or not. With the number of their bits.
+_BIT_PATTERNS = {"seed": 64, "position": 64, "mask": 32}
 
 
 def leaves_of(numbers: Any) -> list[Any]:
@@ -25,7 +29,7 @@ def is_bool(value: Any) -> bool:
     # The compiler of older versions of torch knows no names of classes.
     if isinstance(value, (int, float)):
         return isinstance(value, bool)
-    return type(value).__name__ in ("bool", "bool_")
+    return not is_traced_numpy_number(value) and type(value).__name__ in ("bool", "bool_")
 
 
 def is_symbol(value: Any) -> bool:
@@ -44,6 +48,8 @@ def plain_integer(value: Any) -> Any:
     """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
     if value is None or isinstance(value, (int, float)) or is_symbol(value) or is_bool(value):
         return value
+    if is_traced_numpy_number(value):
+        return sys.modules["torch"].as_tensor(value).item()
     try:
         index(value)
     except TypeError:
@@ -78,6 +84,17 @@ def _converts_to(dtype: str, leaf: Any) -> bool:
     return isinstance(leaf, int) or hasattr(leaf, "__index__")
 
 
+def _with_signs(numbers: Any, bits: int) -> Any:
+    """Nested lists with the signed number of the same bits for each that only an unsigned dtype holds."""
+    if isinstance(numbers, (list, tuple)):
+        return [_with_signs(each, bits) for each in numbers]
+    if not isinstance(numbers, int) and "uint" in str(getattr(numbers, "dtype", "")):
+        numbers = plain_integer(numbers)
+    if type(numbers) is int and 2 ** (bits - 1) <= numbers < 2**bits:
+        return numbers - 2**bits
+    return numbers
+
+
 def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
     """An array of the numbers in a list, on the device of `like`."""
     leaves = leaves_of(numbers)
@@ -90,6 +107,8 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     for leaf in leaves:
         if not _converts_to(dtype, leaf):
             raise TypeError(f"{refusal}: it holds a {type(leaf)}")
+    if name in _BIT_PATTERNS:
+        numbers = _with_signs(numbers, _BIT_PATTERNS[name])
     try:
         host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:

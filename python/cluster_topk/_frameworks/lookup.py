@@ -6,6 +6,7 @@ from typing import Any
 from .base import Framework
 from .cupy import CuPy
 from .numpy import NumPy
+from .tracing import is_compiling
 
 
 def _adapter(name: str, array: type) -> Framework:
@@ -23,13 +24,6 @@ def _adapter(name: str, array: type) -> Framework:
 
 # By the class of an array. `torch.compile` must not see this table, or it would compile again when that changes.
 FRAMEWORKS: dict[type, Framework] = {}
-
-
-def is_compiling() -> bool:
-    """Whether `torch.compile` traces this call."""
-    compiler = getattr(sys.modules.get("torch"), "compiler", None)
-    # Before torch 2.3 nothing tells.
-    return bool(compiler and hasattr(compiler, "is_dynamo_compiling") and compiler.is_dynamo_compiling())
 
 
 def looked_up(name: str, x: Any) -> Framework:

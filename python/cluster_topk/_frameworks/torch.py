@@ -14,12 +14,8 @@ from .base import Framework
 from .conversions import is_symbol
 
 try:
-    from torch._C import (
-        _are_functorch_transforms_active,
-        _increment_version,
-        _len_torch_dispatch_stack,
-        _len_torch_function_stack,
-    )
+    from torch._C import _are_functorch_transforms_active, _len_torch_dispatch_stack, _len_torch_function_stack
+    from torch.autograd.graph import increment_version
 except ImportError:
     require(torch, "a call with tensors")
     raise
@@ -33,6 +29,7 @@ _guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
 _empty_on_cpu = getattr(_guards, "_empty_strided_cpu", None)
 _empty_on_gpu = getattr(_guards, "_empty_strided_cuda", None)
 _current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
+_TELLS_AUTOCAST_BY_DEVICE = not is_before(torch, (2, 4))
 
 
 def _traces_before_dispatch() -> Any:
@@ -42,7 +39,7 @@ def _traces_before_dispatch() -> Any:
 def _increment_each(out: Any) -> None:
     for tensor in out:
         if not tensor.is_inference():
-            _increment_version(tensor)
+            increment_version(tensor)
 
 
 def _is_plain_parameter(cls: type[Tensor]) -> bool:
@@ -52,6 +49,10 @@ def _is_plain_parameter(cls: type[Tensor]) -> bool:
         and cls.__torch_function__ is Parameter.__torch_function__
         and cls.__torch_dispatch__ is Parameter.__torch_dispatch__
     )
+
+
+def _may_autocast() -> Any:
+    return not _TELLS_AUTOCAST_BY_DEVICE or torch.is_autocast_enabled("cpu") or torch.is_autocast_enabled("cuda")
 
 
 def _records_gradients() -> Any:
@@ -124,9 +125,12 @@ class Torch(Framework):
     def larger(self, one: int, other: int) -> Any:
         return torch.sym_max(one, other) if is_symbol(one) or is_symbol(other) else max(one, other)
 
+    def assume(self, condition: Any) -> None:
+        torch._check(condition)
+
     def can_stack(self, parts: Sequence[Any]) -> bool:
         # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
-        return parts[0].dtype not in (torch.float16, torch.bfloat16) or not torch._C._is_any_autocast_enabled()
+        return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         if torch._C._functorch.is_functorch_wrapped_tensor(x):
@@ -156,10 +160,14 @@ class Torch(Framework):
         except (AttributeError, LookupError, TypeError):
             return False  # the native module says what is wrong with it
 
+    def must_repeat(self, x: Tensor) -> bool:
+        # Of the calls with a gradient only `plan` comes here. `_operators/repeating.py` has seen the others.
+        return bool(torch.are_deterministic_algorithms_enabled() or (x.requires_grad and torch.is_grad_enabled()))
+
     def is_plain_on_cpu(self, x: Tensor) -> bool:
         return not _is_compiling() and x.is_cpu and x.layout == torch.strided and not self.needs_operator(x, None)
 
-    mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else _increment_version)
+    mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else increment_version)
 
 
 TORCH = Torch()

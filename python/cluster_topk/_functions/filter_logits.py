@@ -4,11 +4,13 @@ from typing import Any
 
 from .._frameworks import framework_of
 from .._frameworks.conversions import plain_integer
+from .._frameworks.tracing import holds
 from .dispatch import run
 from .parameters import (
     check_for_zeros,
     checked_min_tokens,
     filter_arguments,
+    may_be_zero,
     with_at_least,
 )
 
@@ -53,10 +55,11 @@ def filter_logits(
     k = plain_integer(k)
     arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filter_arguments(ks, temperature, min_p, top_p)}
     min_tokens = checked_min_tokens(min_tokens_to_keep)
-    if min_tokens == 0:
+    needs_no_token = holds(min_tokens == 0)
+    if needs_no_token:
         check_for_zeros(k, ks)
     # Only a 0 in `k` or `ks` removes the best token.
-    filters_keep_enough = min_tokens == 0 or (min_tokens == 1 and ks is None and k != 0)
+    filters_keep_enough = needs_no_token or (holds(min_tokens == 1) and ks is None and not may_be_zero(k))
     if filters_keep_enough:
         written = None if out is None else (out,)
         return run("filter_logits", "logits", logits, {"out": out, **arguments}, written)

@@ -4,7 +4,8 @@ from typing import Any
 
 from .. import _native
 from .._frameworks import framework_of
-from .._frameworks.conversions import plain_integer
+from .._frameworks.conversions import is_symbol, plain_integer
+from .._frameworks.tracing import holds
 from .._frameworks.words import words
 
 
@@ -32,12 +33,13 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     if "int" not in framework.dtype_name(tokens.dtype):
         raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
     length = plain_integer(length)
-    if isinstance(length, bool) or not hasattr(length, "__index__"):
+    if isinstance(length, bool) or not (isinstance(length, int) or is_symbol(length)):
         raise TypeError(f"length is of {type(length)}: it must be an integer")
-    if not tokens.shape or not 0 <= length < 2**31:
+    if not tokens.shape or holds(length < 0) or holds(length >= 2**31):
         raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
+    framework.assume(length >= 0)
     # To drop the tokens outside the row would wait for the device. So they mark a spare word, which is cut off.
     word_count = (length + 31) // 32
     spare_place = 32 * word_count

@@ -4,6 +4,7 @@ from typing import Any
 
 from .._frameworks import Framework, is_compiling
 from .._frameworks.conversions import is_bool, is_bool_tensor, is_symbol, leaves_of, plain_integer
+from .._frameworks.tracing import holds
 from .._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
@@ -36,8 +37,11 @@ def _known_integer(value: Any) -> int | None:
 
 def _check_for_zero(name: str, given: Any, remedy: str) -> None:
     """In LLM servers a top-k of 0 means "off". An array of `ks` is not checked, since that would wait for a GPU."""
-    if any(_known_integer(value) == 0 for value in leaves_of(given)):
-        warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
+    for value in leaves_of(given):
+        number = _known_integer(value)
+        if number is not None and holds(number == 0):
+            warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
+            return
 
 
 def check_for_zeros(k: Any, ks: Any) -> None:
@@ -75,14 +79,19 @@ def checked_min_tokens(given: Any) -> Any:
     given = plain_integer(given)
     if not _is_integer(given):
         raise TypeError(f"min_tokens_to_keep is of {type(given)}: it must be an integer")
-    if given < 0:
+    if holds(given < 0):
         raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
     return given
 
 
+def may_be_zero(k: Any) -> bool:
+    return _is_integer(k) and not holds(k != 0)
+
+
 def with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
     """`k` and `ks`, with every count below `least` raised to it. Invalid ones stay, for the call to refuse."""
-    if _is_integer(k) and k >= 0:
+    if _is_integer(k) and not holds(k < 0):
+        framework.assume(k >= 0)
         k = framework.larger(k, least)
     if isinstance(ks, (list, tuple)):
         ks = framework.listed(logits, "ks", ks, "int64")

@@ -13,6 +13,7 @@ from typing import Any
 
 import torch
 from torch import Tensor
+from torch._C import _are_functorch_transforms_active, _AutoDispatchBelowAutograd
 from torch.autograd import forward_ad
 from torch.fx.experimental.symbolic_shapes import statically_known_true
 
@@ -28,14 +29,14 @@ def _needs_backward(x: Tensor) -> Any:
 def _has_tangent(x: Tensor) -> bool:
     # Compiled code enters forward mode without the knowledge of `forward_ad`, so only the tensor can tell. torch has no
     # other level than 0.
-    return x.is_floating_point() and not x.is_inference() and torch._unpack_dual(x, 0).tangent is not None
+    return x.is_floating_point() and not x.is_inference() and forward_ad.unpack_dual(x, level=0).tangent is not None
 
 
 def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -> Any:
     """The results of an operator without any derivative."""
     # A tracer may record this call, and run it again above autograd.
     x = x.detach()
-    with torch._C._AutoDispatchBelowAutograd():
+    with _AutoDispatchBelowAutograd():
         return operator(x, *arguments, **options)
 
 
@@ -53,12 +54,12 @@ def register_gradient(name: str, differentiable: Callable[..., Any], check: Call
             check(x, *arguments, **options)
         if _needs_backward(x) or _has_tangent(x):
             return differentiable(partial(below_autograd, operator), x, *arguments, **options)
-        with torch._C._AutoDispatchBelowAutograd():
+        with _AutoDispatchBelowAutograd():
             return operator(x, *arguments, **options)
 
     # These go before the kernel that `custom_op` has registered for all devices.
     for key in ("AutogradCPU", "AutogradCUDA", "AutogradMeta"):
-        _LIBRARY.impl(name, torch._disable_dynamo(kernel), key)
+        _LIBRARY.impl(name, torch.compiler.disable(kernel), key)
 
 
 def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
@@ -68,15 +69,40 @@ def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
     neither.
     """
     rows = x.movedim(dim, -1)
+    places = places.movedim(dim, -1).long()
+    may_be_empty = not statically_known_true(rows.shape[-1] > 0)
+    if may_be_empty or _flattens_in_place(rows):
+        items = _from_flattened(rows, places, may_be_empty=may_be_empty)
+    else:
+        items = _from_strided(rows, places)
+    return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
+
+
+def _flattens_in_place(rows: Tensor) -> bool:
+    """Unlike `is_contiguous`, this puts no condition on the symbols of a trace."""
+    return all(
+        statically_known_true(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim])
+        for dim in range(1, rows.dim())
+    )
+
+
+def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tensor:
     *row_shape, length = rows.shape
     elements = rows.reshape(-1)
-    if not statically_known_true(length > 0):
-        elements = torch.cat([elements, x.new_zeros(1)])
-    places = places.movedim(dim, -1).long()
+    if may_be_empty:
+        elements = torch.cat([elements, rows.new_zeros(1)])
     if row_shape:
-        places = places + torch.arange(math.prod(row_shape), device=x.device).view(*row_shape, 1) * length
-    items = elements.index_select(0, places.reshape(-1)).view(places.shape)
-    return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
+        places = places + torch.arange(math.prod(row_shape), device=rows.device).view(*row_shape, 1) * length
+    return elements.index_select(0, places.reshape(-1)).view(places.shape)
+
+
+def _from_strided(rows: Tensor, places: Tensor) -> Tensor:
+    """Reads any view in place. On a GPU its backward pass sorts the places, which that of `index_select` need not."""
+    row_indices = []
+    for dim, count in enumerate(rows.shape[:-1]):
+        later_dims = [1] * (rows.dim() - 1 - dim)
+        row_indices.append(torch.arange(count, device=rows.device).view(count, *later_dims))
+    return rows[(*row_indices, places)]
 
 
 def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
@@ -103,7 +129,7 @@ def _no_gradient(name: str, results: str) -> str:
 
 def refusing_gradient(name: str, x: Tensor, result: Tensor, results: str) -> Tensor:
     """A result that has no derivative for `x`. A traced program may never ask for a gradient, so `backward` raises."""
-    if _has_tangent(x) or torch._C._are_functorch_transforms_active():
+    if _has_tangent(x) or _are_functorch_transforms_active():
         raise TypeError(_no_gradient(name, results))
     return _Refusal.apply(x, result, _no_gradient(name, results))
 

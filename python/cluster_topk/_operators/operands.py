@@ -3,11 +3,12 @@
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, _check_value
 from torch.fx.experimental import symbolic_shapes
 
 from .._frameworks.conversions import is_bool, leaves_of, plain_integer
 from .._frameworks.torch import TORCH
+from .._frameworks.tracing import holds, is_traced_numpy_number
 from .._versions import require
 
 require(torch, "a gradient, a trace or an operator")
@@ -21,7 +22,7 @@ def bits(name: str, value: Any) -> Any:
     value = plain_integer(value)
     if not isinstance(value, int) or isinstance(value, bool):
         raise TypeError(f"{name} is of {type(value)}: it must be an integer")
-    if type(value) is int and not -(2**63) <= value < 2**64:
+    if type(value) is int and (holds(value < -(2**63)) or holds(value >= 2**64)):
         raise OverflowError(f"{name} is too large: 64 bits cannot hold it")
     return value
 
@@ -29,7 +30,7 @@ def bits(name: str, value: Any) -> Any:
 def integer(name: str, value: Any) -> Any:
     """An integer that int64 can hold."""
     value = bits(name, value)
-    if type(value) is int and value >= 2**63:
+    if type(value) is int and holds(value >= 2**63):
         raise ValueError(f"{name} is {value}: int64 cannot hold it")
     return value
 
@@ -56,6 +57,8 @@ def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.flo
     """A tensor of numbers that may vary. Only arithmetic keeps their symbols."""
     if isinstance(value, (list, tuple)):
         return torch.stack([computed(name, each, like, dtype) for each in value])
+    if is_traced_numpy_number(value):
+        return torch.as_tensor(value).to(like.device, dtype)
     return like.new_ones((), dtype=dtype) * number(name, value)
 
 
@@ -70,11 +73,27 @@ def flag(name: str, value: Any) -> bool:
     return bool(value)
 
 
+def _stacked(name: str, value: Any, like: Tensor, dtype: str) -> Tensor:
+    """A tensor of a list of integers or bools, some of which are NumPy's, in compiled code."""
+    if isinstance(value, (list, tuple)):
+        return torch.stack([_stacked(name, each, like, dtype) for each in value])
+    if not is_traced_numpy_number(value):
+        return TORCH.listed(like, name, [value], dtype)[0]
+    leaf = torch.as_tensor(value)
+    if leaf.is_floating_point():
+        raise TypeError(f"{name} is a list that does not make an array of {dtype}: it holds a float")
+    return leaf.to(like.device, torch.bool if leaf.dtype == torch.bool and dtype != "int64" else getattr(torch, dtype))
+
+
 def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
     """A tensor without a gradient for a tensor or a list, and None for None."""
     if isinstance(value, (list, tuple)):
-        if dtype == "float32" and any(varies(leaf) for leaf in leaves_of(value)):
+        leaves = leaves_of(value)
+        has_numpy_numbers = any(is_traced_numpy_number(leaf) for leaf in leaves)
+        if dtype == "float32" and (has_numpy_numbers or any(varies(leaf) for leaf in leaves)):
             return computed(name, value, like)
+        if has_numpy_numbers:
+            return _stacked(name, value, like, "int32" if name == "mask" else dtype)
         return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
     if value is not None and not isinstance(value, Tensor):
         raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
@@ -100,8 +119,8 @@ def length_along(x: Tensor, dim: int) -> Any:
 
 
 def expect_k(k: int, most: int) -> None:
-    torch._check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
-    torch._check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
+    _check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
+    _check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
 
 
 def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:

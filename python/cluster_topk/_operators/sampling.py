@@ -8,6 +8,7 @@ from torch import Tensor
 
 from .. import _native
 from .._frameworks.torch import TORCH
+from .._frameworks.tracing import holds, is_traced_numpy_number
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .gradients import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
@@ -54,11 +55,11 @@ def _sample(
         "k": k,
         "ks": ks,
         "mask": mask,
-        "seed": _array_or(seed_array, seed),
-        "position": _array_or(position_array, position),
-        "temperature": _array_or(temperature_array, temperature),
-        "min_p": _array_or(min_p_array, min_p),
-        "top_p": _array_or(top_p_array, top_p),
+        "seed": _array_or(logits, seed_array, seed),
+        "position": _array_or(logits, position_array, position),
+        "temperature": _array_or(logits, temperature_array, temperature),
+        "min_p": _array_or(logits, min_p_array, min_p),
+        "top_p": _array_or(logits, top_p_array, top_p),
         "survivors": survivors,
         "log_probabilities": log_probabilities,
     }
@@ -83,17 +84,24 @@ def _filter_logits(
         "k": k,
         "ks": ks,
         "mask": mask,
-        "temperature": _array_or(temperature_array, temperature),
-        "min_p": _array_or(min_p_array, min_p),
-        "top_p": _array_or(top_p_array, top_p),
+        "temperature": _array_or(logits, temperature_array, temperature),
+        "min_p": _array_or(logits, min_p_array, min_p),
+        "top_p": _array_or(logits, top_p_array, top_p),
         "keep_ties": keep_ties,
         "out": None,
     }
     return _native.filter_logits(TORCH, logits, arguments)
 
 
-def _array_or(numbers: Tensor | None, single_number: float) -> Any:
-    return single_number if numbers is None else numbers
+def _array_or(logits: Tensor, numbers: Tensor | None, single_number: float) -> Any:
+    if numbers is None:
+        return single_number
+    return numbers.item() if _is_number_on_host(numbers, logits) else numbers
+
+
+def _is_number_on_host(numbers: Tensor, logits: Tensor) -> Any:
+    """In this form compiled code passes a number of NumPy. As a number it is checked, which on a GPU no tensor is."""
+    return logits.is_cuda and numbers.device.type == "cpu" and numbers.dim() == 0
 
 
 def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
@@ -129,8 +137,9 @@ def _check_tangents_of_sample(*arguments: Any, **options: Any) -> None:
 
 
 def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
-    kept = plain(logits, *arguments, **options)
-    return logits.where(kept > -torch.inf, kept).contiguous()
+    # The filtered logits are freed before the result is made.
+    is_kept = plain(logits, *arguments, **options) > -torch.inf
+    return logits.where(is_kept, -torch.inf).contiguous()
 
 
 def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
@@ -166,7 +175,7 @@ define(
 
 def _with_sign(value: Any) -> Any:
     """The int64 with the same bits, since an operator takes no unsigned integers."""
-    return value - 2**64 if type(value) is int and value >= 2**63 else value
+    return value - 2**64 if type(value) is int and holds(value >= 2**63) else value
 
 
 def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
@@ -177,7 +186,11 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
         if name not in given:
             continue
         value = given[name]
-        if is_array(value):
+        if isinstance(value, Tensor) and _is_number_on_host(value, logits):
+            raise ValueError(f"{name} is on the CPU: it must be on GPU {logits.device.index}")
+        if is_traced_numpy_number(value):
+            arrays.append(torch.as_tensor(value))
+        elif is_array(value):
             arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
         # An array of another framework. The numbers of NumPy have `__dlpack__`, too.
         elif type(value) not in (int, float) and hasattr(value, "__dlpack__") and hasattr(value, "__len__"):

@@ -11,6 +11,7 @@ from .batching import InDims, batch_first, mask_for_each_row, one_by_one, stacke
 from .definition import define
 from .gradients import gathered
 from .operands import array, expect_k, flag, from_front, integer, length_along, word, written
+from .repeating import repeating_order
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
 _SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
@@ -51,6 +52,7 @@ def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool,
 def _packed_with_gradient(
     plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
 ) -> Any:
+    options["order"] = repeating_order(x, options["order"])
     values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
     is_item = indices >= 0
     values = gathered(x, 0, indices.clamp(min=0)).where(is_item, values)

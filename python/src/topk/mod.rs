@@ -204,7 +204,7 @@ fn with_call<'py, T>(
         let outputs = &outcomes.buffers()?;
         let selection = Selection {
             direction,
-            contract,
+            contract: framework.repeating(contract)?,
             nans,
             keys: buffer,
             rows,

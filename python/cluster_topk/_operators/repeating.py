@@ -1,0 +1,34 @@
+"""The contract of a call that records a derivative.
+
+`torch.utils.checkpoint` runs such a call twice, and applies the gradient of the first results to the places of the
+second. So both must have the same items in the same order. The CPU engine gives that under any contract.
+
+The native module applies the same rule under `torch.use_deterministic_algorithms`, in `Framework::repeating`.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from torch import Tensor
+
+from .._frameworks.conversions import is_bool
+
+
+def repeating_order(x: Tensor, order: str) -> str:
+    """An order that keeps the promises of the one asked for, and that a second call repeats."""
+    return "stable_sorted" if x.is_cuda and order in ("unsorted", "sorted") else order
+
+
+def repeating(x: Tensor, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
+    """`sorted` and the options of a selection that repeats. Wrong ones stay, for the native module to refuse."""
+    options = dict(options)
+    if not x.is_cuda or not is_bool(sorted):
+        return sorted, options
+    if str(options.get("determinism")) == "not_guaranteed" and str(options.get("tie_break")) in ("None", "unspecified"):
+        options["determinism"] = "run_to_run"
+    order = options.get("order")
+    if order is None:
+        return True, options
+    if sorted or str(order) == "unsorted":
+        return True, {**options, "order": repeating_order(x, str(order))}
+    return sorted, options
