@@ -13,8 +13,10 @@ import transformers
 from adapters import complaints, first_calls, logged
 from process import run
 
+from cluster_topk import topk
 from cluster_topk.integrations import _comparison
 from cluster_topk.integrations import transformers as adapter
+from cluster_topk.integrations._replacement import Served, serve
 from cluster_topk.integrations.transformers import patch, unpatch
 
 pytestmark = pytest.mark.only("torch")
@@ -222,6 +224,39 @@ def test_del_frees_the_weights_at_once(copied, calls):
         assert weight() is None
     finally:
         gc.enable()
+
+
+def test_a_server_starts_with_a_torch_that_lacks_a_private_name():
+    program = """
+import logging, sys, torch
+from cluster_topk.integrations import sglang_plugin, vllm_plugin
+logging.basicConfig(stream=sys.stdout, format="%(name)s: %(message)s")
+for name in "_len_torch_dispatch_stack", "_AutoDispatchBelowAutograd":
+    kept = getattr(torch._C, name)
+    delattr(torch._C, name)
+    vllm_plugin()
+    sglang_plugin()
+    setattr(torch._C, name, kept)
+print({"vllm", "sglang"} & set(sys.modules))
+"""
+    *warnings, servers = run(program, CLUSTER_TOPK="indexer,sampler").splitlines()
+    assert [line.partition(" from ")[0] for line in warnings] == [
+        f"{logger}: cluster_topk: {server} is left as it is: ImportError(\"cannot import name '{name}'"
+        for name in ("_len_torch_dispatch_stack", "_AutoDispatchBelowAutograd")
+        for logger, server in (("vllm.cluster_topk", "vllm"), ("cluster_topk", "sglang"))
+    ]
+    assert servers == "set()", "nothing of them is replaced"
+
+
+def test_a_private_name_that_only_a_call_misses_leaves_it_to_the_original(monkeypatch):
+    def ours(x):
+        return Served(topk(x, 1), keys=None)
+
+    x = torch.zeros(3)
+    monkeypatch.delattr(torch.autograd.forward_ad, "_current_level")
+    with logged() as lines:
+        assert serve("top", ours, lambda x: "the original's", x) == "the original's"
+    assert ["_current_level" in line for line in complaints(lines)] == [True]
 
 
 def test_the_entry_points_import_nothing_unasked():

@@ -4,19 +4,30 @@ The servers call the entry points here in each of their processes. These do noth
 """
 
 import importlib
+import logging
 import os
 
 
-def _install(server: str) -> None:
-    if parts := [part.strip() for part in os.environ.get("CLUSTER_TOPK", "").split(",") if part.strip()]:
-        importlib.import_module(f"{__name__}.{server}").install(parts)
+def _install(server: str, logger: str) -> None:
+    parts = [part.strip() for part in os.environ.get("CLUSTER_TOPK", "").split(",") if part.strip()]
+    if not parts:
+        return
+    try:
+        adapter = importlib.import_module(f"{__name__}.{server}")
+        # A call would import the operators only when it needs them, in the midst of serving.
+        importlib.import_module("cluster_topk.ops")
+        adapter.install(parts)
+    # A new torch may lack a private name that the package imports, and vLLM would end with the error.
+    except Exception as error:
+        logging.getLogger(logger).warning("cluster_topk: %s is left as it is: %r", server, error)
 
 
 def sglang_plugin() -> None:
     """The entry point in `sglang.srt.plugins`."""
-    _install("sglang")
+    _install("sglang", logger="cluster_topk")
 
 
 def vllm_plugin() -> None:
     """The entry point in `vllm.general_plugins`."""
-    _install("vllm")
+    # vLLM shows only what its own loggers say.
+    _install("vllm", logger="vllm.cluster_topk")

@@ -17,8 +17,9 @@ from .._frameworks.torch import TORCH
 from . import _log, _table
 from ._comparison import Keys, compare, timed
 
-# With these ours leaves a call to the original. The package has written nothing then.
-REFUSALS = TypeError, ValueError, RuntimeError, BufferError
+# With these ours leaves a call to the original. The package has written nothing then. The last is for a private
+# name that a new torch lacks, and that only a call looks up.
+REFUSALS = TypeError, ValueError, RuntimeError, BufferError, AttributeError
 MAY_NOT_REPEAT = "The order of its indices, and its choice among equal scores, may then not repeat"
 # In compiled code the lines are written while the call is traced.
 _warn_once = torch.compiler.assume_constant_result(_log.warn_once)
