@@ -11,8 +11,7 @@
 | set a GPU up | `prepare`, `set_dependent_launches`, `tuning` |
 
 Results are arrays of the kind of the input, and on its device. `topk` describes the options and the exceptions that the
-functions share. Where a signature shows the default `Ellipsis`, the description says what leaving the argument out
-means.
+functions share.
 """
 
 import os

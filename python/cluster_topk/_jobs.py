@@ -1,12 +1,13 @@
 """The results of `sample`, `route` and `merge`, and the `Accumulator`. `_pickles.py` says why they are here."""
 
-from threading import RLock
 from typing import Any, NamedTuple
 
 from . import _native
 from ._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from ._frameworks import Framework, is_compiling, looked_up
+from ._locks import lock_of
 from ._options import UNSAID, Nans
+from ._signatures import _shown_with_defaults
 from ._warn import warn
 
 
@@ -61,6 +62,11 @@ def _with_signed_padding(framework: Framework, ids: Any) -> Any:
         return framework.module.where(wide != 2**32 - 1, wide, -1)
 
 
+def _copied(array: Any) -> Any:
+    framework = looked_up("best", array)
+    return framework.converted(array, framework.dtype_name(array.dtype))
+
+
 def _expect_like(best: Any, x: Any) -> None:
     """Refuses a chunk `x` that differs from the earlier ones. `best` are the best values of those."""
     if looked_up("x", x).array is not looked_up("best.values", best).array:
@@ -77,11 +83,13 @@ def _expect_like(best: Any, x: Any) -> None:
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
 
+    Of equal values those that were added first win; ids decide nothing.
+
     `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults. If chunks are results of calls that
     had one of them, pass it here, too: leaving it out gives a warning.
 
     Calls of `add` from several threads take turns; on a GPU they must use one stream. One that is interrupted has added
-    all of its chunk, or nothing.
+    all of its chunk, or nothing. A pickle, a copy and a fork get the state between two calls.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)
@@ -96,6 +104,7 @@ class Accumulator:
     # For pickles that lack it.
     _is_nans_unsaid = False
 
+    @_shown_with_defaults(largest=True, nans="largest", by_magnitude=False)
     def __init__(self, k: int, *, largest: bool = UNSAID, nans: Nans = UNSAID, by_magnitude: bool = UNSAID) -> None:
         self.best: Merged | None = None
         self._is_largest_unsaid = largest is UNSAID
@@ -108,7 +117,12 @@ class Accumulator:
         self._columns_so_far = 0
 
     def __getstate__(self) -> dict[str, Any]:
-        return {name: value for name, value in vars(self).items() if name != "_lock"}
+        with lock_of(self):
+            state = {name: value for name, value in vars(self).items() if name != "_lock"}
+            # The caller reads the state later, when another `add` may be overwriting these arrays.
+            if self.best is not None:
+                state["best"] = Merged(*map(_copied, self.best))
+        return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
@@ -134,8 +148,7 @@ class Accumulator:
         if self._is_nans_unsaid:
             check_for_nans([x])
         arguments = {"ids": _with_signed_padding(framework, ids), "mask": mask, **self._arguments}
-        # The lock is made here, since a copy has none, and `torch.compile` cannot trace a constructor that makes one.
-        with vars(self).setdefault("_lock", RLock()):
+        with lock_of(self):
             if self.best is not None:
                 _expect_like(self.best[0], x)
             # The native module also counts the chunk. Here, a KeyboardInterrupt could come between the two steps.

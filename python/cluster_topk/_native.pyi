@@ -2,7 +2,7 @@ from typing import Any, TypeAlias
 
 from ._frameworks import Framework
 from ._options import Options
-from ._tuning import Tuner
+from ._tuning.tuner import Tuner
 
 VERSION: str
 
@@ -15,6 +15,7 @@ class Report:
     def contenders(self) -> list[str]: ...
     def microseconds(self, variant: str | None) -> float | None: ...
     def has_wrong_result(self) -> bool: ...
+    def has_untimed_end(self) -> bool: ...
     def ran_out_of_time(self) -> bool: ...
 
 class Status:

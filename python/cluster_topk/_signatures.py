@@ -6,19 +6,19 @@ from typing import Any, TypeVar
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
+NO_DEFAULT = Parameter.empty
+
 
 # Without the underscore pdoc would print the decorator above each function.
-def _shown_as_required(*names: str) -> Callable[[_Function], _Function]:
-    """Hides the defaults of parameters that have one only because a call may give them in another way.
+def _shown_with_defaults(**defaults: object) -> Callable[[_Function], _Function]:
+    """Shows what leaving a parameter out means, in place of the markers `REQUIRED` and `UNSAID`.
 
     The function itself is returned, since a wrapper would show in the time of a call. Type checkers need overloads.
     """
 
     def decorate(function: _Function) -> _Function:
         real = signature(function)
-        shown = [
-            each.replace(default=Parameter.empty) if each.name in names else each for each in real.parameters.values()
-        ]
+        shown = [each.replace(default=defaults.get(name, each.default)) for name, each in real.parameters.items()]
         vars(function)["__signature__"] = real.replace(parameters=shown)
         return function
 

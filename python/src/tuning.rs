@@ -1,4 +1,4 @@
-//! The table that the GPU engines follow, and the tuner of a thread. `_tuning.py` has the rest.
+//! The table that the GPU engines follow, and the tuner of a thread. `_tuning` has the rest.
 
 use crate::argument::Object;
 use crate::error::without_panic;
@@ -107,7 +107,7 @@ pub(crate) fn set_tuner(tuner: Option<Py<PyAny>>) -> Option<Py<PyAny>> {
     TUNER.replace(tuner)
 }
 
-/// `Tuner` of `_tuning.py`.
+/// `Tuner` of `_tuning/tuner.py`.
 pub(crate) struct Tuner<'py>(Object<'py>);
 
 /// How a call is tuned.
@@ -196,6 +196,12 @@ impl Report {
 
     fn has_wrong_result(&self) -> bool {
         self.0.trials().iter().any(|trial| trial.outcome == Outcome::Wrong)
+    }
+
+    /// Whether a variant cannot win because it could not be timed at an end of the class.
+    fn has_untimed_end(&self) -> bool {
+        let mut objections = self.0.trials().iter().filter_map(|trial| trial.objection.as_deref());
+        objections.any(|objection| objection.starts_with("not timed"))
     }
 
     fn ran_out_of_time(&self) -> bool {

@@ -8,7 +8,7 @@ import emulated
 import pytest
 
 from cluster_topk import plan, tuning
-from cluster_topk._commands import tune
+from cluster_topk._tuning import tune
 
 # The command then times only the planner's choice.
 HURRIED = "--processes", "1", "--seconds", "0"

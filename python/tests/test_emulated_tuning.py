@@ -16,7 +16,7 @@ from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # n
 
 from cluster_topk import _native, select, topk, tuning
 from cluster_topk.__main__ import main
-from cluster_topk._commands import tune, tune_cases
+from cluster_topk._tuning import tune
 
 pytestmark = pytest.mark.only("emulated")
 X = keys((1, 600))
@@ -132,7 +132,7 @@ def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, caps
         return select(*arguments, lengths=lengths, **options)
 
     monkeypatch.setattr(tune, "select", dictating)
-    monkeypatch.setattr(tune, "_cases", lambda given: [tune_cases.Case(1, 600, 50, "plain")])
+    monkeypatch.setattr(tune, "_cases", lambda given: [tune.Case(1, 600, 50, "plain")])
     assert main(["tune", str(file), "--indexer", "50,600", "--order", "any", "--processes", "1"]) == 0
     lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
     assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]
@@ -227,6 +227,14 @@ def test_a_wrong_launch_is_reported(kind, file, monkeypatch, capsys):
         topk(kind.put(X), 1)
     assert main(["tune", str(file), "--shape", "1,99,1", "--processes", "1", "--seconds", "0"]) == 1
     assert "FAILED: shapes with a wrong answer: 1" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("has_one", [False, True])
+def test_a_launch_that_was_not_timed_at_an_end_is_reported(file, monkeypatch, capsys, has_one):
+    if has_one:
+        monkeypatch.setattr(_native.Report, "has_untimed_end", lambda report: True)
+    assert main(["tune", str(file), "--shape", "1,99,1", *HURRIED]) == 0
+    assert ("To try these again: --again" in capsys.readouterr().out) == has_one
 
 
 def test_other_processes_compile(file):

@@ -15,16 +15,15 @@ ROOT = Path(cluster_topk.__file__).parent
 LAYERS = [
     ("__main__", "integrations"),
     ("_commands",),
-    ("_indexer_orders",),
     ("__init__", "ops"),
-    ("_pickles",),
-    ("_functions", "_tuning"),
+    ("_pickles", "_tuning"),
+    ("_functions", "_indexer_orders"),
     ("_jobs", "_masks", "_prepare", "_sparse", "_topk"),
     ("_operators",),
     ("_sparse_calls",),
     ("_direction",),
     ("_frameworks",),
-    ("_native", "_options", "_versions", "_warn"),
+    ("_console", "_locks", "_native", "_options", "_signatures", "_versions", "_warn"),
 ]
 
 

@@ -2,6 +2,7 @@
 
 import copy
 import itertools
+import pickle
 import sys
 import threading
 import tracemalloc
@@ -11,6 +12,7 @@ from functools import partial
 import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
+from process import run
 
 from cluster_topk import Accumulator, merge, select, topk, topk_packed
 
@@ -167,6 +169,74 @@ def test_a_used_accumulator_can_be_copied(kind):
     accumulator.add(kind.put([5.0, 0.0]))
     duplicate = copy.copy if kind.name == "emulated" else copy.deepcopy
     assert kind.lists(duplicate(accumulator).add(kind.put([9.0]))) == [[9, 5], [2, 0]]
+
+
+@pytest.mark.only("numpy", "torch")
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
+def test_a_copy_has_the_state_between_two_calls(kind, duplicate):
+    # A key is its own column, so each chunk replaces all items, and values equal ids.
+    length, accumulator, is_done = 20_000, Accumulator(20_000), threading.Event()
+    columns = kind.put(np.arange(length))
+    accumulator.add(columns)
+
+    def add():
+        for chunk in itertools.count(1):
+            accumulator.add(columns + chunk * length)
+            if is_done.is_set():
+                return
+
+    with ThreadPoolExecutor(1) as pool:
+        adding = pool.submit(add)
+        try:
+            for _ in range(5):
+                copied = duplicate(accumulator)
+                # Meanwhile the original goes on.
+                values, ids = map(kind.get, copied.add(kind.put([2**60])))
+                assert (values[1:] == ids[1:]).all()
+                assert ids[0] == ids[1] + 1
+        finally:
+            is_done.set()
+        adding.result()
+
+
+@pytest.mark.only("numpy")
+def test_the_child_of_a_fork_has_the_state_between_two_calls():
+    program = """
+import itertools, os, signal, threading, time
+import numpy as np
+from cluster_topk import Accumulator
+accumulator, columns = Accumulator(20_000), np.arange(20_000)
+accumulator.add(columns)
+def add():
+    for chunk in itertools.count(1):
+        accumulator.add(columns + chunk * columns.size)
+threading.Thread(target=add, daemon=True).start()
+for _ in range(3):
+    time.sleep(0.01)
+    if os.fork() == 0:
+        signal.alarm(20)
+        values, ids = accumulator.add(np.array([2**60]))
+        print((values[1:] == ids[1:]).all() and ids[0] == ids[1] + 1, flush=True)
+        os._exit(0)
+    os.wait()
+os._exit(0)
+"""
+    assert run(program) == "True\n" * 3
+
+
+def test_ties_go_to_the_earlier_part(kind):
+    x = kind.put([0, 0, 0, 7])
+    assert kind.get(topk(x, 3).indices).tolist() == [3, 0, 1]
+    consecutive = merge([topk(x[:2], 2), topk(x[2:], 2)], 3, id_offsets=[0, 2])
+    assert kind.get(consecutive.indices).tolist() == [3, 0, 1]
+    interleaved = merge(kind.put([[0, 0], [0, 7]]), kind.put([[0, 2], [1, 3]]), 3)
+    assert kind.get(interleaved.indices).tolist() == [3, 0, 2]
+
+
+@pytest.mark.only("numpy")
+def test_the_reference_says_who_wins_a_tie():
+    assert "those of the earlier part win" in merge.__doc__
+    assert "those that were added first win" in Accumulator.__doc__
 
 
 def test_packed_values_are_recognised(kind):

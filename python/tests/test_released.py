@@ -127,7 +127,7 @@ def test_names():
 def test_signatures(name, monkeypatch):
     call = attrgetter(name)(cluster_topk)
     # What the call takes counts, and not what `help` shows.
-    monkeypatch.delattr(call, "__signature__", raising=False)
+    monkeypatch.delattr(call.__init__ if isinstance(call, type) else call, "__signature__", raising=False)
     released, today = parse(CALLS[name]), parameters(call)
     for parameter, (kind, default, place) in released.items():
         now, default = today.pop(parameter), MARKERS.get((name, parameter), default)

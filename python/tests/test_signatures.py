@@ -48,6 +48,26 @@ def test_required_arguments_show_no_default(name):
     assert required == REQUIRED[name].split()
 
 
+@pytest.mark.only("numpy")
+@pytest.mark.parametrize("name", [*FUNCTIONS, "Accumulator"])
+def test_no_default_is_shown_as_a_marker(name):
+    assert ... not in [each.default for each in signature(getattr(cluster_topk, name)).parameters.values()]
+
+
+@pytest.mark.only("numpy")
+def test_a_default_that_is_shown_does_what_leaving_it_out_does(kind):
+    def results(function, arguments, keywords):
+        found = function(*arguments, **keywords)
+        return found.add(x) if function is Accumulator else found
+
+    x = np.float32([[1, np.nan, -3, 2], [-8, 5, 6, 7]])
+    lists = x[None], np.arange(8).reshape(1, 2, 4), 2
+    for function, arguments in {topk: (x, 2), sparsify: (x, 2), merge: lists, Accumulator: (2,)}.items():
+        optional = list(signature(function).parameters.values())[len(arguments) :]
+        shown = {each.name: each.default for each in optional if each.default is not Parameter.empty}
+        np.testing.assert_equal(results(function, arguments, shown), results(function, arguments, {}))
+
+
 def words_of(annotation):
     if get_origin(annotation) is Literal:
         return set(get_args(annotation))

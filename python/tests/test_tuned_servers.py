@@ -19,8 +19,8 @@ from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
 
 from cluster_topk import plan, select, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
-from cluster_topk._commands import tune
 from cluster_topk._indexer_orders import DEFAULT_ORDER
+from cluster_topk._tuning import tune
 from cluster_topk.integrations import _indexer, _order, sglang, vllm
 
 pytestmark = pytest.mark.only("torch")

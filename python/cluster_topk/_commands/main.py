@@ -7,9 +7,10 @@ import time
 from typing import Any
 
 from .. import _native
-from . import timing, tune
+from .._console import imported, progress, say
+from .._tuning import tune
+from . import timing
 from .check import Check, RunOfTies, rounds_of_checks
-from .console import imported, progress, say
 
 # The share of the time that checks may take.
 _CHECKS_SHARE = 0.6

@@ -3,10 +3,10 @@
 import time
 from collections.abc import Callable
 from functools import partial
-from statistics import median
 from typing import Any
 
 from .. import topk
+from .._tuning.torch_time import in_graph
 
 # Rows, length and k: routers, vocabularies, indexers of attention, and searches.
 SHAPES = [
@@ -14,33 +14,12 @@ SHAPES = [
     *[(1, 151_936, 20), (128, 151_936, 50), (1, 131_072, 2048), (64, 131_072, 2048)],
     *[(256, 32_000, 1), (16, 1_000_000, 100), (1, 16_000_000, 1000), (8, 100_000, 50_000)],
 ]
-# The calls in a CUDA graph.
-_CALLS = 10
 
 
 def _on_cpu(call: Callable[[], object]) -> float:
     start = time.perf_counter()
     call()
     return time.perf_counter() - start
-
-
-def _on_gpu(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
-    """Times the call in a graph, and so without the host."""
-    graph = torch.cuda.CUDAGraph()
-    start = torch.cuda.Event(enable_timing=True)
-    end = torch.cuda.Event(enable_timing=True)
-    with torch.cuda.graph(graph):
-        for _ in range(_CALLS):
-            call()
-
-    def seconds() -> float:
-        start.record()
-        graph.replay()
-        end.record()
-        end.synchronize()
-        return float(start.elapsed_time(end)) / 1e3 / _CALLS
-
-    return seconds
 
 
 def _fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
@@ -62,19 +41,8 @@ def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], secon
         # Of equal keys torch may take any.
         is_inside = bool(((ours.indices >= 0) & (ours.indices < size[1])).all())
         is_right = is_inside and ours.values.equal(theirs.values) and x.gather(1, ours.indices).equal(ours.values)
-        timers = [partial(_on_cpu, call) if gpu is None else _on_gpu(torch, call) for call in calls]
+        timers = [partial(_on_cpu, call) if gpu is None else in_graph(torch, call) for call in calls]
         return _fastest(timers, seconds), is_right
-
-
-def of_torch(torch: Any, x: Any, k: int, *, is_sorted: bool) -> float:
-    """The seconds of `torch.topk` on a GPU."""
-    with torch.cuda.device(x.device):
-        call = partial(torch.topk, x, k, sorted=is_sorted)
-        call()
-        timer = _on_gpu(torch, call)
-        # The first launch fills the caches, and the median of the others is what the tuner takes, too.
-        timer()
-        return median(timer() for _ in range(5))
 
 
 def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:

@@ -6,10 +6,10 @@ from typing import Any, overload
 from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from .._jobs import Merged
 from .._options import REQUIRED, UNSAID, Nans
+from .._signatures import NO_DEFAULT, _shown_with_defaults
 from .._sparse import Packed
 from .dispatch import run
 from .parts import joined
-from .signatures import _shown_as_required
 
 
 @overload
@@ -18,10 +18,10 @@ def merge(
     ids: Any,
     k: int,
     *,
-    largest: bool = ...,
+    largest: bool = True,
     id_offsets: Any = None,
-    nans: Nans = ...,
-    by_magnitude: bool = ...,
+    nans: Nans = "largest",
+    by_magnitude: bool = False,
 ) -> Merged: ...
 @overload
 def merge(
@@ -29,22 +29,22 @@ def merge(
     k: int,
     /,
     *,
-    largest: bool = ...,
+    largest: bool = True,
     id_offsets: Any = None,
-    nans: Nans = ...,
-    by_magnitude: bool = ...,
+    nans: Nans = "largest",
+    by_magnitude: bool = False,
 ) -> Merged: ...
 @overload
 def merge(
     values: Sequence[tuple[Any, ...]],
     *,
     k: int,
-    largest: bool = ...,
+    largest: bool = True,
     id_offsets: Any = None,
-    nans: Nans = ...,
-    by_magnitude: bool = ...,
+    nans: Nans = "largest",
+    by_magnitude: bool = False,
 ) -> Merged: ...
-@_shown_as_required("ids", "k")
+@_shown_with_defaults(ids=NO_DEFAULT, k=NO_DEFAULT, largest=True, nans="largest", by_magnitude=False)
 def merge(
     values: Any,
     ids: Any = REQUIRED,
@@ -55,7 +55,12 @@ def merge(
     nans: Nans = UNSAID,
     by_magnitude: bool = UNSAID,
 ) -> Merged:
-    """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
+    """The `k` best items of each row among the results of several parts.
+
+    Of equal values those of the earlier part win, and within a part the earlier ones; ids decide nothing. That equals
+    one `topk` over all keys if the parts are consecutive ranges of them, in order, and each has the results of a `topk`
+    of at least `k` items with the default `tie_break` and `order`. Interleaved parts give the same values, but may give
+    other ids.
 
     Call it as `merge(values, ids, k)`, or as `merge(results, k)` with a list of what `topk` has returned for each part.
     Results of `topk_packed` with several rows are refused, since their rows cannot be told apart.

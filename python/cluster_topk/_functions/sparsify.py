@@ -4,9 +4,11 @@ from typing import Any
 
 from .._frameworks import direct
 from .._options import UNSAID, Nans, TieBreak
+from .._signatures import _shown_with_defaults
 from .._sparse_calls import run_sparsify
 
 
+@_shown_with_defaults(axis=-1)
 def sparsify(
     x: Any,
     k: int,

@@ -6,9 +6,9 @@ from .. import _native
 from .._direction import RECORDS, remember
 from .._frameworks import direct, looked_up
 from .._options import REQUIRED, UNSAID, Options
+from .._signatures import NO_DEFAULT, _shown_with_defaults
 from .._topk import Selected, TopK
 from .._warn import warn
-from .signatures import _shown_as_required
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -41,7 +41,7 @@ def topk(
     sorted: bool = True,
     *,
     out: tuple[Any, Any] | None = None,
-    axis: int | None = ...,
+    axis: int | None = -1,
     **options: "Unpack[Options]",
 ) -> TopK: ...
 @overload
@@ -53,10 +53,10 @@ def topk(
     largest: bool = True,
     sorted: bool = True,
     out: tuple[Any, Any] | None = None,
-    axis: int | None = ...,
+    axis: int | None = -1,
     **options: "Unpack[Options]",
 ) -> TopK: ...
-@_shown_as_required("x", "k")
+@_shown_with_defaults(x=NO_DEFAULT, k=NO_DEFAULT, axis=-1)
 def topk(
     x: Any = REQUIRED,
     k: int = REQUIRED,
@@ -85,7 +85,9 @@ def topk(
         k: The length of the results along `dim`; at most that of `x`.
         dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
         largest: Whether the largest elements are selected, or the smallest.
-        sorted: Whether the best comes first, or the order is unspecified.
+        sorted: Whether the best comes first, or the order is unspecified. A call that records a derivative, or runs
+            under `torch.use_deterministic_algorithms(True)`, repeats its items and their order whatever `sorted`,
+            `order` and `determinism` say: on a GPU it is then sorted.
         out: The arrays to write values and indices to. Unlike in torch they are not resized: they must have the shape
             of the results. Slices of wider buffers, such as `buffer[:, :k]`, are written in place if both are such
             slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
@@ -164,6 +166,7 @@ def topk(
     return _new_tuple(TopK, results)
 
 
+@_shown_with_defaults(axis=-1)
 def select(
     x: Any,
     k: int,
@@ -230,7 +233,7 @@ def plan(
     *,
     out: tuple[Any, Any] | None = None,
     file: TextIO | None = None,
-    axis: int | None = ...,
+    axis: int | None = -1,
     values: Any = None,
     indices: Any = None,
     raw_indices: Any = None,
@@ -250,7 +253,7 @@ def plan(
     sorted: bool = True,
     out: tuple[Any, Any] | None = None,
     file: TextIO | None = None,
-    axis: int | None = ...,
+    axis: int | None = -1,
     values: Any = None,
     indices: Any = None,
     raw_indices: Any = None,
@@ -260,7 +263,7 @@ def plan(
     tie_counts: Any = None,
     **options: "Unpack[Options]",
 ) -> str: ...
-@_shown_as_required("x", "k")
+@_shown_with_defaults(x=NO_DEFAULT, k=NO_DEFAULT, axis=-1)
 def plan(
     x: Any = REQUIRED,
     k: int = REQUIRED,

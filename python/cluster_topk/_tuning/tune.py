@@ -19,14 +19,17 @@ from enum import Enum, auto
 from functools import cache
 from typing import Any
 
-from .. import Options, _native, select, set_dependent_launches
+from .. import _native
+from .._console import imported, progress, say
 from .._frameworks import looked_up
+from .._functions.prepare import set_dependent_launches
+from .._functions.topk import select
 from .._indexer_orders import DEFAULT_ORDER, ORDERS, named_order
-from .._tuning import Terms, Tuner
-from . import timing, tune_cases
+from .._options import Options
+from . import torch_time
 from .again import Bookmark
-from .console import imported, progress, say
-from .tune_cases import FORMS, PAGE_SIZE, Case
+from .cases import FORMS, PAGE_SIZE, SERVERS_FORMS, Case, of_exact_bound, of_indexer
+from .tuner import Terms, Tuner
 
 # Each has a context and keys of its own on the GPU.
 _MOST_PROCESSES = 8
@@ -222,7 +225,7 @@ def _tune(call: _Call, tuner: _TunerOfCase) -> _Result:
     of_torch = None
     if _torch() and call.is_small:
         rows = keys[:, : case.length]
-        of_torch = 1e6 * timing.of_torch(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
+        of_torch = 1e6 * torch_time.of_topk(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
     planned = tuner.whole.planned()
     winner = tuner.whole.winner()
     launch = f"{winner}, as planned" if winner == planned else winner or "-"
@@ -233,7 +236,7 @@ def _tune(call: _Call, tuner: _TunerOfCase) -> _Result:
     if tuner.whole.has_wrong_result():
         say(str(tuner.whole))
         return _Result.WRONG
-    if "not timed at" in str(tuner.whole):
+    if tuner.whole.has_untimed_end():
         # Such a launch cannot win. The report names the cause, which may be gone at another time.
         say(f"{tuner.whole}\nTo try these again: --again")
     return _Result.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Result.DONE
@@ -338,12 +341,12 @@ def _checked(arguments: list[str]) -> argparse.Namespace:
 def _cases(given: argparse.Namespace) -> list[Case]:
     """The shapes that were named come first, so that the time cannot run out before them."""
     cases = [Case(rows, length, k, is_sorted=not given.unsorted) for rows, length, k in given.shape]
-    forms = given.form or tune_cases.SERVERS_FORMS
+    forms = given.form or SERVERS_FORMS
     for k, length in given.indexer:
         if given.exact:
-            cases += tune_cases.of_exact_bound(k, length, forms, given.batches or [1])
+            cases += of_exact_bound(k, length, forms, given.batches or [1])
         else:
-            cases += tune_cases.of_indexer(k, length, forms, given.batches)
+            cases += of_indexer(k, length, forms, given.batches)
     return cases
 
 

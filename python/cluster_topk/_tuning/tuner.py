@@ -1,4 +1,4 @@
-"""Choosing each launch by measuring it on the GPU at hand."""
+"""What the native module asks of a tuner, and the tuner of a `with` block."""
 
 import os
 from abc import ABC, abstractmethod
@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from . import _native
-from ._warn import warn
+from .. import _native
+from .._warn import warn
 
 
 class Terms(NamedTuple):
