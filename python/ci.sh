@@ -2,8 +2,8 @@
 # ci.sh [OPTION...]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
 # Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
-#   --oldest         also tests the wheel with the oldest Python, torch and NumPy
-#   --newest         also runs torch's tests with the CUDA build that SGLang pins, on the emulated driver
+#   --oldest         also tests the wheel with the oldest Python, torch and NumPy, without torch's slow tests
+#   --newest         also runs torch's tests with the CUDA build that SGLang pins: the slow ones on the CPU, the others on the emulated driver
 #   --transformers   also tests that adapter, which downloads distilgpt2
 #   --integrations   tests the adapters for transformers, SGLang (with a whole server) and vLLM, in place of the first tests
 #   --all            the first tests, --oldest, --newest and the adapters, with one build
@@ -94,20 +94,24 @@ adapter() {
     LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 in_projects "${tested[@]}" --arrays torch --adapter "$1" tests
 }
 
+# Every function in every mode, `opcheck`, and the costliest transforms. They run once, with the torch that a server has.
+slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
+
 # What depends on the version of torch, and the adapters' functions with CUDA tensors. `tests/run.sh` has the rest.
 newest() {
-    # The oldest torch runs the slow ones, too.
-    local slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
     EMULATED_DEVICES=2 in_projects tests/emulated_cuda/run.sh "$work/driver/libcuda.so" \
         "${tested[@]}" --arrays torch-cuda -k "not ($slow)" tests/test_torch*.py tests/test_manual.py
-    # What cannot run there.
-    in_projects "${tested[@]}" --arrays torch -k 'compile_with_gradient or first_call or an_exported_program' tests/test_{torch,stored}.py
+}
+
+newest_on_cpu() {
+    local not_emulated='compile_with_gradient or first_call or an_exported_program'
+    in_projects "${tested[@]}" --arrays torch -k "$slow or $not_emulated" tests/test_torch*.py tests/test_stored.py
 }
 
 oldest() {
     # That build of torch finds its headers by the prefix.
     CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
-        "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
+        "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch -k "not ($slow)" tests
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
@@ -128,17 +132,20 @@ wait "$environments"
 install env --no-index "$work"/wheel/*.whl
 install env --no-index --target "$work/site" "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
-cp "$package"/../{README.md,docs/getting-started.md,host/src/manual/options.md} "$work/tests"
+cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$work/tests"
 cd "$work"
 step "$package/reference.sh" "$work/reference"
 # Side by side, since each keeps one core busy.
-if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
+{
+    [[ -z $with_oldest ]] || step oldest
+    [[ -z $with_newest ]] || step newest_on_cpu
+} >beside.log 2>&1 &
 others=$! failed=0
 [[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
 for project in "${adapters[@]}"; do step adapter "$project"; done
 [[ -z $with_newest ]] || step newest
 wait "$lints"
 wait "$others" || failed=$?
-[[ ! -e oldest.log ]] || cat oldest.log
+cat beside.log
 ((failed == 0)) || exit "$failed"
 echo "The Python package passed in $SECONDS s"

@@ -9,10 +9,15 @@ import pytest
 _HERE = Path(__file__).parent
 # `ci.sh` puts the pages beside its copy of the tests. That for PyPI comes with the wheel.
 if (_HERE / "getting-started.md").exists():
-    PAGES = {name: (_HERE / name).read_text("utf-8") for name in ("getting-started.md", "README.md")}
+    PAGES = {name: (_HERE / name).read_text("utf-8") for name in ("getting-started.md", "python.md", "README.md")}
     PAGES["PyPI"] = metadata("cluster-topk")["Description"]
 else:
-    _PATHS = {"getting-started.md": "docs/getting-started.md", "README.md": "README.md", "PyPI": "python/README.md"}
+    _PATHS = {
+        "getting-started.md": "docs/getting-started.md",
+        "python.md": "docs/python.md",
+        "README.md": "README.md",
+        "PyPI": "python/README.md",
+    }
     PAGES = {name: (_HERE.parents[1] / path).read_text("utf-8") for name, path in _PATHS.items()}
 PROGRAMS = {name: re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE) for name, text in PAGES.items()}
 
@@ -24,6 +29,8 @@ def cases():
             # README's call is too large for the emulated driver.
             with_torch = ("torch", "torch-cuda") if page == "getting-started.md" else ("torch",)
             kinds = with_torch if uses_torch else ("numpy",)
+            if "torch.cuda.graph" in program:
+                kinds = ("torch-cuda",)
             yield pytest.param(page, program, id=f"{page}-{number}", marks=pytest.mark.only(*kinds))
 
 
@@ -39,6 +46,7 @@ def test_a_program_runs(kind, page, program):
 @pytest.mark.only("numpy")
 def test_the_programs_are_found():
     assert len(PROGRAMS["getting-started.md"]) == 3
+    assert len(PROGRAMS["python.md"]) == 4
     assert all(PROGRAMS.values())
 
 
