@@ -5,8 +5,10 @@ import os
 import pathlib
 import sys
 from contextlib import contextmanager
+from typing import NamedTuple
 
 import numpy as np
+import pytest
 import torch
 
 from cluster_topk.integrations import _comparison, _indexer, _log, _order
@@ -102,12 +104,36 @@ def by_expert(weights, experts):
     return experts, weights.gather(1, order)
 
 
+class Launch(NamedTuple):
+    kernel: str
+    # Those on its longest path that wait for each other. There is one if keys and length are loaded together.
+    loads: int
+    # Of the serving kernel.
+    path: str
+
+    @classmethod
+    def of(cls, fields):
+        path = "general" if "stage general" in fields else "long" if "stage long" in fields else "short"
+        return cls(fields[0].split("_")[0], int(fields[7]), path)
+
+
+# Rows for each usual path. The last one ends within a vector, as the scores of a prefill do.
+USUAL_PATHS = pytest.mark.parametrize(("path", "width"), [("short", 8190), ("long", 270_002)])
+
+
+def assert_path(monkeypatch, path, call, expected):
+    """A call makes one launch, which takes that path of the serving kernel, and returns the expected indices."""
+    with on_emulated_gpu(monkeypatch) as launches:
+        found = call()
+    assert [(launch.kernel, launch.path) for launch in launches] == [("serving", path)]
+    assert as_sets(found) == as_sets(torch.tensor(expected))
+
+
 @contextmanager
 def on_emulated_gpu(monkeypatch):
     """Moves the indexer's arrays, with all their gaps, to the emulated GPU. Yields what that has run.
 
-    That is for each launch the kernel, and the loads on its longest path that wait for each other. Only the usual
-    path of the serving kernel has a single one. Needs `EMULATED_PROFILE`.
+    That is a `Launch` for each. Needs `EMULATED_PROFILE`.
     """
     import emulated
 
@@ -130,7 +156,7 @@ def on_emulated_gpu(monkeypatch):
         prepared_select(*there)
         assert len(emulated.state.allocations) == made, "nothing is copied"
         out.copy_(torch.from_numpy(there[0].get()))
-        launches.extend((line.split(",")[0], int(line.split(",")[7])) for line in profile.read_text().splitlines())
+        launches.extend(Launch.of(line.split(",")) for line in profile.read_text().splitlines())
 
     launches, profile = [], pathlib.Path(os.environ["EMULATED_PROFILE"], "work.csv")
     with monkeypatch.context() as patch:

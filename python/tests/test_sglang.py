@@ -19,9 +19,11 @@ import torch
 import transformers
 from adapters import (
     MAY_NOT_REPEAT,
+    USUAL_PATHS,
     as_sets,
     ascending,
     ask_for_order,
+    assert_path,
     by_expert,
     calls_in,
     complaints,
@@ -212,7 +214,7 @@ def test_qwen_decodes_on_the_usual_path_also_by_the_function_of_its_prefills(mon
     monkeypatch.setattr(qsa_indexer, "qsa_mqa_decode", lambda *_, **__: x)
     with on_emulated_gpu(monkeypatch) as launches:
         found = built.select_decode_tokens(x, None, None, lengths, 4096, None, None, defer_expansion=True)
-    assert [(kernel[:7], loads) for kernel, loads in launches] == [("serving", 1)]
+    assert launches == [("serving", 1, "short")]
     assert as_sets(found) == as_sets(THEIR.qsa(x, 0 * lengths, lengths, 512))
     # A later prefill has its starts again.
     assert as_sets(qsa.qsa_fast_topk(x, ints(9, 5), lengths, 512)) == as_sets(THEIR.qsa(x, ints(9, 5), lengths, 512))
@@ -277,8 +279,35 @@ def test_a_decode_call_takes_the_usual_path(monkeypatch, order):
     table = torch.randperm(600).int().view(3, 200)[:, :128]
     with on_emulated_gpu(monkeypatch) as launches:
         kernels.topk_transform_paged_v2(x, lengths, table, out, 64, None)
-    assert [(kernel[:7], loads) for kernel, loads in launches] == [("serving", 1)]
+    assert launches == [("serving", 1, "short")]
     assert as_sets(out) == as_sets(reference(x, lengths, table[:2], 2048, 64)[0])
+
+
+@USUAL_PATHS
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, unprepared, order, path, width):
+    monkeypatch.setattr(_order, "_chosen", order)
+    x, out, offsets = scores(2, width, width + 2), torch.empty(2, 512).int(), ints(7, 1000)
+    starts, lengths = ints(3, 61), ints(5000, width - 61)
+    table, page_rows = torch.randperm(3 * 4220).int().view(3, -1), ints(2, 0)
+    whole, windows = (ascending(x, lengths.tolist(), 512, first) for first in (None, starts.tolist()))
+
+    def check(call, expected):
+        out.fill_(-7)
+        assert_path(monkeypatch, path, lambda: out if (found := call()) is None else found, expected)
+
+    check(lambda: kernels.topk_transform_paged_v2(x, lengths, table, out, 64, None), paged(whole, table[:2], 64))
+    check(
+        lambda: kernels.topk_transform_packed_v2(x, lengths, table, out, 64, row_starts=starts, row_to_batch=page_rows),
+        paged(windows, table[page_rows], 64),
+    )
+    check(
+        lambda: kernels.topk_transform_ragged_v2(x, lengths, out_offsets=offsets, out_indices=out, row_starts=starts),
+        (torch.tensor(windows) + offsets[:, None]).tolist(),
+    )
+    check(lambda: fast.fast_topk(x, lengths, 512), whole)
+    check(lambda: fast.fast_topk(x, lengths, 512, starts), windows)
+    check(lambda: qsa.qsa_fast_topk(x, starts, starts + lengths, 512), windows)
 
 
 LOGITS, BIAS = scores(5, 64), scores(1, 64, seed=1)[0] / 10

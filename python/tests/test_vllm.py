@@ -16,9 +16,11 @@ import torch
 import vllm
 from adapters import (
     MAY_NOT_REPEAT,
+    USUAL_PATHS,
     as_sets,
     ascending,
     ask_for_order,
+    assert_path,
     by_expert,
     calls_in,
     complaints,
@@ -304,8 +306,31 @@ def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n, order
     out = torch.empty(len(x), 2176).int()[:, :2048]
     with on_emulated_gpu(monkeypatch) as launches:
         get_indexer_topk("auto")(x, seq_lens, next_n, out, 2048, int(seq_lens.max()))
-    assert [(kernel[:7], loads) for kernel, loads in launches] == [("serving", 1)]
+    assert launches == [("serving", 1, "short")]
     assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
+
+
+@USUAL_PATHS
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, order, path, width):
+    monkeypatch.setattr(_order, "_chosen", order)
+    # Loading the kernels of all shapes takes the emulated GPU long.
+    monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
+    x, out, selector = scores(2, width, width + 2), torch.empty(2, 512).int(), get_indexer_topk("auto")
+    starts, lengths = ints(3, 61), ints(5000, width - 61)
+    whole, windows = (ascending(x, lengths.tolist(), 512, first) for first in (None, starts.tolist()))
+
+    def check(function, arguments, expected):
+        def call():
+            out.fill_(-7)
+            function(*arguments)
+            return out
+
+        assert_path(monkeypatch, path, call, expected)
+
+    check(selector, (x, lengths, 1, out, 512, width), whole)
+    check(selector.forward_prefill, (x, starts, starts + lengths, out, 512), windows)
+    check(qsa_indexer._topk, (x, lengths, 2048, 4, out, None, "auto", False), whole)
 
 
 @pytest.mark.parametrize("options", [{}, {"next_n": 2}, {"order": "sorted_by_index"}])

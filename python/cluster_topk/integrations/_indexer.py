@@ -40,8 +40,8 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any =
         options["page_table"] = table if table.is_contiguous() else _widened(table, table.stride(0))
     if not 0 < options.get("max_length", 0) < most:
         options["max_length"] = most
-    # The fastest path reads 16 bytes at a time, also at the end of the last row.
-    if width % 16 and "starts" not in options:
+    # The usual paths read 16 bytes at a time, also at the end of the last row.
+    if width % 16:
         scores = _widened(scores, width + -width % (16 // scores.element_size()))
     options.update(ORDERS[order()])
     prepared_select(out, scores, options, raw)

@@ -55,7 +55,7 @@ def _watch_decoding(built: Any, /, *args: Any, **kwargs: Any) -> None:
 
 
 def _as_decoding(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Tells `qsa_fast_topk` that all its starts are zero. Rows with starts would leave the kernel's usual path."""
+    """Tells `qsa_fast_topk` that all its starts are zero. The kernel then need not wait for them."""
     if torch.compiler.is_compiling():
         return original(*args, **kwargs)
     before = _is_qwen_decoding.set(True)
