@@ -8,7 +8,8 @@ use crate::plan::{Demand, DeviceLimits, LaunchShape, PathCosts};
 const BATCH_BYTES: u64 = 64;
 /// Of rows with mixed lengths, one in so many is full.
 const ROWS_FOR_FULL_ONE: u64 = 10;
-/// The others have up to so many keys.
+/// The others have up to so many keys for each item, or up to so many in all.
+const SHORT_KEYS_OF_ITEM: u32 = 5;
 const SHORT_LEN: u32 = 4096;
 
 /// What an estimate depends on.
@@ -34,7 +35,8 @@ impl Estimate<'_> {
     pub(super) fn with_mixed_lengths(&self) -> u64 {
         let rows = self.rows();
         let long = Rows::of(self, rows.div_ceil(ROWS_FOR_FULL_ONE), self.demand.usual_len()).time();
-        let short = Rows::of(self, rows, self.demand.len().min(SHORT_LEN)).time();
+        let short_len = (SHORT_KEYS_OF_ITEM * self.demand.items()).max(SHORT_LEN);
+        let short = Rows::of(self, rows, self.demand.len().min(short_len)).time();
         // Short rows are served beside the long ones, as far as these leave blocks over.
         let both = long.max(short).saturating_add(long.min(short) / 4);
         // A few rows often have no long one.
