@@ -32,11 +32,12 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
+use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
-use crate::select::warp::candidates::MAX_K;
+use crate::select::warp::candidates::Candidates;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
 use tile::{Partitioned, Tile};
@@ -74,9 +75,10 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
 ///
 /// # Safety
 ///
-/// As for [`run`]. All threads of the block call it together.
+/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`]
+/// any more.
 #[inline(always)]
-unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
+pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
     mut segment: Segment<'_, K>,
     load: impl FnOnce(KeyOrder<K>) -> [K::Ordered; ITEMS],
@@ -105,7 +107,7 @@ unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS:
             // All threads sort by key and index, so that ties with smaller indices come first.
             let all_can =
                 Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
-            let by_warp = k <= MAX_K;
+            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
             let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
             if thread::index() == 0 {
                 candidates.clear();
@@ -119,7 +121,12 @@ unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS:
                 candidates.add(staged, thread::index());
                 block::sync();
                 begin_stage!("select");
-                let count = candidates.count();
+                let mut count = candidates.count();
+                // With fewer keys in a thread this saves nothing, and costs registers. No kernel has so many,
+                // but without the code for them LLVM changes the modules of 32 keys a thread.
+                if ITEMS >= 64 && count > candidates.capacity {
+                    count = complete::<K, THREADS>(candidates, &segment, stored, bound.interval, count);
+                }
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
                         return;
@@ -219,4 +226,23 @@ impl<K: Key> Stored<K> {
     fn key_order(self) -> KeyOrder<K> {
         KeyOrder::load(self.order)
     }
+}
+
+/// [`Candidates::complete`] with keys that are loaded again. Those that have changed stay within the bound.
+///
+/// # Safety
+///
+/// All threads of the block call it together, with the same count.
+#[inline(always)]
+unsafe fn complete<K: Key, const THREADS: u32>(
+    candidates: Candidates<K::Ordered>,
+    segment: &Segment<'_, K>,
+    stored: Stored<K>,
+    bound: KeyInterval<K::Ordered>,
+    count: u32,
+) -> u32 {
+    let (segment, _) = segment.load(stored.segment);
+    candidates.complete::<THREADS>(count, |index| {
+        segment.ordered(index, stored.key_order()).max(bound.least).min(bound.greatest)
+    })
 }

@@ -43,6 +43,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
         return lists.seal(unsafe { find::<K, THREADS>(&segment, member, &lists, planned) });
     }
     select::<K, THREADS>(params, planned.row_len);
+    Member::of_grid(1).end::<K, THREADS>(params);
 }
 
 /// Selects from all lists, which have `room` places each.

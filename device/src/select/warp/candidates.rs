@@ -8,9 +8,11 @@
 //!    of a block do.
 
 use crate::arch::shared::Shared;
+use crate::arch::{block, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
+use crate::primitives::strided;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The most candidates of which the worst may be dropped one after another.
@@ -112,6 +114,9 @@ impl<W: OrderedKey> Candidates<W> {
         self.count.store(0, 0);
     }
 
+    /// What the count says beside their number if some were added without their keys.
+    const KEYLESS: u32 = 1 << 20;
+
     /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key
     /// `THREADS × i + t`.
     #[inline(always)]
@@ -121,11 +126,25 @@ impl<W: OrderedKey> Candidates<W> {
         thread: u32,
     ) {
         let own = staged.items.count();
-        if !staged.fits() {
+        if !staged.fits() && ITEMS < 64 {
             // Some keys are missing. So the caller must find too many candidates.
             self.count.fetch_add(0, self.capacity + 1);
+        } else if !staged.fits() {
+            // The same, but the caller may complete them.
+            let mut at = self.count.fetch_add(0, Self::KEYLESS + own) % Self::KEYLESS;
+            staged.items.each_while(|item| {
+                let fits = at < self.capacity;
+                if fits {
+                    self.items.set(at, W::BEST, item * THREADS + thread);
+                }
+                at += 1;
+                fits
+            });
         } else if own > 0 {
             let mut at = self.count.fetch_add(0, own);
+            if ITEMS >= 64 {
+                at %= Self::KEYLESS;
+            }
             // Where many keys are equal, most threads have nothing to add any more.
             if at < self.capacity {
                 staged.each(|item, ordered| {
@@ -136,6 +155,30 @@ impl<W: OrderedKey> Candidates<W> {
                 });
             }
         }
+    }
+
+    /// If [`count`](Self::count) has exceeded the capacity only since few threads have had most keys, loads
+    /// these again by `ordered`, and returns the true number. Otherwise that count.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, with the same count.
+    #[inline(always)]
+    pub(in crate::select) unsafe fn complete<const THREADS: u32>(
+        self,
+        count: u32,
+        ordered: impl Fn(u32) -> W,
+    ) -> u32 {
+        let own = count % Self::KEYLESS;
+        if own > self.capacity {
+            return count;
+        }
+        for at in strided(thread::index(), own, THREADS) {
+            let index = self.items.index(at);
+            self.items.set(at, ordered(index), index);
+        }
+        block::sync();
+        own
     }
 
     /// Their number. Any thread, after the barrier.

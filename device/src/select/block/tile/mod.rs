@@ -17,6 +17,7 @@ use crate::primitives::extremes::extremes_words;
 use crate::primitives::find_bucket_scratch;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
+use crate::select::warp::candidates::MAX_K;
 use crate::select::warp::candidates::{Candidates, FEW, MANY, Staged};
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
@@ -86,6 +87,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         Some(Staged::new(&self.held, bound.interval.greatest, columns, memory.rows, thread::index()))
     }
 
+    /// The largest k for which one warp selects from the candidates. Beyond that it takes longer than all
+    /// threads do, if `all_can`.
+    pub(in crate::select) const fn max_k_of_warp(all_can: bool) -> u32 {
+        // With 64 keys a thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items, and
+        // 170 µs if all threads select 130.
+        if ITEMS >= 64 && all_can { 64 } else { MAX_K }
+    }
+
     /// The most candidates of which one warp selects. If there are few segments, with more threads each, it
     /// takes longer than all threads do.
     const BY_WARP: u32 = if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MANY } else { FEW };
@@ -98,7 +107,11 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         // The histogram, and the boundary or the sorted candidates.
         let has_room = memory.among_candidates().list + memory.list_bytes(BUCKETS / 2) <= memory.bytes(0)
             && Boundary::<W>::BYTES <= memory.list_bytes(0);
-        if W::BYTES == 4 && ITEMS >= 32 && has_room { BUCKETS * 4 / 8 } else { 0 }
+        match W::BYTES {
+            4 if ITEMS >= 32 && has_room => BUCKETS * 4 / 8,
+            8 if ITEMS >= 64 && has_room => BUCKETS * 4 / 10 / WARP * WARP,
+            _ => 0,
+        }
     };
 
     /// The candidates of the block, for the keys within a bound if they are few, from which one warp or all
