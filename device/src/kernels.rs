@@ -142,7 +142,8 @@ cluster_topk_abi::with_tiles!(tiles_and! {
 
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
-    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
+        | options: 32 => 1;
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams],

@@ -19,7 +19,9 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let k = demand.items();
     let key_bytes = demand.key_width.bytes();
-    if policy.read_once_max_k == 0 || k > GridPolicy::MAX_LISTED {
+    // For narrow keys the form with options would take five times as long to compile as `sampled_cluster_32`.
+    let lacks_kernel = demand.has_options && key_bytes != 4;
+    if lacks_kernel || policy.read_once_max_k == 0 || k > GridPolicy::MAX_LISTED {
         return None;
     }
     let segments = u32::try_from(demand.num_segments).ok()?.max(1);
@@ -36,7 +38,7 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
         .into_iter()
         .find(|&candidates| shared_bytes(candidates) <= limits.smem_per_block_optin_bytes)?;
 
-    let kernel = kernel_for!(demand.key_width, "delegates_workspace");
+    let kernel = kernel_of!(demand, "delegates_workspace");
     let shape = LaunchShape::of(segments * members, threads, shared_bytes(candidates));
     let params = LaunchParams { groups: segments, members, candidates, listed: k, ..LaunchParams::NONE };
     let reading = ReadLaunch {

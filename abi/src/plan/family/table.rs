@@ -78,9 +78,10 @@ impl Family {
             Self::ClusterRadix => {
                 &Traits { widths: &CLUSTER_WIDTHS, forms: &[Form::Usual, Form::Half], ..CLUSTER }
             }
-            Self::HeldWorkspace | Self::DelegatesWorkspace => &GRID,
-            // Without its options form a call that forces this backend would need a workspace for them.
-            Self::SampledCooperative => {
+            Self::HeldWorkspace => &GRID,
+            // Without the second's options form a call that forces this backend would need a workspace.
+            // Without the first's, LLVM makes other code of the second's, since they share functions.
+            Self::DelegatesWorkspace | Self::SampledCooperative => {
                 &Traits { has_options_form: true, trusted_for: &[Plain, UsualRows, Options], ..GRID }
             }
             Self::Serving(_) => &Traits {
