@@ -58,8 +58,7 @@ impl ServingMemory {
     pub const BUCKETS: u32 = Self::CUTOFF + 48;
     /// Twelve words for what one warp has found in a histogram.
     pub const FOUND: u32 = Self::BUCKETS + 32;
-    /// 16 words for the keys before and behind the vectors of a streamed row. The usual path for long rows
-    /// counts in the first what it does not need.
+    /// 16 words for the keys before and behind the vectors of a streamed row.
     pub const EDGES: u32 = Self::FOUND + 48;
     /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the sums of the lengths, and the
     /// histogram of a sample.
@@ -69,7 +68,7 @@ impl ServingMemory {
     /// The items of the splitter.
     pub const UNDECIDED: u32 = Self::ROWS + 4 * Self::MAX_ROWS;
     /// A word for each of these if the row is in registers: its translated index, or in the ascending form
-    /// whether it is selected.
+    /// whether it is selected. The usual path for long rows counts in the last four what it does not need.
     pub const OF_UNDECIDED: u32 = Self::UNDECIDED + 8 * Self::ranked(1024);
     /// Four counters. They are cleared together with the next two parts.
     pub const COUNTERS: u32 = Self::OF_UNDECIDED + 4 * Self::ranked(1024);

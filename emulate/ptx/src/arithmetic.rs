@@ -18,9 +18,13 @@ fn flushed(number: f32) -> f32 {
     if number.is_subnormal() { 0f32.copysign(number) } else { number }
 }
 
+/// What a GPU's arithmetic makes of any NaN.
+const CANONICAL_NAN: f32 = f32::from_bits(0x7fff_ffff);
+
 /// `fma`. With `.sat` a NaN becomes 0.
 pub(crate) fn fused_multiply_add([a, b, c]: [u64; 3], saturates: bool) -> u64 {
     let sum = float(a).mul_add(float(b), float(c));
+    let sum = if sum.is_nan() { CANONICAL_NAN } else { sum };
     let cut = if sum > 0.0 { sum.clamp(0.0, 1.0) } else { 0.0 };
     if saturates { cut } else { sum }.to_bits().into()
 }
@@ -51,7 +55,7 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
             Binary::Multiply => a * b,
             Binary::Divide => a / b,
             // Without `.NaN` a NaN loses; +0 is the larger zero.
-            Binary::MaxOrNan if a.is_nan() || b.is_nan() => f32::from_bits(0x7fff_ffff),
+            Binary::MaxOrNan if a.is_nan() || b.is_nan() => CANONICAL_NAN,
             Binary::Max | Binary::MaxOrNan if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_gt() => a,
             Binary::Min if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_lt() => a,
             Binary::Max | Binary::MaxOrNan | Binary::Min => b,

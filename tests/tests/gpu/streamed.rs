@@ -60,10 +60,20 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
 /// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the
 /// next call's is not.
 fn changing_lengths() {
-    let (rows, pitch, k) = (3, 60_000, 100);
+    changing_lengths_in(Unsorted, 60_000);
+    // With a bitmap, and with too many keys for one. Blocks that read the same keys make too many winners.
+    changing_lengths_in(SortedByIndex, 60_000);
+    changing_lengths_in(SortedByIndex, 160_000);
+}
+
+fn changing_lengths_in<O: Ordering>(order: O, pitch: usize)
+where
+    (NotGuaranteed, Unspecified, O): Supported,
+{
+    let (rows, k) = (3, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();
     let gpu = counting(stream).with_variant(divided(Family::Serving(T512)));
-    let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, Unsorted));
+    let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, order));
     let rng = &mut rng(3);
     let scores = Vec::from_iter((0..rows * pitch).map(|_| rng.random::<f32>()));
     let keys = stream.clone_htod(&scores).unwrap();
@@ -80,7 +90,7 @@ fn changing_lengths() {
     };
     let full = [pitch as i32; 3];
     let (steady, changing) = (stream.clone_htod(&full).unwrap(), stream.clone_htod(&full).unwrap());
-    let others = [[60_000i32, 0, 0], [500, 60_000, 30_000], [0; 3]];
+    let others = [[full[0], 0, 0], [500, full[0], full[0] / 2], [0, 0, full[0]], [0; 3]];
     change(&changing, &others.map(|lengths| bytemuck::cast_slice(&lengths).to_vec()));
 
     let mut spoiled = 0;

@@ -179,7 +179,7 @@ pub struct Time {
 }
 
 impl CostModel {
-    /// Fitted to an H200, except for the guessed costs of streamed rows and divided launches. It is taken for
-    /// all devices: no other was measured.
+    /// Fitted to an H200, as far as the table of this module says. It is taken for all
+    /// devices: no other was measured.
     pub const H200: Self = h200::MODEL;
 }

@@ -72,6 +72,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     if has_starts && arguments.lengths.contains(&Lengths::Full) {
         return Err("the option `starts` needs `--lengths` on the device".into());
     }
+    if arguments.options().iter().any(|options| options.has(Extra::RowMap) && !options.has(Extra::Pages)) {
+        return Err("the option `row-map` needs `pages`".into());
+    }
     let writes_a_file = arguments.peers.is_some() || arguments.csv.is_some();
     if writes_a_file && !arguments.alone && arguments.warm.is_none() {
         compare::run(&arguments)

@@ -139,6 +139,20 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         array.store(at, value);
     }
 
+    /// A word of the array of some block of the group. Among the lanes of a warp all blocks occur.
+    ///
+    /// # Safety
+    ///
+    /// The call lies between two of its barriers.
+    #[inline(always)]
+    pub(super) unsafe fn load_of_lane(self, array: Shared<u32>, at: u32) -> u32 {
+        #[cfg(feature = "cluster")]
+        if IN_CLUSTER {
+            return array.at(lane() & (self.size - 1)).load(at);
+        }
+        array.load(at)
+    }
+
     /// Four words of the array of block `rank`.
     ///
     /// # Safety

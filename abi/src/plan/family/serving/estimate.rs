@@ -61,7 +61,7 @@ impl Estimate<'_> {
         self.plan.assignment == Assignment::Divided
     }
 
-    /// The keys of a block on the usual path.
+    /// The keys that the registers of a block hold.
     fn keys_in_registers(&self) -> u64 {
         u64::from(self.shape.threads * UsualRows::KEYS_OF_THREAD)
     }

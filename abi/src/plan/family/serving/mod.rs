@@ -44,7 +44,7 @@ impl BlockSize {
 }
 
 /// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
-/// first two leave out the usual path.
+/// first two leave out the usual paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingMode {
     /// What the library does.

@@ -183,9 +183,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let index = self.row.preference().index_of(item.preference);
             if !IN_CLUSTER || index.wrapping_sub(first_index) < keys {
                 // Opaque, so that the assembler does not add up the few lanes that come here.
-                list.store(counters().fetch_add(opaque(Memory::LISTED), 1), index);
-                if bitmap.is_there() {
-                    bitmap.set_if(index.wrapping_sub(first_index), true);
+                let place = counters().fetch_add(opaque(Memory::LISTED), 1);
+                // If lengths have changed, a split row may have an item twice, and so more winners than
+                // places.
+                if IN_CLUSTER || place < list.len() {
+                    list.store(place, index);
+                    if bitmap.is_there() {
+                        bitmap.set_if(index.wrapping_sub(first_index), true);
+                    }
                 }
             } else if (index as i32) < first_index as i32 {
                 counters().add(Memory::WON_AHEAD, 1);
@@ -194,7 +199,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         block::sync();
         let Vec16(counts) = counters().load16(0);
         let ahead = if IN_CLUSTER { splitter.better_ahead + counts[Memory::WON_AHEAD as usize] } else { 0 };
-        (list.slice(0, counts[Memory::LISTED as usize]), ahead)
+        (list.slice(0, counts[Memory::LISTED as usize].min(list.len())), ahead)
     }
 
     /// The items from `place` on of a `list`. Beyond its end the last one is loaded again.

@@ -1,7 +1,7 @@
 //! The shared memory of the path for long rows.
 //!
-//! The slots begin with the candidates, and end with the rings. The block's histogram has four of
-//! [`BUCKETS`] counts each.
+//! The slots begin with the candidates, and end with the rings. Four histograms of [`BUCKETS`] counts
+//! take the place of the one of the other paths.
 //!
 //! # Safety
 //!
@@ -28,6 +28,9 @@ pub(super) const OF_SAMPLE: u32 = 1;
 pub(super) const OF_CLUSTER: u32 = 2;
 pub(super) const AHEAD: u32 = 3;
 
+/// A vector that is cleared with the counters behind it, and that nobody on this path reads.
+const UNREAD: u32 = Memory::COUNTERS - 16;
+
 /// # Safety
 ///
 /// See the module.
@@ -52,7 +55,7 @@ pub(super) unsafe fn counters() -> Shared<u32> {
 /// See the module.
 #[inline(always)]
 pub(super) unsafe fn count(bucket: u32, is_there: bool) {
-    let unread = const { ((Memory::EDGES / 4) as i32 - (Memory::HISTOGRAM / 4) as i32) as u32 };
+    let unread = const { ((UNREAD / 4) as i32 - (Memory::HISTOGRAM / 4) as i32) as u32 };
     histogram(OF_BLOCK).add(select_unpredictable(is_there, bucket, unread), 1);
 }
 
@@ -77,9 +80,9 @@ pub(super) unsafe fn reserve(counter: u32, want: u32) -> u32 {
 /// See the module.
 #[inline(always)]
 unsafe fn clear(histograms: u32) {
-    let words = (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + histograms * BUCKETS;
+    let words = (Memory::HISTOGRAM - UNREAD) / 4 + histograms * BUCKETS;
     if thread_index() < words / 4 {
-        Shared::<u32>::carve(Memory::COUNTERS, words).store16(4 * thread_index(), Vec16([0; 4]));
+        Shared::<u32>::carve(UNREAD, words).store16(4 * thread_index(), Vec16([0; 4]));
     }
 }
 

@@ -205,7 +205,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             sampled.mean = rows.k as f32 * reciprocal(step as f32);
             let (filter, bucket) = sampled.filter(sampled.safe_rank());
             let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS as u32 * THREADS / 4;
-            let overflows = (bucket.before + bucket.count) * step > rows.long.room * self.reader.size;
+            let room = if self.is_split() {
+                self.row.parameter.get().plan.slab
+            } else {
+                rows.long.room * self.reader.size
+            };
+            let overflows = (bucket.before + bucket.count) * step > room;
             let is_obstacle = top.is_nan() | is_plateau | overflows;
             if thread_index() == 0 {
                 Filter { is_open: !is_obstacle, ..filter }.store();

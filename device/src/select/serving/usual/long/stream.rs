@@ -141,8 +141,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// A bit for each key of a lane's vectors that passes the filter, as NaNs do. That is the sign of a
-    /// difference, and takes two instructions.
+    /// A bit for each key of a lane's vectors that passes the filter. That is the sign of a difference, and
+    /// takes two instructions. NaNs pass: a GPU's arithmetic makes 0x7fffffff of any, as the CUDA Programming
+    /// Guide says among its deviations from IEEE 754.
     #[inline(always)]
     fn marks(&self, batch: [Vec16; BATCH], filter: Filter) -> u32 {
         let marks_of = |number_of: &dyn Fn(u32) -> f32| {

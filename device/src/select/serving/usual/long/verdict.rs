@@ -10,7 +10,6 @@ use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::Bucket;
 use crate::primitives::ordered_key::Key;
 use crate::select::serving::counts::bucket_of;
-use crate::select::serving::group::Group;
 use crate::select::serving::{IS_ASCENDING, Memory, lane, thread_index};
 use cluster_topk_abi::params::UsualRows;
 
@@ -73,10 +72,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         if thread_index() < WARP {
             let k = self.row.rows.k;
             let bucket = bucket_of::<8>(histogram(if IN_CLUSTER { OF_CLUSTER } else { OF_BLOCK }), k);
-            let [most_kept, obstacles] = [Memory::KEPT, Memory::OBSTACLES].map(|nth| {
-                let count = of_member.0[nth as usize];
-                if IN_CLUSTER { warp::reduce_max(warp::ALL, count) } else { count }
-            });
+            let [most_kept, obstacles] =
+                of_member.map(|count| if IN_CLUSTER { warp::reduce_max(warp::ALL, count) } else { count });
             let is_decided = (obstacles == 0)
                 & (bucket.index < BUCKETS)
                 & (most_kept <= room)
@@ -104,18 +101,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         (Verdict(verdict), Splitter { bucket, count, wanted, better_ahead, ahead, kept })
     }
 
-    /// Adds up the histograms of a cluster. Returns in the first warp the counters of a block of the group,
-    /// and of each block in some lane.
+    /// Adds up the histograms of a cluster. Returns in the first warp the candidates and the obstacles of a
+    /// block of the group, and of each block in some lane.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, between two barriers of the group.
     #[inline(always)]
-    unsafe fn add_up(&self) -> Vec16 {
+    unsafe fn add_up(&self) -> [u32; 2] {
         let group = self.group();
-        let mut of_member = Vec16([0; 4]);
+        let mut of_member = [0; 2];
         if thread_index() < WARP {
-            of_member = Group::<THREADS, IN_CLUSTER>::load16(counters(), lane() & (group.size - 1), 0);
+            // A block that is ahead already uses the other counters.
+            of_member = [Memory::KEPT, Memory::OBSTACLES].map(|nth| group.load_of_lane(counters(), nth));
         }
         if IN_CLUSTER {
             if thread_index() < BUCKETS {
