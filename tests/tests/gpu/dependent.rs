@@ -4,9 +4,11 @@
 use super::device::Device;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
+use super::kernels::divided;
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::plan::{BlockSize, Family, Variant};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::normal;
 
@@ -21,10 +23,20 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("sanitized::dependent_launches", |device| chain(device, 3));
     tests
         .add_skippable("dependent::calls_read_what_the_call_before_has_written", |device| chain(device, 100));
-    tests.add_skippable("sanitized::dependent_long_rows", |device| indexer(device, 40_000, 1));
-    tests.add_skippable("dependent::an_indexer_reads_what_the_call_before_has_written", |device| {
-        [8192, 40_000, 140_000, 1 << 20].into_iter().try_for_each(|len| indexer(device, len, 20))
+    tests.add_skippable("sanitized::dependent_long_rows", |device| {
+        streaming().into_iter().try_for_each(|variant| indexer(device, Some(variant), 40_000, 1))
     });
+    tests.add_skippable("dependent::an_indexer_reads_what_the_call_before_has_written", |device| {
+        [8192, 40_000, 140_000, 1 << 20].into_iter().try_for_each(|len| indexer(device, None, len, 20))?;
+        streaming().into_iter().try_for_each(|variant| indexer(device, Some(variant), 140_000, 20))
+    });
+}
+
+/// A block, a cluster and a divided launch whose registers hold at most 16,384 keys.
+fn streaming() -> [Variant; 3] {
+    let narrowest = |family| Variant::of(family).next().expect("a family has a variant");
+    let blocks = Family::Serving(BlockSize::T512);
+    [narrowest(blocks), narrowest(Family::ServingCluster(BlockSize::T512)), divided(blocks)]
 }
 
 /// Enqueues the calls. Each selects from the keys that the one before it has written.
@@ -76,11 +88,12 @@ fn chain(device: &'static Device, rounds: u64) -> Outcome {
 }
 
 /// The adapters' call, for ascending indices, selects from rows of `len` keys that the call before it writes.
-fn indexer(device: &'static Device, len: usize, rounds: u64) -> Outcome {
+fn indexer(device: &'static Device, variant: Option<Variant>, len: usize, rounds: u64) -> Outcome {
     const K: usize = 2048;
     device.has_clusters()?;
     let gpu = device.runner.gpu().clone().with_dependent_launches();
     let copying = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
+    let gpu = variant.map_or_else(|| gpu.clone(), |variant| gpu.clone().with_variant(variant));
     let selecting = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     let stream = device.stream();
     let lengths = stream.clone_htod(&[len as i32; ROWS]).expect("the GPU has room");
@@ -92,7 +105,7 @@ fn indexer(device: &'static Device, len: usize, rounds: u64) -> Outcome {
         let copy = max_keys(Segments::rows(&keys, ROWS, len), len, &mut scores);
         copy.workspace(&mut workspace).run(&copying).expect("the call is fine");
         let rows = Segments::rows(&scores, ROWS, DeferredSequence::new(&lengths).bounds(0..=len));
-        max_indices(rows, K, &mut out).run(&selecting).expect("the call is fine");
+        max_indices(rows, K, &mut out).workspace(&mut workspace).run(&selecting).expect("the call is fine");
         let written = stream.clone_dtoh(&scores).expect("the GPU failed");
         let found = stream.clone_dtoh(&out).expect("the GPU failed");
         stream.synchronize().expect("the GPU failed");

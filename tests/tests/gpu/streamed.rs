@@ -10,6 +10,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::{Key, NanOrder};
 use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::requirement::{Contract, OutputOrdering};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::rng;
 use half::bf16;
@@ -60,20 +61,18 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
 /// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the
 /// next call's is not.
 fn changing_lengths() {
-    changing_lengths_in(Unsorted, 60_000);
+    changing_lengths_in(Contract::WEAKEST, 60_000);
     // With a bitmap, and with too many keys for one. Blocks that read the same keys make too many winners.
-    changing_lengths_in(SortedByIndex, 60_000);
-    changing_lengths_in(SortedByIndex, 160_000);
+    let ascending = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
+    changing_lengths_in(ascending, 60_000);
+    changing_lengths_in(ascending, 160_000);
 }
 
-fn changing_lengths_in<O: Ordering>(order: O, pitch: usize)
-where
-    (NotGuaranteed, Unspecified, O): Supported,
-{
+fn changing_lengths_in(contract: Contract, pitch: usize) {
     let (rows, k) = (3, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();
     let gpu = counting(stream).with_variant(divided(Family::Serving(T512)));
-    let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, order));
+    let env = Env::gpu(gpu).require_contract(contract).unwrap();
     let rng = &mut rng(3);
     let scores = Vec::from_iter((0..rows * pitch).map(|_| rng.random::<f32>()));
     let keys = stream.clone_htod(&scores).unwrap();

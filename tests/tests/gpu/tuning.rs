@@ -253,6 +253,7 @@ fn an_entry_counts_where_it_was_measured() {
         (&report.winner().unwrap().name, "sampled-block", "another build"),
         (&report.winner().unwrap().name, "block-pipelined", "another build"),
         (&report.winner().unwrap().name, "block-pipelined-around", "another build"),
+        (&report.winner().unwrap().name, "serving-t512-streamed", "another build"),
     ] {
         fs::write(&file, saved.replace(from, to)).unwrap();
         let plan = call.plan(&gpu.clone().with_tuning(&Table::load(&file).unwrap()));
