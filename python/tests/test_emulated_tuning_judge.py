@@ -5,7 +5,7 @@
 
 import numpy as np
 import pytest
-from tables import rewrite, table_file  # noqa: F401
+from tables import entries, rewrite, table_file  # noqa: F401
 
 from cluster_topk import pack_mask, select, tuning
 
@@ -67,7 +67,10 @@ def test_a_right_result_is_right(kind, file, monkeypatch, name):
     with tuning(file, seconds=0):
         select(x, K, **options)
     # A rival that is as fast as the planner's choice is taken to the ends.
-    rewrite(file, untried=["serving-t256", "block", "block-around"])
+    untried = entries(file)[0]["untried"]
+    rewrite(
+        file, untried=[name for name in untried if name in ("serving-t256", "block", "block-around")] or untried[:1]
+    )
     with tuning(file) as reports:
         select(x, K, **options)
     assert len(reports[0].splitlines()) >= 4, "two lines of head, the planner's choice, and a rival"
