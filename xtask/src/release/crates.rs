@@ -18,7 +18,7 @@ pub(super) fn package(tools: &Tools, out: &Path) -> Result<Vec<PathBuf>> {
     let mut cargo = package::cargo(&tools.toolchain);
     cargo.current_dir(workspace::root().join("candle"));
     // For a lock file the registry would have to have this version of `cluster-topk` already.
-    cargo.args(["package", "--quiet", "--allow-dirty", "--no-verify", "--exclude-lockfile"]);
+    cargo.args(["package", "--quiet", "--no-verify", "--exclude-lockfile"]);
     process::run(cargo.arg("--target-dir").arg(&target))?;
     files.push(target.join(format!("package/{CANDLE}-{}.crate", package::version()?)));
     Ok(files)

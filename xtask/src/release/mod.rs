@@ -3,17 +3,21 @@
 mod crates;
 mod driver;
 mod glibc;
+mod notices;
+mod paths;
 mod python;
 mod readme;
 mod tools;
 
 use crate::scratch::Scratch;
-use crate::{package, workspace};
+use crate::{package, process, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use driver::Driver;
+use paths::BuilderPaths;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use tools::{AARCH64, Platform, Tools, X86_64};
 
 #[derive(Args)]
@@ -30,8 +34,10 @@ pub(crate) struct Release {
 }
 
 pub(crate) fn run(arguments: &Release) -> Result<()> {
+    check_committed(workspace::root())?;
     check_versions()?;
     let tools = Tools::install(std::path::absolute(&arguments.work)?, &arguments.toolchain)?;
+    let notices = notices::current(&tools)?;
     let scratch = Scratch::new()?;
     let sources = scratch.join("sources");
     fs::create_dir(&sources)?;
@@ -41,7 +47,7 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
     let crates = crates::package(&tools, &sources)?;
     let source = python::source_package(&tools, &sources)?;
     let unpacked = crates.iter().map(|file| unpack_and_check(file, &scratch)).collect::<Result<Vec<_>>>()?;
-    unpack_and_check(&source, &scratch)?;
+    notices::check(&unpack_and_check(&source, &scratch)?, &notices)?;
     let mut files = crates;
 
     let driver = Driver::build(&tools, &X86_64)?;
@@ -50,15 +56,24 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
     println!("=== the source package");
     python::try_source_package(&tools, &source, &driver, &scratch)?;
     files.push(source);
-    files.push(checked_wheel(&tools, &X86_64, &driver, &scratch)?);
+    files.push(checked_wheel(&tools, &X86_64, &notices, &driver, &scratch)?);
     let driver = Driver::build(&tools, &AARCH64)?;
-    files.push(checked_wheel(&tools, &AARCH64, &driver, &scratch)?);
+    files.push(checked_wheel(&tools, &AARCH64, &notices, &driver, &scratch)?);
 
     println!("=== all have passed");
     deliver(&files, &arguments.out)?;
     package::print_publication(&arguments.toolchain);
     let maturin = tools.work.join("tools/bin/maturin");
     println!("  {0} upload {1}/*.whl {1}/*.tar.gz", maturin.display(), arguments.out.display());
+    Ok(())
+}
+
+/// A release is that of a commit. A file that git neither knows nor ignores would be packed, too.
+fn check_committed(checkout: &Path) -> Result<()> {
+    let mut git = Command::new("git");
+    let changes =
+        process::stdout(git.current_dir(checkout).args(["status", "--porcelain", "--untracked-files=all"]))?;
+    ensure!(changes.is_empty(), "the tree has changes; commit or remove them:\n{}", changes.trim_end());
     Ok(())
 }
 
@@ -82,11 +97,20 @@ fn unpack_and_check(file: &Path, scratch: &Scratch) -> Result<PathBuf> {
 }
 
 /// Builds the wheel for `platform`, and gives its file once it has passed.
-fn checked_wheel(tools: &Tools, platform: &Platform, driver: &Driver, scratch: &Scratch) -> Result<PathBuf> {
+fn checked_wheel(
+    tools: &Tools,
+    platform: &Platform,
+    notices: &str,
+    driver: &Driver,
+    scratch: &Scratch,
+) -> Result<PathBuf> {
     println!("=== the wheel for {}", platform.arch);
-    let wheel = python::wheel(tools, platform, &scratch.join("wheels"))?;
+    let paths = BuilderPaths::find(tools)?;
+    let wheel = python::wheel(tools, platform, &paths, &scratch.join("wheels"))?;
     let contents = scratch.unpack(&wheel)?;
     readme::check(&contents)?;
+    notices::check(&contents, notices)?;
+    paths.check(&contents)?;
     glibc::check(&contents)?;
     python::try_wheel(tools, platform, &wheel, driver, scratch)?;
     Ok(wheel)
@@ -124,4 +148,33 @@ fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_committed;
+    use crate::process;
+    use std::fs;
+    use std::process::Command;
+
+    #[test]
+    fn a_tree_with_changes_is_refused() {
+        let checkout = std::env::temp_dir().join(format!("cluster-topk-tree-{}", std::process::id()));
+        fs::create_dir_all(&checkout).unwrap();
+        let git = |words: &str| {
+            process::output(Command::new("git").current_dir(&checkout).args(words.split(' '))).unwrap();
+        };
+        git("init");
+        fs::write(checkout.join("file"), "new").unwrap();
+        let untracked = check_committed(&checkout).is_ok();
+        git("add file");
+        git(
+            "-c user.name=test -c user.email=test -c commit.gpgsign=false commit --no-verify --message first",
+        );
+        let committed = check_committed(&checkout).is_ok();
+        fs::write(checkout.join("file"), "changed").unwrap();
+        let changed = check_committed(&checkout).is_ok();
+        fs::remove_dir_all(&checkout).unwrap();
+        assert_eq!([untracked, committed, changed], [false, true, false]);
+    }
 }

@@ -1,6 +1,7 @@
 //! The wheels and the source package: made, installed and run.
 
 use super::driver::Driver;
+use super::paths::BuilderPaths;
 use super::tools::{OLDEST_PYTHON, Platform, Tools};
 use super::{files_under, glibc};
 use crate::scratch::Scratch;
@@ -14,8 +15,9 @@ pub(super) fn source_package(tools: &Tools, out: &Path) -> Result<PathBuf> {
     made_by(tools.command("maturin")?.arg("sdist"), &out.join("source"))
 }
 
-pub(super) fn wheel(tools: &Tools, platform: &Platform, out: &Path) -> Result<PathBuf> {
+pub(super) fn wheel(tools: &Tools, platform: &Platform, paths: &BuilderPaths, out: &Path) -> Result<PathBuf> {
     let mut maturin = tools.builder("maturin", platform)?;
+    maturin.env("CARGO_ENCODED_RUSTFLAGS", paths.rustflags());
     maturin.args([
         "build",
         "--release",

@@ -1,0 +1,72 @@
+//! The folders of the machine that builds, which a wheel must not name. rustc writes the path of a source
+//! file into every message of a panic.
+
+use super::files_under;
+use super::tools::Tools;
+use crate::device::Toolchain;
+use crate::workspace;
+use anyhow::{Context, Result, ensure};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Each folder that has sources, and the name that stands for it.
+pub(super) struct BuilderPaths(Vec<(PathBuf, &'static str)>);
+
+impl BuilderPaths {
+    pub(super) fn find(tools: &Tools) -> Result<Self> {
+        let cargo =
+            std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set: run this as `cargo xtask`")?;
+        Ok(Self(vec![
+            (workspace::root().to_owned(), "cluster-topk"),
+            (tools.work.clone(), "work"),
+            (cargo.into(), "cargo"),
+            (Toolchain::named(tools.toolchain.clone())?.sysroot, "rust"),
+        ]))
+    }
+
+    /// The value of `CARGO_ENCODED_RUSTFLAGS` that has rustc write the names.
+    pub(super) fn rustflags(&self) -> String {
+        let flags =
+            self.0.iter().map(|(folder, name)| format!("--remap-path-prefix={}={name}", folder.display()));
+        Vec::from_iter(flags).join("\x1f")
+    }
+
+    /// Fails if a file of the unpacked wheel has a path within one of the folders.
+    pub(super) fn check(&self, wheel: &Path) -> Result<()> {
+        for file in files_under(wheel)? {
+            let bytes = fs::read(&file)?;
+            let text = String::from_utf8_lossy(&bytes);
+            for (folder, _) in &self.0 {
+                let folder = format!("{}/", folder.display());
+                ensure!(!text.contains(&folder), "{} names the builder's folder {folder}", file.display());
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BuilderPaths;
+    use crate::process;
+    use std::fs;
+    use std::process::Command;
+
+    #[test]
+    fn the_flags_remove_what_the_check_finds() {
+        let sources = std::env::temp_dir().join(format!("cluster-topk-paths-{}", std::process::id()));
+        let wheel = sources.join("wheel");
+        fs::create_dir_all(&wheel).unwrap();
+        fs::write(sources.join("lib.rs"), "#[unsafe(no_mangle)] pub fn fail() { panic!() }").unwrap();
+        let paths = BuilderPaths(vec![("/nowhere".into(), "other"), (sources.clone(), "sources")]);
+        let is_clean = |flags: &[&str]| {
+            let mut rustc = Command::new("rustc");
+            rustc.args(["--crate-type=lib", "--emit=obj"]).args(flags).arg(sources.join("lib.rs"));
+            process::run(rustc.arg("--out-dir").arg(&wheel)).unwrap();
+            paths.check(&wheel).is_ok()
+        };
+        let found = [is_clean(&[]), is_clean(&Vec::from_iter(paths.rustflags().split('\x1f')))];
+        fs::remove_dir_all(&sources).unwrap();
+        assert_eq!(found, [false, true]);
+    }
+}
