@@ -237,7 +237,7 @@ def test_an_old_torch_works_or_is_named():
     program = """
 import cluster_topk, torch
 torch.__version__ = "2.4.1"
-torch._C._increment_version = lambda one, several=torch._C._increment_version: several([one])
+torch.autograd.graph.increment_version = lambda one, several=torch._C._increment_version: several([one])
 x = torch.tensor([1.0, 3, 2])
 print(cluster_topk.topk(x, 1, out=cluster_topk.topk(-x, 1)).indices.item())
 cluster_topk.topk(x.requires_grad_(), 1)
