@@ -121,7 +121,8 @@ class Accumulator:
             state = {name: value for name, value in vars(self).items() if name != "_lock"}
             # The caller reads the state later, when another `add` may be overwriting these arrays.
             if self.best is not None:
-                state["best"] = Merged(*map(_copied, self.best))
+                state["best"] = best = Merged(*map(_copied, self.best))
+                remember(best.values, self._largest, self._by_magnitude, self._arguments["nans"])
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:

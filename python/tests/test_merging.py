@@ -172,6 +172,15 @@ def test_a_used_accumulator_can_be_copied(kind):
 
 
 @pytest.mark.only("numpy", "torch")
+def test_a_copy_is_known_to_hold_the_smallest(kind):
+    accumulator = Accumulator(2, largest=False)
+    accumulator.add(kind.put(np.arange(5.0)))
+    copied = copy.copy(accumulator)
+    with pytest.raises(ValueError, match="largest=False"):
+        merge([copied.best], 1)
+
+
+@pytest.mark.only("numpy", "torch")
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
 def test_a_copy_has_the_state_between_two_calls(kind, duplicate):
     # A key is its own column, so each chunk replaces all items, and values equal ids.

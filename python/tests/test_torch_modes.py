@@ -578,7 +578,7 @@ def peak_bytes(kind, call):
     return max(accumulate(event.nbytes() for event in sorted(changes, key=lambda event: event.start_ns())))
 
 
-# For logits of the shape (2, 8, 1000).
+# For logits of the shape (2, 8, 1000). `merge` has no gradient.
 OF_A_VIEW = {
     "topk": lambda x: topk(x[..., :990], 4).values,
     "topk of the last position": lambda x: topk(x[:, -1], 4).values,
@@ -599,7 +599,10 @@ def test_a_gradient_takes_no_copy_of_a_view(kind, name):
     call, x = OF_A_VIEW[name], distinct(kind, 2, 8, 1000)
     leaf = x.clone().requires_grad_()
     assert_close(call(leaf), call(x))
-    added = peak_bytes(kind, lambda: call(leaf)) - peak_bytes(kind, lambda: call(x))
+    without = peak_bytes(kind, lambda: call(x))
+    if name in ("topk", "select", "sample"):
+        assert without < x.nbytes / 2
+    added = peak_bytes(kind, lambda: call(leaf)) - without
     # These keep a boolean for each logit. All keep a few small arrays, each of at least 512 bytes on a GPU.
     booleans = x.numel() if name in ("sparsify", "filter_logits") else 0
     assert added < booleans + (16_000 if name == "route" else 7000)
@@ -625,6 +628,14 @@ def test_a_view_may_be_written_before_the_backward_pass(kind):
         return torch.autograd.grad(values.square().sum(), x)
 
     assert_close(found(topk), found(torch.topk))
+
+
+def test_the_indices_of_a_view_may_be_written_before_the_backward_pass(kind):
+    x = distinct(kind, 2, 3, 6).requires_grad_()
+    values, indices = topk(x[..., :5], 2)
+    indices += 100
+    expected = torch.topk(x[..., :5], 2).values
+    assert_close(*(torch.autograd.grad(each.square().sum(), x) for each in (values, expected)))
 
 
 def compiled_as_eager(call, *arguments, backend="aot_eager"):

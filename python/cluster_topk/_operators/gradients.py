@@ -102,7 +102,8 @@ def _from_strided(rows: Tensor, places: Tensor) -> Tensor:
     for dim, count in enumerate(rows.shape[:-1]):
         later_dims = [1] * (rows.dim() - 1 - dim)
         row_indices.append(torch.arange(count, device=rows.device).view(count, *later_dims))
-    return rows[(*row_indices, places)]
+    # Autograd keeps the places, and the caller may write its indices before the backward pass.
+    return rows[(*row_indices, places.clone())]
 
 
 def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
