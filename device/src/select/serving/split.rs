@@ -89,7 +89,7 @@ pub(super) unsafe fn slab(params: &ServingParams) -> Global<u32> {
 /// all, which are also its counter [`Memory::KEPT`]. They are more than the slab holds if any are missing.
 ///
 /// `kept` counts this block's, `put` copies one from its slot to a place in the slab, and `clear` clears the
-/// counts: the counters by the first thread.
+/// counts: the counters by the first warp.
 ///
 /// # Safety
 ///
@@ -119,6 +119,7 @@ pub(super) unsafe fn hand_over<const THREADS: u32>(
     }
     block::sync();
     clear();
+    warp::sync(warp::ALL);
     if thread_index() == 0 {
         let report = reported * CANDIDATE + 1;
         fence::device();
