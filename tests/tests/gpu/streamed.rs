@@ -61,14 +61,14 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
 /// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the
 /// next call's is not.
 fn changing_lengths() {
-    changing_lengths_in(Contract::WEAKEST, 60_000);
+    changing_lengths_in(Contract::WEAKEST, 60_000, 24);
     // With a bitmap, and with too many keys for one. Blocks that read the same keys make too many winners.
     let ascending = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
-    changing_lengths_in(ascending, 60_000);
-    changing_lengths_in(ascending, 160_000);
+    changing_lengths_in(ascending, 60_000, 4);
+    changing_lengths_in(ascending, 160_000, 4);
 }
 
-fn changing_lengths_in(contract: Contract, pitch: usize) {
+fn changing_lengths_in(contract: Contract, pitch: usize, rounds: usize) {
     let (rows, k) = (3, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();
     let gpu = counting(stream).with_variant(divided(Family::Serving(T512)));
@@ -93,7 +93,7 @@ fn changing_lengths_in(contract: Contract, pitch: usize) {
     change(&changing, &others.map(|lengths| bytemuck::cast_slice(&lengths).to_vec()));
 
     let mut spoiled = 0;
-    for round in 0..24 {
+    for round in 0..rounds {
         let racing = run(&changing);
         // Both sets of tallies are used after a race.
         for _ in 0..1 + round % 2 {

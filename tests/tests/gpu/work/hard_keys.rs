@@ -49,7 +49,11 @@ pub(super) fn no_keys_are_slow() {
             ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
             ("coarse scores", &mut |_, z| half::bf16::from_f32(z + 40.0).to_f32()),
         ];
-        let normal = call.of_normal_keys(stream);
+        // Some keys leave a long row to the general path, so that one sets the measure.
+        let mut normal = call.of_normal_keys(stream);
+        if normal.stages.contains("long") {
+            normal = general(call).of_normal_keys(stream);
+        }
         for (nth, (name, key)) in all.into_iter().enumerate() {
             let (work, most) = (
                 call.work(stream, key),
