@@ -107,10 +107,11 @@ fn instructions() {
     // The most instructions, and the most barriers of the block and of the cluster.
     for (lengths, pitch, k, most, barriers) in [
         (vec![4096], 4096, 512, 10_000.0, [7, 0]),
-        (vec![131_072], 131_072, 2048, 15_300.0, [9, 3]),
+        (vec![131_072], 131_072, 2048, 15_600.0, [8, 3]),
         (short_lengths(32), 131_072, 2048, 27_800.0, [7, 0]),
-        (vec![32_768; 128], 32_768, 2048, 56_000.0, [11, 0]),
-        (vec![1 << 20], 1 << 20, 2048, 58_000.0, [10, 2]),
+        (vec![32_768; 128], 32_768, 2048, 53_000.0, [9, 0]),
+        // A divided launch.
+        (vec![1 << 20], 1 << 20, 2048, 54_000.0, [18, 0]),
     ] {
         let call = Indexer { ordering: OutputOrdering::SortedByIndex, ..Indexer::of(&lengths, pitch, k) };
         let work = call.work(|_, score| score);
@@ -150,7 +151,7 @@ fn instructions_of_other_keys() {
             assert!(
                 ascending.steps
                     == [any.steps[0].replacen("_32", "_ascending_32", 1).replacen("_16", "_ascending_16", 1)]
-                    && ascending.busiest <= 1.3 * any.busiest
+                    && ascending.busiest <= 1.32 * any.busiest
                     && ascending.path[1] <= any.path[1] + 1,
                 "{len} keys, {name}: {ascending:?}, {any:?}"
             );

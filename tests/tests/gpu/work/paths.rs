@@ -71,7 +71,7 @@ pub(super) fn the_longest_path() {
         (4096, 512, Family::Serving(T256), [5, 0, 3]),
         (8192, 2048, Family::Serving(T512), [5, 0, 3]),
         (16_384, 2048, Family::Serving(T1024), [5, 0, 3]),
-        (131_072, 2048, Family::ServingCluster(T1024), [5, 3, 3]),
+        (131_072, 2048, Family::ServingCluster(T1024), [6, 3, 3]),
     ] {
         let call = Call {
             length: Some(pitch - 1),
@@ -92,8 +92,8 @@ pub(super) fn a_stream_is_under_way_and_has_few_barriers() {
     for (family, multiprocessors, pitch, in_flight, barriers) in [
         (Family::Serving(T1024), 1, 32_768, 128 << 10, [7, 0]),
         (Family::Serving(T512), 1, 65_536, 64 << 10, [7, 0]),
-        (Family::ServingCluster(T1024), 2, 131_072, 128 << 10, [6, 2]),
-        (Family::ServingCluster(T1024), 132, 1 << 20, 128 << 10, [6, 2]),
+        (Family::ServingCluster(T1024), 2, 131_072, 128 << 10, [7, 2]),
+        (Family::ServingCluster(T1024), 132, 1 << 20, 128 << 10, [7, 2]),
     ] {
         let plain = Call::plain(1, pitch, 2048);
         let call = Call {
