@@ -42,10 +42,10 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
         (1, 1 << 20, 1, 50_000.0, 8),
         (64, 131_072, 12, 55_000.0, 8),
         // These 21 long rows get six blocks each.
-        (256, 262_144, 12, 55_000.0, 8),
+        (256, 262_144, 12, 55_000.0, 13),
         // These 26, as many as `gpu-bench --lengths mixed` has, get five. A warp then reads seven turns of
-        // f32 keys, two at a time.
-        (256, 262_144, 10, 55_000.0, 9),
+        // f32 keys.
+        (256, 262_144, 10, 55_000.0, 14),
     ] {
         let is_long = |row: usize| row % period == 5 % period;
         let length =
@@ -54,7 +54,7 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
         let work = Indexer { nans, ..Indexer::of(lengths, pitch, K) }.work(|_, score| key_of(score));
         assert!(work.steps.len() == 1 && work.busiest <= most, "{rows} x {pitch}: {work:?}");
         let [block_barriers, cluster_barriers, loads] = work.path;
-        assert!(block_barriers + cluster_barriers <= 12 && loads <= most_loads, "{rows} x {pitch}: {work:?}");
+        assert!(block_barriers + cluster_barriers <= 13 && loads <= most_loads, "{rows} x {pitch}: {work:?}");
     }
 }
 
