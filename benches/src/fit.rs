@@ -196,7 +196,8 @@ impl Case {
     /// wrong by a fifth.
     fn loss_with_lengths(&self, costs: CostModel) -> f64 {
         let Some((preferred, _)) = self.preferred(costs) else { return 0.0 };
-        let fastest = self.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
+        let fastest =
+            self.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap_or(f64::INFINITY);
         let loss = |(variant, ratio): (Variant, f64)| {
             let time =
                 self.measured.iter().find(|(one, _)| *one == variant).map_or(fastest, |(_, time)| *time);

@@ -100,7 +100,7 @@ fn a_plain_call_takes_the_path_for_long_rows_only_if_that_is_faster() {
         let demand = Demand { has_usual_rows: true, ..case.demand };
         let choice = Planner::H200.choose(&demand, BackendOverride::Automatic, u64::MAX).unwrap();
         if choice.launch.serving.is_some_and(|plan| plan.readers > 0) {
-            let fastest = case.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
+            let fastest = case.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap();
             assert!(choice.time as f64 / 1000.0 <= 1.06 * fastest, "{choice:?}: {case:?}");
             taken += 1;
         }

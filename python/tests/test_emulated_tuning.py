@@ -149,7 +149,7 @@ def test_an_indexer_has_entries_for_the_calls_of_servers(kind, file):
         {"lengths": nines[:1], "next_n": 2},
         {"starts": ones, "ends": nines},
         {"lengths": nines, **pages},
-        {"lengths": nines, "raw_indices": True, "indices": True, **pages},
+        {"lengths": nines, "raw_indices": True, "indices": True, "index_dtype": "int32", **pages},
         {"lengths": nines, "starts": ones, "index_offsets": ones},
     ):
         assert FOLLOWED in planned(x, K, sorted=False, **{"values": False, "indices": out, **options})

@@ -5,7 +5,7 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-# The forms of an indexer's call. In any order, calls of two forms share no class.
+# The forms of an indexer's call.
 FORMS = {
     "plain": "lengths alone",
     "paged": "with a page table or index offsets",
@@ -14,6 +14,8 @@ FORMS = {
     "ends": "rows with starts and ends",
     "unaligned": "plain, with rows that are not whole vectors of 16 bytes",
 }
+# Starts do not change the class of a call. In any order, calls of other forms share no class.
+_SAME_CLASSES = {"starts": "paged", "ends": "raw"}
 # Both servers pad their rows.
 SERVERS_FORMS = [form for form in FORMS if form != "unaligned"]
 PAGE_SIZE = 64
@@ -87,7 +89,7 @@ def of_indexer(k: int, context: int, forms: Sequence[str], batches: Sequence[int
         case = Case(rows, length, k, form, longest=min(length, context), is_of_graph=is_of_graph)
         is_asked_for = batches is not None and length <= context + PAGE_SIZE
         if form in forms and (is_asked_for or _is_made_by_a_server(case)):
-            first_of_class.setdefault((form, (rows - 1).bit_length(), length_class), case)
+            first_of_class.setdefault((_SAME_CLASSES.get(form, form), (rows - 1).bit_length(), length_class), case)
     return list(first_of_class.values())
 
 

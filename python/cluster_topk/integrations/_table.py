@@ -53,10 +53,13 @@ def _command_for(status: _native.Status, dtype: str, order: str, rows: int, boun
     """The command that tunes the class of an indexer's call."""
     is_usual = status.path == "usual"
     if "in_kernel" in status.options:
-        form = "raw" if is_usual else "ends"
+        form = "raw"
     elif "mapped_indices" in status.options:
-        form = "paged" if is_usual else "starts"
+        form = "paged"
     else:
         form = "plain" if is_usual else "unaligned"
+    if not is_usual and form != "unaligned":
+        # No server is known to make such calls, so the command has no form for them.
+        return "make the call within `with cluster_topk.tuning(path):`"
     call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --order {order} --dtype {dtype} --exact"
     return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(_native.table_path() or ''))} {call}"

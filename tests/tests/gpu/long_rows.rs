@@ -33,7 +33,7 @@ pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
         // Many ties in the splitter.
         1 => (normal * 2.0).round(),
         // An outlier in every sample, which crowds the splitter with different keys.
-        2 if index % 150 == 0 && index / 150 < k / 2 => 60.0,
+        2 if index.is_multiple_of(150) && index / 150 < k / 2 => 60.0,
         // All candidates in one block, and too many of them.
         3 => index as f32 / row as f32,
         // Runs of good keys, of which a sample has too many or too few.

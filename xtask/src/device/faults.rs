@@ -43,8 +43,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// outside of the loops over keys, but for those that go over all keys again when a sample was misleading. So
 /// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
 /// spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The
-/// kernels with options spill where they rewrite keys, too. The serving kernels spill only on sm_120, without
-/// clusters, and outside the loops over keys. Look again before raising a limit.
+/// kernels with options spill where they rewrite keys, too. The serving kernels spill a few words on sm_120,
+/// and their ascending clusters two on sm_90. Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),

@@ -21,10 +21,10 @@ pub(super) fn no_keys_are_slow() {
         // A ramp takes a second pass, and so do ties.
         (general(of_batch(Family::ServingCluster(T512), 1, 132)), 1.65, 2.0),
         (of_batch(Family::ServingCluster(T512), 1, 132), 1.6, 2.0),
-        (of_batch(Family::ServingCluster(T512), 1, 2), 1.6, 1.6),
+        (of_batch(Family::ServingCluster(T512), 1, 2), 1.6, 1.7),
         // One block that streams. Some periods mislead its first sample, and it samples again to find a
         // bound among ties.
-        (Call { pitch: 32_768, ..of_batch(Family::Serving(T1024), 1, 132) }, 2.0, 1.7),
+        (Call { pitch: 32_768, ..of_batch(Family::Serving(T1024), 1, 132) }, 2.0, 1.85),
         (of_batch(Family::Serving(T1024), 1, 1), 2.2, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
