@@ -122,7 +122,7 @@ class Accumulator:
             # The caller reads the state later, when another `add` may be overwriting these arrays.
             if self.best is not None:
                 state["best"] = best = Merged(*map(_copied, self.best))
-                remember(best.values, self._largest, self._by_magnitude, self._arguments["nans"])
+                remember(best.values, self._largest, self._by_magnitude, str(self._arguments["nans"]))
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:

@@ -77,6 +77,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("serving_32", "sm_120", 64),
     ("serving_ascending_16", "sm_120", 16),
     ("serving_ascending_32", "sm_120", 32),
+    ("serving_cluster_", "sm_120", 64),
     ("serving_cluster_ascending_", "sm_90", 12),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
