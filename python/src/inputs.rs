@@ -75,6 +75,11 @@ impl Table {
         Self { elements: self.elements.endless(), row_map: self.row_map.map(Buffer::endless), ..self }
     }
 
+    /// An endless table with at least so many `elements` in a row.
+    pub(crate) fn widened(self, elements: usize) -> Self {
+        Self { pitch: self.pitch.map(|pitch| pitch.max(elements)), ..self }
+    }
+
     /// # Safety
     ///
     /// The buffers are as [`Addressed::read`] requires.

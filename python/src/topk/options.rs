@@ -79,8 +79,8 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// The same for rows of any number and length. See [`Buffer::endless`].
-    pub(super) fn endless(&self) -> Self {
+    /// The same for any number of rows, up to the `longest_row`. See [`Buffer::endless`].
+    pub(super) fn endless(&self, longest_row: usize) -> Self {
         let of_offsets = |offsets| {
             if let IndexOffsets::Rows(each) = offsets { IndexOffsets::Rows(each.endless()) } else { offsets }
         };
@@ -94,7 +94,7 @@ impl Tables {
             ks: self.ks.map(Buffer::endless),
             mask: self.mask.map(Table::endless),
             index_offsets: self.index_offsets.map(of_offsets),
-            pages: self.pages.map(|(table, size)| (table.endless(), size)),
+            pages: self.pages.map(|(table, size)| (table.endless().widened(longest_row), size)),
             ..*self
         }
     }

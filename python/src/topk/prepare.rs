@@ -38,13 +38,14 @@ pub(super) struct Preparation {
 
 impl Preparation {
     pub(super) fn of(call: &Selection<'_>, shapes: Vec<[usize; 2]>) -> Self {
+        let longest = shapes.iter().map(|&[_, length]| length).max().unwrap_or(0);
         Self {
             direction: call.direction,
             contract: call.contract,
             nans: call.nans,
             keys: call.keys.endless(),
             k: call.k,
-            tables: call.tables.endless(),
+            tables: call.tables.endless(longest),
             fill: call.fill,
             outputs: call.outputs.endless(),
             pitch: call.pitch,
@@ -60,12 +61,12 @@ impl Preparation {
     }
 
     fn load(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<()> {
-        let selection = |&[count, length]: &[usize; 2]| Selection {
+        let selection = |[count, length]: [usize; 2], pitch| Selection {
             direction: self.direction,
             contract: self.contract,
             nans: self.nans,
             keys: self.keys,
-            rows: Rows::Pitched { count, length, pitch: length, stride: 1 },
+            rows: Rows::Pitched { count, length, pitch, stride: 1 },
             ragged: None,
             k: self.k,
             tables: &self.tables,
@@ -73,8 +74,13 @@ impl Preparation {
             outputs: &self.outputs,
             pitch: self.pitch,
         };
-        py.detach(|| self.shapes.iter().try_for_each(|shape| run::load_kernels(gpu, &selection(shape))))
-            .map_err(raised)
+        let load = |&shape: &[usize; 2]| {
+            // The planner chooses otherwise for rows that are not aligned, since no usual path takes them.
+            let aligned = shape[1].next_multiple_of(16);
+            run::load_kernels(gpu, &selection(shape, aligned))?;
+            run::load_kernels(gpu, &selection(shape, aligned + 1))
+        };
+        py.detach(|| self.shapes.iter().try_for_each(load)).map_err(raised)
     }
 }
 
