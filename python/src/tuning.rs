@@ -200,8 +200,7 @@ impl Report {
 
     /// Whether a variant cannot win because it could not be timed at an end of the class.
     fn has_untimed_end(&self) -> bool {
-        let mut objections = self.0.trials().iter().filter_map(|trial| trial.objection.as_deref());
-        objections.any(|objection| objection.starts_with("not timed"))
+        self.0.has_untimed_end()
     }
 
     fn ran_out_of_time(&self) -> bool {

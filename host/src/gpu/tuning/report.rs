@@ -16,6 +16,7 @@ pub struct Report {
     pub(super) trials: Vec<Trial>,
     /// The names of the variants that the time limit has kept out, and that have lost on no input.
     pub(super) untried: Vec<String>,
+    pub(super) has_untimed_end: bool,
 }
 
 /// One launch of a [`Report`].
@@ -96,6 +97,13 @@ impl Report {
         self.trials.iter().filter(|trial| self.is_contender(trial))
     }
 
+    /// Whether a launch cannot win because it could not be timed at an end of the class.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_untimed_end(&self) -> bool {
+        self.has_untimed_end
+    }
+
     pub(super) fn is_contender(&self, trial: &Trial) -> bool {
         trial.rounds().is_some() && self.objection_to(trial).is_none()
     }
@@ -131,7 +139,8 @@ impl Report {
             ran_out_of_time && trial.outcome == Outcome::NotReached && trial.objection.is_none()
         };
         let untried = trials.iter().filter(is_untried).map(|trial| trial.name.clone()).collect();
-        Some(Self { scope: self.scope.clone(), trials, untried })
+        let has_untimed_end = self.has_untimed_end || other.has_untimed_end;
+        Some(Self { scope: self.scope.clone(), trials, untried, has_untimed_end })
     }
 
     fn named(&self, name: &str) -> Option<&Trial> {
@@ -214,7 +223,12 @@ mod tests {
             outcome: if time.is_nan() { Outcome::Wrong } else { Outcome::Timed([time; 2]) },
             objection: None,
         };
-        Report { scope: None, trials: times.iter().map(trial).collect(), untried: Vec::new() }
+        Report {
+            scope: None,
+            trials: times.iter().map(trial).collect(),
+            untried: Vec::new(),
+            has_untimed_end: false,
+        }
     }
 
     #[test]

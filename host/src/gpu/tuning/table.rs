@@ -92,7 +92,7 @@ mod tests {
         let trial =
             |name: &str, outcome| Trial { name: name.into(), estimate: 0.0, outcome, objection: None };
         let trials = vec![trial("planned", Outcome::Timed([10.0; 2])), trial("rival", of_rival)];
-        Report { scope: Some(scope), trials, untried }
+        Report { scope: Some(scope), trials, untried, has_untimed_end: false }
     }
 
     #[test]

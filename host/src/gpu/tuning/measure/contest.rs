@@ -38,7 +38,7 @@ impl Contest<'_> {
         let (trials, sample) = unsafe { self.trials() }?;
         let unreached = trials.iter().filter(|trial| trial.outcome == Outcome::NotReached);
         let untried = unreached.map(|trial| trial.name.clone()).collect();
-        let mut report = Report { scope: self.scope(), trials, untried };
+        let mut report = Report { scope: self.scope(), trials, untried, has_untimed_end: false };
         ends::object_to_losers(self, &sample, &mut report)?;
 
         let winner = report.winner();

@@ -9,6 +9,14 @@ use crate::error::Error;
 use crate::gpu::tuning::{Class, Report, Size, Trial, loses};
 use cluster_topk_abi::plan::Variant;
 
+/// Why a variant cannot win.
+#[derive(Clone)]
+enum Objection {
+    Slower,
+    /// For this cause.
+    Untimed(String),
+}
+
 /// Gives an objection to each contender that loses at an end, or cannot be timed there. The trials of the
 /// report are those of the contest's entrants.
 pub(super) fn object_to_losers(
@@ -29,10 +37,14 @@ pub(super) fn object_to_losers(
         let variants = Vec::from_iter(contenders.iter().map(|&nth| contest.entrants[nth].variant));
         let objections = match objections_at(contest, sample, end, &variants) {
             Ok(objections) => objections,
-            Err(error) => vec![Some(untimed(error, end)?); variants.len()],
+            Err(error) => vec![Some(untimed(error)?); variants.len()],
         };
         for (nth, objection) in contenders.into_iter().zip(objections) {
-            report.trials[nth].objection = objection;
+            report.has_untimed_end |= matches!(objection, Some(Objection::Untimed(_)));
+            report.trials[nth].objection = objection.map(|objection| match objection {
+                Objection::Slower => format!("slower at {end}"),
+                Objection::Untimed(cause) => format!("not timed at {end}: {cause}"),
+            });
         }
     }
     Ok(())
@@ -44,7 +56,7 @@ fn objections_at(
     sample: &Sample,
     end: Size,
     variants: &[Variant],
-) -> Result<Vec<Option<String>>, Error> {
+) -> Result<Vec<Option<Objection>>, Error> {
     let &Contest { gpu, spec, .. } = contest;
     let probe = Probe::of(contest.planned, sample, end, &gpu.stream)?;
     // With any workspace: other callers of the class may have more than this one.
@@ -64,17 +76,17 @@ fn objections_at(
             return Ok(None);
         }
         match time(variant) {
-            Ok(microseconds) => Ok(loses(microseconds, to_match).then(|| format!("slower at {end}"))),
-            Err(error) => untimed(error, end).map(Some),
+            Ok(microseconds) => Ok(loses(microseconds, to_match).then_some(Objection::Slower)),
+            Err(error) => untimed(error).map(Some),
         }
     };
     variants.iter().map(objection).collect()
 }
 
 /// The caller's own call does not fail because one of another size does, unless the driver has failed.
-fn untimed(error: Error, end: Size) -> Result<String, Error> {
+fn untimed(error: Error) -> Result<Objection, Error> {
     if matches!(error, Error::Driver { .. }) && !error.is_out_of_memory() {
         return Err(error);
     }
-    Ok(format!("not timed at {end}: {error}"))
+    Ok(Objection::Untimed(error.to_string()))
 }

@@ -87,7 +87,12 @@ impl Gpu {
         let mut planned = self.plan_call(&call, spec)?;
         if planned.shape.output_elements == 0 {
             self.run(call, spec)?;
-            return Ok(Report { scope: None, trials: Vec::new(), untried: Vec::new() });
+            return Ok(Report {
+                scope: None,
+                trials: Vec::new(),
+                untried: Vec::new(),
+                has_untimed_end: false,
+            });
         }
         self.make_current()?;
         // The tuner has its own workspace. The caller's only says how large it may be.
