@@ -31,10 +31,10 @@ impl DeviceCall {
         let are_rows =
             matches!(self.segments, SegmentsForm::Rows { .. }) && (self.is_known() || is_padded(self, shape));
         let per_vector = 16 / u64::from(self.key_type.width().bytes());
-        let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
+        let end = last_row(shape).saturating_add(shape.max_size.next_multiple_of(per_vector));
         are_rows
             && (shape.num_segments <= 1 || shape.row_pitch.is_multiple_of(per_vector))
-            && last_row.saturating_add(shape.max_size.next_multiple_of(per_vector)) <= shape.readable_elements
+            && end <= shape.readable_elements
     }
 
     /// Whether the rows have starts and lengths of 32 bits, and one `k`.
@@ -44,11 +44,10 @@ impl DeviceCall {
         else {
             return false;
         };
-        let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
         self.indexer.starts.is_some_and(|starts| starts.scalar.bytes() == 4)
             && sizes.scalar.bytes() == 4
             && matches!(self.k.source, NumberSource::Immediate(_))
-            && last_row <= shape.readable_elements
+            && last_row(shape) <= shape.readable_elements
     }
 
     /// Whether there is an offset of at least 32 bits, or a page table of 32 bits whose rows are as long as
@@ -78,4 +77,9 @@ impl DeviceCall {
             && pitch <= u32::MAX.into()
             && pitch.saturating_mul(table.page_size as u64) >= shape.max_size
     }
+}
+
+/// The element at which the last row begins.
+const fn last_row(shape: &DeviceShape) -> u64 {
+    shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1))
 }

@@ -20,19 +20,30 @@ pub(super) struct Estimate<'a> {
     pub(super) limits: &'a DeviceLimits,
 }
 
-impl Estimate<'_> {
+/// What a launch takes.
+pub(super) struct Times {
     /// If all rows are as long as they may be.
-    pub(super) fn with_full_rows(&self) -> u64 {
-        self.launching().saturating_add(self.full_rows().time())
-    }
-
-    /// Whether full rows take the usual path for long rows.
-    pub(super) fn has_long_usual_rows(&self) -> bool {
-        self.full_rows().path == Path::Long
-    }
-
+    pub(super) with_full_rows: u64,
     /// If most rows are short.
-    pub(super) fn with_mixed_lengths(&self) -> u64 {
+    pub(super) with_mixed_lengths: u64,
+    /// Whether full rows take the usual path for long rows.
+    pub(super) has_long_usual_rows: bool,
+}
+
+impl Estimate<'_> {
+    pub(super) fn times(&self) -> Times {
+        let full = Rows::of(self, self.rows(), self.demand.usual_len());
+        let dividing = if self.is_divided() { self.limits.costs.serving.division } else { 0 };
+        let launching = full.costs.launch + dividing;
+        Times {
+            with_full_rows: launching.saturating_add(full.time()),
+            with_mixed_lengths: launching.saturating_add(self.time_of_mixed_lengths()),
+            has_long_usual_rows: full.path == Path::Long,
+        }
+    }
+
+    /// Without the launch.
+    fn time_of_mixed_lengths(&self) -> u64 {
         let rows = self.rows();
         let long = Rows::of(self, rows.div_ceil(ROWS_FOR_FULL_ONE), self.demand.usual_len()).time();
         let short_len = (SHORT_KEYS_OF_ITEM * self.demand.items()).max(SHORT_LEN);
@@ -41,16 +52,7 @@ impl Estimate<'_> {
         let both = long.max(short).saturating_add(long.min(short) / 4);
         // A few rows often have no long one.
         let added_by_long = (both - short) / ROWS_FOR_FULL_ONE * rows.min(ROWS_FOR_FULL_ONE);
-        self.launching().saturating_add(short).saturating_add(added_by_long)
-    }
-
-    fn launching(&self) -> u64 {
-        let dividing = if self.is_divided() { self.limits.costs.serving.division } else { 0 };
-        self.full_rows().costs.launch + dividing
-    }
-
-    fn full_rows(&self) -> Rows<'_> {
-        Rows::of(self, self.rows(), self.demand.usual_len())
+        short.saturating_add(added_by_long)
     }
 
     fn rows(&self) -> u64 {

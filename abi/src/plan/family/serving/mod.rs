@@ -79,14 +79,14 @@ pub(super) fn launch(
 
     let kernel = kernel(demand, size, width);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let estimate = Estimate { shape, plan: &plan, demand, limits };
-    let mut time = estimate.with_full_rows();
-    if demand.is_known && !demand.has_options && estimate.has_long_usual_rows() {
+    let times = Estimate { shape, plan: &plan, demand, limits }.times();
+    let mut time = times.with_full_rows;
+    if demand.is_known && !demand.has_options && times.has_long_usual_rows {
         time = percent_of(time, GUESSED.long_plain_rows_percent);
     }
     let mut launch = Launch {
         serving: Some(plan),
-        mixed_time: estimate.with_mixed_lengths(),
+        mixed_time: times.with_mixed_lengths,
         has_sound_estimate: has_sound_estimate(variant, size, &plan, planner, demand),
         ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     };
