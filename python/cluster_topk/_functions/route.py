@@ -31,7 +31,8 @@ def route(
     """Routes the tokens of a mixture-of-experts model: selects the best groups of experts, and the best `k` in those.
 
     Returns the experts as int32, and their weights as float32. A weight is the expert's score without the bias. With
-    torch the weights have a gradient for the logits. A bool in place of a number is treated as by `sample`.
+    torch the weights have a gradient for the logits; that of a softmax over all experts takes a copy of them. A bool in
+    place of a number is treated as by `sample`.
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts.

@@ -39,7 +39,7 @@ def sparsify(
 
     Args:
         dim: The dimension to select along. With None the whole array is one row.
-        axis: Another name of `dim`.
+        axis: Another name of `dim`; give only one.
         flags: Returns booleans instead, which are true for the elements that are kept.
         out: The array to write to. It may be `x`.
     """

@@ -93,7 +93,7 @@ def topk(
             slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
             computed elsewhere and copied into the slices.
         input: Another name of `x`.
-        axis: Another name of `dim`. Unlike in NumPy, None does not flatten `x`.
+        axis: Another name of `dim`; give only one. Unlike in NumPy, None does not flatten `x`.
         lengths: Integers of shape `rows`: only so many elements at the front of each row count. A length above its
             bound is a ValueError on the CPU. A GPU clamps it, since a check would wait for the stream.
         starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a

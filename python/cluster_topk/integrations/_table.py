@@ -46,7 +46,7 @@ def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> No
     if status.is_followed:
         _log.inform(f"{line}, but the tuner ran out of time. To go on: {command}")
     else:
-        _log.warn(f"{line}. To tune it: {command}{' --again' if status.is_finished else ''}")
+        _log.warn(f"{line}. To tune it: {command}")
 
 
 def _command_for(status: _native.Status, dtype: str, order: str, rows: int, bound: int, k: int) -> str:
@@ -62,4 +62,6 @@ def _command_for(status: _native.Status, dtype: str, order: str, rows: int, boun
         # No server is known to make such calls, so the command has no form for them.
         return "make the call within `with cluster_topk.tuning(path):`"
     call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --order {order} --dtype {dtype} --exact"
+    if status.is_finished:
+        call += " --again"
     return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(_native.table_path() or ''))} {call}"

@@ -1,7 +1,7 @@
 //! The shared memory of a block, and what the kernel is told about it.
 //!
-//! Most of it is *slots*. A block either *holds* its share of a row there, or *streams* the row and keeps
-//! only the candidates that a sample leaves.
+//! Most of it is *slots*. Unless its share of a row fits its registers, a block either *holds* it there, or
+//! *streams* the row and keeps only the candidates that a sample leaves.
 
 use super::{ServingMode, resident_blocks};
 use crate::params::{Assignment, ServingPlan, Start, UsualRows};
