@@ -353,6 +353,10 @@ def test_the_first_call_compiles_what_any_capture_needs(options):
         captured = call(2 * rows, length)
         with emulated.graph():
             captured()
+    for length in (2 ** random.uniform(0, 20, 50)).astype(int).tolist():
+        captured = call(options.get("next_n", 1), length)
+        with emulated.graph():
+            captured()
     # Not every kernel has been compiled.
     x = emulated.empty((2, 100), "float64")
     with emulated.graph(), pytest.raises(RuntimeError, match="not loaded yet"):
