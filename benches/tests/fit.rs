@@ -94,7 +94,7 @@ fn the_indexer_gets_the_fastest_launch_and_an_estimate_within_a_fifth() {
 /// The other kernels were timed on these calls, and the usual path for long rows was not. Its estimate has a
 /// margin of a quarter, so it may exceed their time a little.
 #[test]
-fn a_plain_call_takes_the_path_for_long_rows_only_if_that_is_faster() {
+fn a_plain_call_takes_the_path_for_long_rows_only_if_its_estimate_matches_the_others_times() {
     let mut taken = 0;
     for case in plain_cases() {
         let demand = Demand { has_usual_rows: true, ..case.demand };

@@ -127,12 +127,14 @@ fn instructions() {
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
 fn instructions_of_other_keys() {
     let one_block = Variant::of(Family::Serving(T1024)).next();
+    // The planner divides the longest row. `instructions` has that launch, whose blocks are slow to emulate.
+    let widest_cluster = Variant::of(Family::ServingCluster(T1024)).find(|variant| variant.width == 16);
     for (len, pitch, k, forced) in [
         (4096, 4096, 512, None),
         (131_072, 131_072, 2048, None),
         (12_000, 131_072, 2048, one_block),
         (32_768, 32_768, 2048, one_block),
-        (1 << 20, 1 << 20, 2048, None),
+        (1 << 20, 1 << 20, 2048, widest_cluster),
     ] {
         let lengths = [len];
         let call = Indexer { forced, ..Indexer::of(&lengths, pitch, k) };

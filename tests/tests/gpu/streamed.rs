@@ -12,7 +12,7 @@ use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::requirement::{Contract, OutputOrdering};
 use cluster_topk_tests::check::assert_are_best;
-use cluster_topk_tests::generators::rng;
+use cluster_topk_tests::generators::{rng, some};
 use half::bf16;
 use rand::RngExt;
 
@@ -26,27 +26,41 @@ pub(crate) fn add(tests: &mut Tests) {
             tests.add_on_emulated(concat!("streamed::", $name), &settings, $test);
         };
     }
-    add!("instructions_of_f32", || instructions(|score| score, NanOrder::BySignAndPayload));
-    add!("instructions_of_bf16", || instructions(bf16::from_f32, NanOrder::BySignAndPayload));
-    add!("instructions_in_the_order_of_python", || instructions(|score| score, NanOrder::Largest));
+    add!("instructions_of_f32", || instructions(|score| score, NanOrder::BySignAndPayload, SHAPES));
+    add!("instructions_of_bf16", || instructions(bf16::from_f32, NanOrder::BySignAndPayload, some_shapes()));
+    add!("instructions_in_the_order_of_python", || instructions(
+        |score| score,
+        NanOrder::Largest,
+        some_shapes()
+    ));
     let settings = [("EMULATED_MULTIPROCESSORS", "8")];
     tests.add_on_emulated("streamed::changing_lengths_spoil_no_other_call", &settings, changing_lengths);
 }
 
+/// Rows, their pitch, one in how many is long, and the most instructions, barriers and dependent loads.
+type Limits = (usize, usize, usize, f64, u32, u32);
+
+/// The first three are a launch of blocks, one of clusters, and a divided one.
+const SHAPES: &[Limits] = &[
+    (128, 32_768, 1, 50_000.0, 7, 8),
+    (64, 131_072, 12, 55_000.0, 9, 8),
+    // These 26 long rows, as many as `gpu-bench --lengths mixed` has, get five blocks each. A warp then
+    // reads seven turns of f32 keys.
+    (256, 262_144, 10, 55_000.0, 13, 14),
+    // These 21 get six.
+    (256, 262_144, 12, 55_000.0, 13, 13),
+    (64, 131_072, 1, 55_000.0, 9, 8),
+    (1, 1 << 20, 1, 50_000.0, 13, 8),
+];
+
+/// Each kind of launch once, or with all seeds every shape.
+fn some_shapes() -> &'static [Limits] {
+    &SHAPES[..(some(SHAPES.len() as u64) as usize).max(3)]
+}
+
 /// The instructions of the busiest block, in the planner's launch. No long row is a multiple of four keys.
-fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder) {
-    // Rows, their pitch, one in how many is long, and the most instructions and dependent loads.
-    for (rows, pitch, period, most, most_loads) in [
-        (128, 32_768, 1, 50_000.0, 8),
-        (64, 131_072, 1, 55_000.0, 8),
-        (1, 1 << 20, 1, 50_000.0, 8),
-        (64, 131_072, 12, 55_000.0, 8),
-        // These 21 long rows get six blocks each.
-        (256, 262_144, 12, 55_000.0, 13),
-        // These 26, as many as `gpu-bench --lengths mixed` has, get five. A warp then reads seven turns of
-        // f32 keys.
-        (256, 262_144, 10, 55_000.0, 14),
-    ] {
+fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder, shapes: &[Limits]) {
+    for &(rows, pitch, period, most, most_barriers, most_loads) in shapes {
         let is_long = |row: usize| row % period == 5 % period;
         let length =
             |row: usize| if is_long(row) { pitch - 1 - row % 3 } else { K / 2 + row * 2731 % (7 * K / 2) };
@@ -54,7 +68,8 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
         let work = Indexer { nans, ..Indexer::of(lengths, pitch, K) }.work(|_, score| key_of(score));
         assert!(work.steps.len() == 1 && work.busiest <= most, "{rows} x {pitch}: {work:?}");
         let [block_barriers, cluster_barriers, loads] = work.path;
-        assert!(block_barriers + cluster_barriers <= 13 && loads <= most_loads, "{rows} x {pitch}: {work:?}");
+        assert!(block_barriers + cluster_barriers <= most_barriers, "{rows} x {pitch}: {work:?}");
+        assert!(loads <= most_loads, "{rows} x {pitch}: {work:?}");
     }
 }
 

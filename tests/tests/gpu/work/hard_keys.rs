@@ -49,11 +49,8 @@ pub(super) fn no_keys_are_slow() {
             ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
             ("coarse scores", &mut |_, z| half::bf16::from_f32(z + 40.0).to_f32()),
         ];
-        // Some keys leave a long row to the general path, so that one sets the measure.
-        let mut normal = call.of_normal_keys(stream);
-        if normal.stages.contains("long") {
-            normal = general(call).of_normal_keys(stream);
-        }
+        let normal = call.of_normal_keys(stream);
+        let on_general_path = normal.stages.contains("long").then(|| general(call).of_normal_keys(stream));
         for (nth, (name, key)) in all.into_iter().enumerate() {
             let (work, most) = (
                 call.work(stream, key),
@@ -63,6 +60,9 @@ pub(super) fn no_keys_are_slow() {
                     _ => 2.0,
                 },
             );
+            // Keys that leave a long row to the general path are measured by that path.
+            let has_left = work.stages.contains("general");
+            let normal = on_general_path.as_ref().filter(|_| has_left).unwrap_or(&normal);
             assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
         }
     }
