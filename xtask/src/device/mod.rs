@@ -36,7 +36,7 @@ use crate::source_hash;
 use anyhow::Result;
 use clap::Subcommand;
 pub(crate) use prebuilt::is_current;
-pub(crate) use rust_src::find as rust_src;
+pub(crate) use rust_src::{OVERRIDE as RUST_SRC_VARIABLE, find as rust_src};
 use std::path::PathBuf;
 pub(crate) use toolchain::Toolchain;
 

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Names a `library` directory of the standard library's sources.
-const OVERRIDE: &str = "CLUSTER_TOPK_RUST_SRC";
+pub(crate) const OVERRIDE: &str = "CLUSTER_TOPK_RUST_SRC";
 
 /// The `library` directory for `toolchain`: rustup's component, else what the environment names, else
 /// Debian's package.

@@ -3,7 +3,7 @@
 
 use super::files_under;
 use super::tools::Tools;
-use crate::device::Toolchain;
+use crate::device::{RUST_SRC_VARIABLE, Toolchain};
 use crate::workspace;
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -16,12 +16,15 @@ impl BuilderPaths {
     pub(super) fn find(tools: &Tools) -> Result<Self> {
         let cargo =
             std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set: run this as `cargo xtask`")?;
-        Ok(Self(vec![
+        let mut folders = vec![
             (workspace::root().to_owned(), "cluster-topk"),
             (tools.work.clone(), "work"),
             (cargo.into(), "cargo"),
             (Toolchain::named(tools.toolchain.clone())?.sysroot, "rust"),
-        ]))
+        ];
+        // The standard library of another processor may be built from these sources.
+        folders.extend(std::env::var_os(RUST_SRC_VARIABLE).map(|sources| (sources.into(), "library")));
+        Ok(Self(folders))
     }
 
     /// The value of `CARGO_ENCODED_RUSTFLAGS` that has rustc write the names.
