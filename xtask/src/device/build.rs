@@ -29,10 +29,7 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     let toolchain = Toolchain::find()?;
     let source_hash = source_hash(workspace::root())?;
     let compiler = toolchain.compiler();
-    let flags: Vec<String> = TARGETS
-        .iter()
-        .flat_map(|target| [flags(target), optimisations(target), target.features(features)].concat())
-        .collect();
+    let flags = all_flags(features);
     if let Some(manifest) = Manifest::read().filter(|_| !force)
         && manifest.source_hash == source_hash
         && manifest.compiler == compiler
@@ -57,6 +54,29 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     manifest.write()?;
     println!("{} device modules under {}", manifest.modules.len(), workspace::device_dir().display());
     Ok(manifest)
+}
+
+/// The modules of `host/prebuilt`, as if they had just been compiled. None unless these sources, this
+/// compiler and these flags have made them.
+pub(crate) fn unpack_prebuilt() -> Result<Option<Manifest>> {
+    let toolchain = Toolchain::find()?;
+    let modules = TARGETS
+        .iter()
+        .flat_map(|target| kernels_by_module(target).into_iter().map(move |of| module(target, of)));
+    let manifest = Manifest {
+        source_hash: source_hash(workspace::root())?,
+        compiler: toolchain.compiler(),
+        core_hash: hash_of(&rust_src::find(&toolchain)?, &["core/src"])?,
+        flags: all_flags(&[]),
+        modules: modules.collect(),
+    };
+    Ok(prebuilt::unpack(&manifest)?.then_some(manifest))
+}
+
+/// The compiler's flags and the crate's features, of all targets.
+fn all_flags(features: &[&str]) -> Vec<String> {
+    let of_target = |target| [flags(target), optimisations(target), target.features(features)].concat();
+    TARGETS.iter().flat_map(of_target).collect()
 }
 
 /// Does `work` for each target: for the architectures side by side, and in turn for the targets of one, which
@@ -182,13 +202,7 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
     fs::create_dir_all(&directory)?;
 
     let ptx = Ptx::parse(text)?;
-    let mut by_module: BTreeMap<&str, Vec<&Kernel>> = BTreeMap::new();
-    for kernel in KERNELS.iter().filter(|kernel| {
-        (target.cluster, target.options, target.serving, target.ascending)
-            == (kernel.needs_cluster, kernel.has_options, kernel.is_serving, kernel.is_ascending)
-    }) {
-        by_module.entry(kernel.module).or_default().push(kernel);
-    }
+    let by_module = kernels_by_module(target);
     let listed: usize = by_module.values().map(Vec::len).sum();
     let found = ptx.entries().count();
     if found != listed {
@@ -199,13 +213,28 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
     for (name, kernels) in by_module {
         let bounds: Vec<_> =
             kernels.iter().map(|kernel| (kernel.entry, ptx::launch_bounds(kernel))).collect();
-        let module = Module {
-            target: target.name.to_owned(),
-            name: name.to_owned(),
-            entries: kernels.iter().map(|kernel| kernel.entry.to_owned()).collect(),
-        };
+        let module = module(target, (name, kernels));
         fs::write(module.path(), ptx.module(&bounds)?)?;
         modules.push(module);
     }
     Ok(modules)
+}
+
+fn kernels_by_module(target: &Target) -> BTreeMap<&'static str, Vec<&'static Kernel>> {
+    let mut by_module: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for kernel in KERNELS.iter().filter(|kernel| {
+        (target.cluster, target.options, target.serving, target.ascending)
+            == (kernel.needs_cluster, kernel.has_options, kernel.is_serving, kernel.is_ascending)
+    }) {
+        by_module.entry(kernel.module).or_default().push(kernel);
+    }
+    by_module
+}
+
+fn module(target: &Target, (name, kernels): (&str, Vec<&Kernel>)) -> Module {
+    Module {
+        target: target.name.to_owned(),
+        name: name.to_owned(),
+        entries: kernels.iter().map(|kernel| kernel.entry.to_owned()).collect(),
+    }
 }

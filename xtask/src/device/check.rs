@@ -2,7 +2,9 @@
 
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_faults};
+use super::form::Form;
 use super::job::{Extent, Job};
+use super::manifest::Manifest;
 use super::ptx::Ptx;
 use super::record::{self, Record, Report};
 use super::target::TARGETS;
@@ -26,6 +28,10 @@ pub(crate) struct Check {
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
     #[arg(long)]
     reassemble: bool,
+    /// Spare the compilation if `host/prebuilt` is of these sources, and `device/assembled.csv` has each of
+    /// its modules. Only a check that has compiled a module records it.
+    #[arg(long, conflicts_with_all = ["bless", "reassemble"])]
+    trust_record: bool,
     /// Assemble and judge only the modules whose name contains one of these. The record keeps its rows of
     /// the others.
     #[arg(long, value_name = "PART", value_delimiter = ',')]
@@ -44,7 +50,8 @@ impl Check {
 
 /// Prints a table; fails with all faults found.
 pub(crate) fn check(arguments: &Check) -> Result<()> {
-    let manifest = build::compile_all(false, &[])?;
+    let recorded = if arguments.trust_record { recorded_modules()? } else { None };
+    let manifest = recorded.map_or_else(|| build::compile_all(false, &[]), Ok)?;
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
     faults.extend(text_faults("the example", &build::example()?));
     let extent = if arguments.all { Extent::All } else { Extent::Usual };
@@ -85,6 +92,21 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
         bail!("{} faults in device code:\n  {}", faults.len(), faults.join("\n  "));
     }
     Ok(())
+}
+
+/// The modules of `host/prebuilt`, if they are current and the record has the text of each.
+fn recorded_modules() -> Result<Option<Manifest>> {
+    let Some(manifest) = build::unpack_prebuilt()? else { return Ok(None) };
+    let hashes: BTreeSet<String> = record::read()?.into_keys().map(|assembly| assembly.hash).collect();
+    for module in &manifest.modules {
+        let text = Form::Plain.text(module, &fs::read_to_string(module.path())?)?;
+        if !hashes.contains(&record::hash(text.as_bytes())) {
+            println!("the record lacks {}", module.name);
+            return Ok(None);
+        }
+    }
+    println!("nothing is compiled: the record has all modules of host/prebuilt");
+    Ok(Some(manifest))
 }
 
 /// A record with a report for each job. Adds a fault for each that the file has otherwise.

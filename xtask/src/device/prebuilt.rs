@@ -120,6 +120,24 @@ pub(crate) fn write(manifest: &Manifest) -> Result<()> {
     Ok(())
 }
 
+/// Writes the modules to where a compilation would, if they were built as `manifest` says. Returns whether
+/// they were.
+pub(crate) fn unpack(manifest: &Manifest) -> Result<bool> {
+    if Statement::read() != Some(Statement::of(manifest)?) {
+        return Ok(false);
+    }
+    // A later build must not take these files for its own.
+    Manifest::remove()?;
+    let texts = stored_texts()?;
+    for module in &manifest.modules {
+        let Some(text) = texts.get(&format!("{}.zst", module.name)) else { return Ok(false) };
+        let path = module.path();
+        fs::create_dir_all(path.with_file_name(""))?;
+        fs::write(path, numbering::absolute(str::from_utf8(text)?))?;
+    }
+    Ok(true)
+}
+
 /// What is wrong with the modules there, if they are not those just compiled.
 pub(crate) fn fault(manifest: &Manifest) -> Result<Option<String>> {
     const REMEDY: &str = "`cargo xtask device build` renews the modules under host/prebuilt";
