@@ -127,8 +127,9 @@ fn instructions() {
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
 fn instructions_of_other_keys() {
     let one_block = Variant::of(Family::Serving(T1024)).next();
-    // The planner divides the longest row. `instructions` has that launch, whose blocks are slow to emulate.
+    // The planner would divide the longest row, and all the blocks of that launch are slow to emulate.
     let widest_cluster = Variant::of(Family::ServingCluster(T1024)).find(|variant| variant.width == 16);
+    assert!(one_block.is_some() && widest_cluster.is_some());
     for (len, pitch, k, forced) in [
         (4096, 4096, 512, None),
         (131_072, 131_072, 2048, None),

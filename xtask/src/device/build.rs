@@ -28,10 +28,12 @@ pub(crate) fn build(force: bool, features: &[&str]) -> Result<()> {
 pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     let toolchain = Toolchain::find()?;
     let source_hash = source_hash(workspace::root())?;
+    let builder_hash = builder_hash()?;
     let compiler = toolchain.compiler();
     let flags = all_flags(features);
     if let Some(manifest) = Manifest::read().filter(|_| !force)
         && manifest.source_hash == source_hash
+        && manifest.builder_hash == builder_hash
         && manifest.compiler == compiler
         && manifest.flags == flags
     {
@@ -50,7 +52,7 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
         modules.extend(split(target, &text)?);
     }
     let core_hash = hash_of(&library, &["core/src"])?;
-    let manifest = Manifest { source_hash, compiler, core_hash, flags, modules };
+    let manifest = Manifest { source_hash, builder_hash, compiler, core_hash, flags, modules };
     manifest.write()?;
     println!("{} device modules under {}", manifest.modules.len(), workspace::device_dir().display());
     Ok(manifest)
@@ -65,12 +67,19 @@ pub(crate) fn unpack_prebuilt() -> Result<Option<Manifest>> {
         .flat_map(|target| kernels_by_module(target).into_iter().map(move |of| module(target, of)));
     let manifest = Manifest {
         source_hash: source_hash(workspace::root())?,
+        builder_hash: builder_hash()?,
         compiler: toolchain.compiler(),
         core_hash: hash_of(&rust_src::find(&toolchain)?, &["core/src"])?,
         flags: all_flags(&[]),
         modules: modules.collect(),
     };
     Ok(prebuilt::unpack(&manifest)?.then_some(manifest))
+}
+
+/// A change of these files can change the modules, although their sources stay the same.
+fn builder_hash() -> Result<String> {
+    let files = ["build.rs", "fixed_version.rs", "ptx.rs", "target.rs", "toolchain.rs"];
+    Ok(hash_of(&workspace::root().join("xtask/src/device"), &files)?)
 }
 
 /// The compiler's flags and the crate's features, of all targets.

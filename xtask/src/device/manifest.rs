@@ -11,6 +11,8 @@ use std::path::PathBuf;
 pub(crate) struct Manifest {
     /// The hash of the sources: see `source_hash`.
     pub(crate) source_hash: String,
+    /// The hash of the code that runs the compiler and splits its output.
+    pub(crate) builder_hash: String,
     /// The compiler's release and commit.
     pub(crate) compiler: String,
     /// The hash of the sources of `core`.

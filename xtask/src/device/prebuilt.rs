@@ -24,6 +24,8 @@ struct Statement {
     abi_hash: String,
     /// The hash of the compressed modules.
     modules_hash: String,
+    /// The hash of the code that ran the compiler and split its output.
+    builder_hash: String,
     /// What built them.
     compiler: String,
     /// The hash of the sources of `core` that they were built with.
@@ -47,6 +49,7 @@ impl Statement {
             source_hash: manifest.source_hash.clone(),
             abi_hash: hash_of(&workspace::root().join("abi"), &["src"])?,
             modules_hash: hash_of(&directory(), &["modules"])?,
+            builder_hash: manifest.builder_hash.clone(),
             compiler: manifest.compiler.clone(),
             core_hash: manifest.core_hash.clone(),
             flags: manifest.flags.clone(),

@@ -23,7 +23,10 @@ impl BuilderPaths {
             (Toolchain::named(tools.toolchain.clone())?.sysroot, "rust"),
         ];
         // The standard library of another processor may be built from these sources.
-        folders.extend(std::env::var_os(RUST_SRC_VARIABLE).map(|sources| (sources.into(), "library")));
+        if let Some(sources) = std::env::var_os(RUST_SRC_VARIABLE).filter(|sources| !sources.is_empty()) {
+            // Without a slash at its end.
+            folders.push((Path::new(&sources).components().collect(), "library"));
+        }
         Ok(Self(folders))
     }
 
