@@ -70,6 +70,12 @@ impl Options {
         Self(self.0 | 1 << extra as u16)
     }
 
+    /// These, but none of `others`.
+    #[must_use]
+    pub const fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0)
+    }
+
     /// Whether `extra` is among them.
     #[must_use]
     pub const fn has(self, extra: Extra) -> bool {

@@ -15,6 +15,8 @@ pub const INDEXER: &str = "ours-index-nondet+fill";
 pub const PAGED: &str = "ours-index-nondet+pages+fill";
 /// What follows the name of one of these two if its indices are ascending.
 pub const ASCENDING: &str = "+by-index";
+/// The adapters' call in a prefill without a page table.
+pub const PREFILL: &str = "ours-index-nondet+fill+by-index+starts";
 
 /// The peers that write keys, too, by the names of [`library`].
 pub const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
@@ -94,15 +96,19 @@ impl Row {
         Name::parse(&self.name).map(|name| name.who).or_else(|| Some(self.job()?.0))
     }
 
-    /// Whether it times the job of `other`, or a call that [does all](Name::includes) that its call does.
+    /// Whether it times the job of `other`, or a call that [does all](Name::includes) that its call does,
+    /// apart from the options `waived`.
     #[must_use]
-    pub fn includes(&self, other: &Self) -> bool {
+    pub fn includes(&self, other: &Self, waived: Options) -> bool {
         if let (Some((_, job)), Some((_, other_job))) = (self.job(), other.job()) {
             return job == other_job;
         }
-        Name::parse(&self.name)
-            .zip(Name::parse(&other.name))
-            .is_some_and(|(name, other)| name.includes(other))
+        let (Some(mut name), Some(mut other)) = (Name::parse(&self.name), Name::parse(&other.name)) else {
+            return false;
+        };
+        name.options = name.options.without(waived);
+        other.options = other.options.without(waived);
+        name.includes(other)
     }
 
     /// The shape, and what is unusual about the row.
@@ -110,6 +116,15 @@ impl Row {
     pub fn label(&self) -> String {
         let name = (self.name != USUAL).then(|| self.name.trim_start_matches("ours-"));
         self.unusual().chain(name).fold(self.shape(), |label, word| label + ", " + word)
+    }
+
+    /// The shape, and in the manual's words what is unusual about the keys and the lengths, and the job.
+    #[must_use]
+    pub fn case_in_words(&self) -> String {
+        let keys = (self.distribution != "normal").then_some(self.distribution.as_str());
+        let lengths = (self.lengths != "full").then(|| self.lengths.trim_end_matches("-on-device"));
+        let job = self.job().map(|(_, job)| job);
+        [keys, lengths, job].into_iter().flatten().fold(self.shape(), |words, word| words + ", " + word)
     }
 
     /// What was measured, but for who was.

@@ -24,9 +24,6 @@ const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
 /// This helps to choose between our own launches, and says nothing about the library as it ships.
 const UNPUBLISHED: &str = "variants.csv";
-/// The indexer's calls, and where they are kept if they were timed without peers.
-const INDEXER: &str = "indexer.csv";
-const SERVING: &str = "h200-serving.csv";
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
 /// The files that the pictures in `docs/plots` are drawn from.
@@ -115,15 +112,13 @@ fn publish(unpacked: &Path, parts: &[String], results: &Path) -> Result<()> {
     }
     let replaces_all = COMPARISONS.iter().all(|name| compared.contains(name));
     for name in files(results)? {
-        let is_outdated = replaces_all || name == SERVING && compared.contains(INDEXER);
-        if is_outdated && !RECORD.contains(&&*name) {
+        if replaces_all && !RECORD.contains(&&*name) {
             fs::remove_file(results.join(name))?;
         }
     }
     for name in parts {
         let is_alone = !compared.contains(name.as_str());
-        let to =
-            results.join(if is_alone && name == INDEXER { SERVING.into() } else { format!("h200-{name}") });
+        let to = results.join(format!("h200-{name}"));
         if is_alone && to.exists() && has_peers(&to)? {
             println!("{name} has no peers, so {} stays as it is.", to.display());
         } else {
@@ -184,9 +179,8 @@ mod tests {
 
         let mut expected = BTreeSet::from(COMPARISONS.map(|name| file(&format!("h200-{name}"), old)));
         assert_eq!(after(&COMPARISONS, old), expected);
-        expected.insert(file("h200-serving.csv", alone));
         assert_eq!(after(&COMPARISONS, alone), expected);
-        expected.retain(|(name, _)| name != "h200-serving.csv" && name != "h200-indexer.csv");
+        expected.retain(|(name, _)| name != "h200-indexer.csv");
         expected.insert(file("h200-indexer.csv", new));
         assert_eq!(after(&["indexer.csv"], new), expected);
     }

@@ -1,258 +1,196 @@
-//! The text of each table of the documentation.
+//! The text of each table of the documentation. A figure comes from one part of a run, so a peer's time is
+//! always from the same minutes as ours.
 
 use super::slowdown::Slowdown;
-use super::{Line, Pair, Ratio, Summary, Table, serving};
+use super::standing::{self, KINDS, Standing, WAIVED_FOR_SERVERS};
+use super::{Line, Ratio, Summary, Table};
 use crate::options::Options;
-use crate::results::{INDEXER, INDICES, LIBRARIES, PAGED, Row, Run, SERVERS, USUAL, library, rounded};
-use std::collections::BTreeSet;
+use crate::results::{ASCENDING, INDICES, PAGED, PREFILL, Row, Run, SERVERS, USUAL, library, rounded};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The head of a column of shapes.
-const SHAPE: &str = "segments × keys, k";
+/// Segments, length and `k`.
+type Shapes = &'static [(usize, usize, usize)];
 
-/// Segments, length and `k` of the table `times`: routing, sampling, sparse attention and long segments.
-const TIMES: &[(usize, usize, usize)] = &[
-    (4096, 128, 8),
-    (65_536, 256, 8),
-    (1, 151_936, 20),
-    (256, 151_936, 20),
-    (64, 1024, 512),
-    (64, 8192, 2048),
-    (1, 131_072, 2048),
-    (64, 131_072, 2048),
-    (1, 1_048_576, 100_000),
-    (128, 1_048_576, 1024),
-    (1, 16_777_216, 1024),
-];
-
-/// Those of the table `indexer`.
-const INDEXER_TIMES: &[(usize, usize, usize)] =
-    &[(1, 4096, 512), (1, 131_072, 2048), (64, 131_072, 2048), (64, 1_048_576, 2048)];
-
-/// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all
-/// else in a mean.
-const SHORTEST: usize = 1024;
-
-/// From this length on a row counts as long. A call of shorter ones counts as few if it has at most [`FEW`]
-/// keys.
-const LONG: usize = 1 << 19;
-const FEW: usize = 1 << 20;
-
-/// A kind of call in words, the libraries that it stands beside, and which of our rows are of it.
-type Kind = (&'static str, &'static [&'static str], fn(&Row) -> bool);
-
-const KINDS: [Kind; 9] = [
-    ("keys and indices", LIBRARIES, |row| row.name == USUAL),
-    ("indices of long rows", SERVERS, |row| is_served(row, "full") && row.length >= LONG),
-    ("indices of many shorter rows", SERVERS, |row| is_shorter(row) && row.segments * row.length > FEW),
-    ("indices of few shorter rows", SERVERS, |row| is_shorter(row) && row.segments * row.length <= FEW),
-    ("indexer, full lengths", SERVERS, |row| is_served(row, "full-on-device")),
-    ("indexer, mixed lengths", SERVERS, |row| is_served(row, "mixed")),
-    ("indexer, short lengths", SERVERS, |row| is_served(row, "short")),
-    ("indexer with a page table", SERVERS, |row| row.name == PAGED),
-    // Its authors do not offer it for this GPU, so no server runs it there.
-    ("indexer, all cases above", &["GVR V2"], |row| [INDEXER, PAGED].contains(&&*row.name)),
-];
-
-fn is_served(row: &Row, lengths: &str) -> bool {
-    [INDICES, INDEXER].contains(&&*row.name) && row.length >= SHORTEST && row.lengths == lengths
-}
-
-fn is_shorter(row: &Row) -> bool {
-    is_served(row, "full") && row.length < LONG
-}
-
-/// The shape, and in plain words what is unusual about the row.
-fn label(row: &Row) -> String {
-    let keys = (row.distribution != "normal").then(|| format!("{} keys", row.distribution));
-    let lengths =
-        (row.lengths != "full").then(|| format!("{} lengths", row.lengths.trim_end_matches("-on-device")));
-    let job = row.job().map(|(_, job)| job.to_owned());
-    [keys, lengths, job].into_iter().flatten().fold(row.shape(), |label, words| label + ", " + &words)
-}
+/// Those of the table `times`: routing, sampling, sparse attention and long segments.
+const TIMES: Shapes =
+    &[(65_536, 256, 8), (64, 1024, 512), (1, 151_936, 20), (64, 131_072, 2048), (1, 16_777_216, 1024)];
+const INDEXER_TIMES: Shapes = &[(1, 131_072, 2048), (64, 131_072, 2048)];
+const PREFILL_TIMES: Shapes = &[(8192, 2048, 512), (8192, 8192, 2048), (1024, 131_072, 2048)];
+const JOB_TIMES: Shapes = &[(1, 256, 8), (65_536, 256, 8), (32, 151_936, 50), (32, 151_936, 151_936)];
 
 /// A time as a cell, which is empty if there is none.
 fn cell(row: Option<&Row>) -> String {
     row.map(|row| rounded(row.microseconds)).unwrap_or_default()
 }
 
-/// All measurements, each case once.
-#[derive(Debug)]
-pub struct Figures<'a> {
-    runs: &'a [(String, Run)],
-    /// Each with the run that it is from. A peer's time is always from the same run as ours.
-    lines: Vec<(Line<'a>, &'a Run)>,
+/// The part of a run that a file of `benches/results` holds: `peers` for `h200-peers.csv`.
+fn part_of(file: &str) -> &str {
+    file.trim_start_matches("h200-").trim_end_matches(".csv")
 }
 
-impl<'a> Figures<'a> {
-    /// Takes runs with the names of their files. Of several measurements of a case the first counts.
-    ///
-    /// # Errors
-    ///
-    /// If a run does not name its machine, commit and command.
-    pub fn of(runs: &'a [(String, Run)]) -> Result<Self, String> {
-        let (mut lines, mut seen) = (Vec::new(), BTreeSet::new());
-        for (file, run) in runs {
-            let fields = [("machine", &run.machine), ("commit", &run.commit), ("command", &run.command)];
-            if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
-                return Err(format!("{file} needs a line `# {field}: …`"));
-            }
-            // A run without peers is for the tables `serving`, `slowdowns` and `first-calls`.
-            let all = Line::beside_peers(&run.rows).into_iter().filter(|_| run.has_peers());
-            let new = all.filter(|line| seen.insert((&line.ours.name, line.ours.case())));
-            lines.extend(new.map(|line| (line, run)));
-        }
-        lines.sort_by_key(|(Line { ours, .. }, _)| {
-            let Row { dtype, lengths, length, segments, k, .. } = *ours;
-            (lengths, dtype != "f32", dtype, *length, *segments, *k)
-        });
-        Ok(Self { runs, lines })
+/// A table of times: ours and those of each library that has the call.
+struct Times<'a> {
+    /// The calls, and the shapes of those that are shown for normal f32 keys.
+    counts: fn(&Row) -> bool,
+    shapes: Shapes,
+    /// Our options that the peers need not have.
+    waived: Options,
+    /// The name of a like call, and its words. It gets a column, and so does the best server that has it.
+    like_call: Option<(&'a str, &'a str)>,
+}
+
+impl Times<'_> {
+    const fn of(counts: fn(&Row) -> bool, shapes: Shapes) -> Self {
+        Self { counts, shapes, waived: Options::NONE, like_call: None }
     }
 
-    /// The table `standing`, `losses`, `times`, `indexer`, `serving`, `jobs`, `slowdowns`, `first-calls` or
-    /// `runs`. A table without rows is an empty text.
-    ///
-    /// # Errors
-    ///
-    /// If there is no such table.
-    pub fn table(&self, name: &str) -> Result<String, String> {
-        let is_of = |row: &Row, name: &str, shapes: &[(usize, usize, usize)]| {
-            let is_plain = row.dtype == "f32" && row.distribution == "normal";
-            row.name == name && is_plain && shapes.contains(&(row.segments, row.length, row.k))
+    fn shows(&self, row: &Row) -> bool {
+        let is_plain = row.dtype == "f32" && row.distribution == "normal";
+        (self.counts)(row) && is_plain && self.shapes.contains(&(row.segments, row.length, row.k))
+    }
+
+    fn markdown(&self, rows: &[Row]) -> String {
+        let all = Line::beside_peers_without(rows, self.waived);
+        let mut lines = Vec::from_iter(all.iter().filter(|line| self.shows(line.ours)));
+        lines.sort_by_key(|line| (&line.ours.lengths, line.ours.length, line.ours.k, line.ours.segments));
+        let like = |line: &Line<'_>| {
+            let (name, _) = self.like_call?;
+            all.iter().find(|like| like.ours.name == name && like.ours.case() == line.ours.case())
         };
-        Ok(match name {
-            "standing" => self.standing(),
-            "losses" => self.losses(),
-            "times" => self.times(
-                |row| is_of(row, USUAL, TIMES) && row.lengths == "full",
-                Some((INDICES, "indices only")),
-            ),
-            "indexer" => self.times(|row| is_of(row, INDEXER, INDEXER_TIMES), Some((PAGED, "page table"))),
-            "serving" => serving::table(self.runs.iter().map(|(_, run)| run)),
-            "jobs" => self.times(|row| row.job().is_some(), None),
-            "slowdowns" => self.slowdowns(),
-            "first-calls" => self.first_calls(),
-            "runs" => self.runs(),
-            _ => return Err(format!("there is no table `{name}`")),
-        })
-    }
-
-    fn all(&self) -> impl Iterator<Item = &Line<'a>> {
-        self.lines.iter().map(|(line, _)| line)
-    }
-
-    /// Our time and that of each library that serves one of the lines. Then a like call that only the servers
-    /// have: its name, and its words.
-    fn times(&self, shows: impl Fn(&Row) -> bool, like_call: Option<(&str, &str)>) -> String {
-        let lines = Vec::from_iter(self.all().filter(|line| shows(line.ours)));
+        let best_server = |line: &Line<'_>| Some(like(line)?.fastest_of(SERVERS)?.other);
+        let has_servers = lines.iter().any(|line| best_server(line).is_some());
         let libraries: BTreeSet<&str> = lines.iter().flat_map(|line| line.peers()).map(library).collect();
-        let like_heads =
-            like_call.map(|(_, words)| [format!("ours, {words}"), format!("best server, {words}")]);
-        let mut head = vec![SHAPE, "ours"];
+
+        let mut like_heads = Vec::new();
+        if let Some((_, words)) = self.like_call {
+            like_heads.push(format!("ours, {words}"));
+            like_heads.extend(has_servers.then(|| format!("best server, {words}")));
+        }
+        let mut head = vec!["segments × keys, k", "ours"];
         head.extend(&libraries);
-        head.extend(like_heads.iter().flatten().map(String::as_str));
+        head.extend(like_heads.iter().map(String::as_str));
 
         let mut table = Table::new(&head);
         for line in lines {
-            let mut row = vec![label(line.ours), cell(Some(line.ours))];
+            let mut row = vec![line.ours.case_in_words(), cell(Some(line.ours))];
             for library in &libraries {
                 row.push(cell(line.fastest_of(&[library]).map(|pair| pair.other)));
             }
-            if let Some((name, _)) = like_call {
-                let like =
-                    self.all().find(|like| like.ours.name == name && like.ours.case() == line.ours.case());
-                row.push(cell(like.map(|like| like.ours)));
-                row.push(cell(like.and_then(|like| like.fastest_of(SERVERS)).map(|pair| pair.other)));
+            if self.like_call.is_some() {
+                row.push(cell(like(line).map(|like| like.ours)));
+            }
+            if has_servers {
+                row.push(cell(best_server(line)));
             }
             table.push(row);
         }
         table.markdown()
     }
+}
 
-    /// The time of the fastest rival over ours, in the lines of a kind of call that one of them serves.
-    fn speedups(&self, (_, rivals, counts): Kind) -> Option<Summary<Pair<'a>>> {
-        let lines = self.all().filter(|line| counts(line.ours));
-        Summary::of(lines.filter_map(|line| line.fastest_of(rivals)).map(Pair::speedup))
-    }
+/// All measurements.
+#[derive(Debug)]
+pub struct Figures<'a> {
+    runs: &'a [(String, Run)],
+}
 
-    /// Who is faster in each kind of call, in the geometric mean. It names only the rivals that were timed.
-    fn standing(&self) -> String {
-        let mut table = Table::new(&[
-            "call",
-            "compared with the fastest of",
-            "its time ÷ ours, geometric mean",
-            "cases that we lose",
-        ]);
-        for kind @ (call, rivals, counts) in KINDS {
-            let Some(ratios) = self.speedups(kind) else { continue };
-            let is_timed = |rival: &&str| {
-                self.all().any(|line| counts(line.ours) && line.fastest_of(&[rival]).is_some())
-            };
-            let mean = ratios.mean();
-            let verdict = match mean {
-                ..0.95 => "behind",
-                1.05.. => "ahead",
-                _ => "level",
-            };
-            table.push(vec![
-                call.into(),
-                Vec::from_iter(rivals.iter().copied().filter(is_timed)).join(", "),
-                format!("**{verdict}**: {mean:.2}"),
-                format!("{} of {}", ratios.below(1.0).count(), ratios.count()),
-            ]);
-        }
-        let origins = BTreeSet::from_iter(self.lines.iter().map(|(_, run)| run.origin()));
-        format!("{}\n({}.)\n", table.markdown(), Vec::from_iter(origins).join("; "))
-    }
-
-    /// The worst case of each kind of call, if a rival is faster in it.
-    fn losses(&self) -> String {
-        let mut table = Table::new(&["call", SHAPE, "peer", "our time ÷ its time"]);
-        for kind @ (call, ..) in KINDS {
-            let Some(ratios) = self.speedups(kind) else { continue };
-            let Ratio { value, of: worst } = *ratios.least();
-            if value < 1.0 {
-                table.push(vec![
-                    call.into(),
-                    label(worst.ours),
-                    worst.library().into(),
-                    format!("{:.2}", value.recip()),
-                ]);
+impl<'a> Figures<'a> {
+    /// Takes runs with the names of their files.
+    ///
+    /// # Errors
+    ///
+    /// If a run does not name its machine, commit and command.
+    pub fn of(runs: &'a [(String, Run)]) -> Result<Self, String> {
+        for (file, run) in runs {
+            let fields = [("machine", &run.machine), ("commit", &run.commit), ("command", &run.command)];
+            if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
+                return Err(format!("{file} needs a line `# {field}: …`"));
             }
         }
-        table.markdown()
+        Ok(Self { runs })
     }
 
+    /// The table `standing`, `headlines`, `times`, `indexer`, `prefill`, `jobs`, `slowdowns`, `first-calls`
+    /// or `runs`. A table without rows is an empty text.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such table.
+    pub fn table(&self, name: &str) -> Result<String, String> {
+        Ok(match name {
+            "standing" => standing::summary(&self.standings()),
+            "headlines" => format!("{}\n({}.)\n", standing::headlines(&self.standings()), self.origins()),
+            "times" => {
+                let times = Times::of(|row| row.name == USUAL, TIMES);
+                Times { like_call: Some((INDICES, "indices only")), ..times }.markdown(self.rows("peers"))
+            }
+            "indexer" => {
+                let ascending = format!("{PAGED}{ASCENDING}");
+                let times = Times::of(|row| row.name == PAGED, INDEXER_TIMES);
+                Times { like_call: Some((&ascending, "ascending")), ..times }.markdown(self.rows("indexer"))
+            }
+            "prefill" => {
+                let is_shown = |row: &Row| row.name == PREFILL && row.lengths != "full-on-device";
+                let times = Times::of(is_shown, PREFILL_TIMES);
+                Times { waived: WAIVED_FOR_SERVERS, ..times }.markdown(self.rows("prefill"))
+            }
+            "jobs" => Times::of(|row| row.job().is_some(), JOB_TIMES).markdown(self.rows("jobs")),
+            "slowdowns" => self.slowdowns(),
+            "first-calls" => self.first_calls().unwrap_or_default(),
+            "runs" => self.runs(),
+            _ => return Err(format!("there is no table `{name}`")),
+        })
+    }
+
+    /// Those of a part; none if it has not run.
+    fn rows(&self, part: &str) -> &'a [Row] {
+        self.runs.iter().find(|(file, _)| part_of(file) == part).map_or(&[], |(_, run)| &run.rows)
+    }
+
+    fn standings(&self) -> Vec<Standing<'a>> {
+        KINDS.iter().filter_map(|&kind| Standing::of(kind, self.rows(kind.part))).collect()
+    }
+
+    fn origins(&self) -> String {
+        Vec::from_iter(BTreeSet::from_iter(self.runs.iter().map(|(_, run)| run.origin()))).join("; ")
+    }
+
+    /// The files of each machine and commit, the versions of the peers, and how fast the memory is.
     fn runs(&self) -> String {
-        let item = |(file, run): &(String, Run)| {
-            let command = run.command.as_deref().unwrap_or_default();
-            let peers = run.peers.as_ref().map(|peers| format!(" Peers: {peers}.")).unwrap_or_default();
-            let read = run.read_ceiling().map(|speed| format!(" A plain read: {:.1} TB/s.", speed * 1e-6));
-            let (origin, read) = (run.origin(), read.unwrap_or_default());
-            format!("* [{file}](../benches/results/{file}): {origin}; {command}.{peers}{read}\n")
-        };
-        self.runs.iter().map(item).collect()
-    }
-
-    fn alone(&self) -> impl Iterator<Item = &'a Run> {
-        self.runs.iter().map(|(_, run)| run).filter(|run| !run.has_peers())
+        let mut links: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (file, run) in self.runs {
+            let link = format!("[{}](../benches/results/{file})", part_of(file));
+            links.entry(run.origin()).or_default().push(link);
+        }
+        let mut text: String =
+            links.iter().map(|(origin, links)| format!("* {origin}: {}.\n", links.join(", "))).collect();
+        let runs = || self.runs.iter().map(|(_, run)| run);
+        let versions = runs().filter_map(|run| run.peers.as_deref()).flat_map(|peers| peers.split(", "));
+        text += &format!("* Peers: {}.\n", Vec::from_iter(BTreeSet::from_iter(versions)).join(", "));
+        if let Some(speed) = runs().find_map(Run::read_ceiling) {
+            text += &format!("* A plain read: {:.1} TB/s.\n", speed * 1e-6);
+        }
+        text
     }
 
     /// What single options cost, and other keys than normal ones.
     fn slowdowns(&self) -> String {
-        let options = self.alone().flat_map(|run| Slowdown::of_options(&run.rows));
-        let single_options = Vec::from_iter(options.filter(|one| one.name.parse() != Ok(Options::ALL)));
-        let distributions =
-            Vec::from_iter(self.alone().flat_map(|run| Slowdown::of_distributions(&run.rows)));
+        let mut options = Slowdown::of_options(self.rows("options"));
+        options.retain(|one| one.name.parse() != Ok(Options::ALL));
 
-        let mut table = Table::new(&["with", "range of the geometric means", "worst case"]);
-        for (what, all) in [("options", single_options), ("distributions", distributions)] {
+        let mut table = Table::new(&["call", "range of the geometric means", "worst case"]);
+        for (call, what, all) in [
+            ("keys and indices", "options", options),
+            ("keys and indices", "distributions", Slowdown::of_distributions(self.rows("slowdowns"))),
+            ("indexer", "distributions", Slowdown::of_distributions(self.rows("indexer-distributions"))),
+        ] {
             let means = Summary::of(all.iter().map(|one| Ratio { value: one.ratios.mean(), of: one.name }));
             let (Some(means), Some(Slowdown { name, ratios })) = (means, Slowdown::worst(all)) else {
                 continue;
             };
             let Ratio { value, of: worst } = ratios.greatest();
             table.push(vec![
-                format!("one of {} {what}", means.count()),
+                format!("{call}, {} {what}", means.count()),
                 format!("{:.2} to {:.2}", means.least().value, means.greatest().value),
                 format!("{value:.2}: `{name}`, {}", worst.ours.shape()),
             ]);
@@ -260,12 +198,19 @@ impl<'a> Figures<'a> {
         table.markdown()
     }
 
-    /// The rows that time neither a call nor a job.
-    fn first_calls(&self) -> String {
-        let mut table = Table::new(&["what", "microseconds"]);
-        for row in self.alone().flat_map(|run| &run.rows).filter(|row| row.who().is_none()) {
-            table.push(vec![row.name.trim_start_matches("ours-").into(), rounded(row.microseconds)]);
-        }
-        table.markdown()
+    /// What loading a kernel takes, and what a call costs the host.
+    fn first_calls(&self) -> Option<String> {
+        let rows = self.rows("first-calls");
+        let loads = rows.iter().filter(|row| row.name.starts_with("ours-load-"));
+        let seconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-6, of: () }))?;
+        let host = rows.iter().find(|row| row.name == "ours-host-cost")?;
+        Some(format!(
+            "A call from Rust takes {} µs of the host's time. Without the driver's cache, loading one of {} \
+             kernels took {:.1} to {:.1} s.\n",
+            rounded(host.microseconds),
+            seconds.count(),
+            seconds.least().value,
+            seconds.greatest().value,
+        ))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Ratio;
 use crate::options::Options;
-use crate::results::{ASCENDING, Name, Row, library};
+use crate::results::{Row, library};
 use std::collections::BTreeSet;
 
 /// One of our rows, and the rows of the same run that it is held against.
@@ -38,8 +38,15 @@ impl<'a> Line<'a> {
     /// Our calls and jobs beside those of other libraries that do all that ours do.
     #[must_use]
     pub fn beside_peers(rows: &'a [Row]) -> Vec<Self> {
-        let belongs =
-            |ours: &Row, peer: &Row| !peer.is_ours() && peer.case() == ours.case() && peer.includes(ours);
+        Self::beside_peers_without(rows, Options::NONE)
+    }
+
+    /// The same, but a peer need not have the options `waived`.
+    #[must_use]
+    pub fn beside_peers_without(rows: &'a [Row], waived: Options) -> Vec<Self> {
+        let belongs = |ours: &Row, peer: &Row| {
+            !peer.is_ours() && peer.case() == ours.case() && peer.includes(ours, waived)
+        };
         Self::all(rows, |row| row.who().is_some(), belongs)
     }
 
@@ -53,27 +60,14 @@ impl<'a> Line<'a> {
         Self::all(rows, |row| row.name.contains('+'), belongs)
     }
 
-    /// Our calls for ascending indices beside the same calls in any order.
-    #[must_use]
-    pub fn beside_any_order(rows: &'a [Row]) -> Vec<Self> {
-        let belongs = |ours: &Row, other: &Row| {
-            other.case() == ours.case() && ours.name.strip_suffix(ASCENDING) == Some(other.name.as_str())
-        };
-        Self::all(rows, |row| row.name.ends_with(ASCENDING), belongs)
-    }
-
-    /// Our plain calls on other keys than normal ones, beside the same calls on normal ones.
+    /// Our calls on other keys than normal ones, beside the same calls on normal ones.
     #[must_use]
     pub fn beside_normal_keys(rows: &'a [Row]) -> Vec<Self> {
-        let counts = |row: &Row| {
-            row.distribution != "normal"
-                && Name::parse(&row.name).is_some_and(|name| name.options == Options::NONE)
-        };
         let belongs = |ours: &Row, other: &Row| {
             let (dtype, segments, length, k, _, lengths) = ours.case();
             other.name == ours.name && other.case() == (dtype, segments, length, k, "normal", lengths)
         };
-        Self::all(rows, counts, belongs)
+        Self::all(rows, |row| row.distribution != "normal", belongs)
     }
 
     /// [Whose](Row::who) the other rows are.
@@ -126,11 +120,5 @@ impl<'a> Pair<'a> {
     #[must_use]
     pub fn slowdown(self) -> Ratio<Self> {
         Ratio { value: self.ours.microseconds / self.other.microseconds, of: self }
-    }
-
-    /// The library of the other row.
-    #[must_use]
-    pub fn library(self) -> &'a str {
-        library(self.other.who().unwrap_or(&self.other.name))
     }
 }

@@ -19,7 +19,7 @@ impl<'a> Slowdown<'a> {
         Self::grouped(&Line::beside_plain_calls(rows), options)
     }
 
-    /// One for each distribution in the rows of a run, of calls without options.
+    /// One for each distribution in the rows of a run.
     pub(super) fn of_distributions(rows: &'a [Row]) -> Vec<Self> {
         Self::grouped(&Line::beside_normal_keys(rows), |row| &row.distribution)
     }

@@ -28,7 +28,7 @@ pub(super) fn sentence(root: &Path) -> io::Result<String> {
         ),
         _ if same == all => format!("All {all} kernel modules have passed the tests on a GPU ({run}).\n"),
         _ => format!(
-            "Of the {all} kernel modules, {same} have passed the tests on a GPU ({run}). The others have failed a test, or changed since.\n"
+            "Of the {all} kernel modules, {same} have passed the tests on a GPU ({run}). The others are new, have changed, or have failed.\n"
         ),
     })
 }

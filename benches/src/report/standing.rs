@@ -1,0 +1,165 @@
+//! Who is faster in each kind of call: the summary of the manual, and README's choice of its rows.
+
+use super::{Line, Pair, Summary, Table};
+use crate::options::{Extra, Options};
+use crate::results::{ASCENDING, INDEXER, INDICES, LIBRARIES, PAGED, PREFILL, Row, SERVERS, USUAL};
+
+/// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all
+/// else in a mean.
+const SHORTEST: usize = 1024;
+/// A call counts as small up to this many keys, and a router's up to this many tokens.
+const FEW_KEYS: usize = 1 << 20;
+const FEW_TOKENS: usize = 256;
+
+/// What a server's indexer need not do to be held against ours. None of them has an ascending order, and a
+/// prefill counts even if the peer was timed on rows that begin at their first key.
+pub(super) const WAIVED_FOR_SERVERS: Options =
+    Options::NONE.with(Extra::ByIndex).with(Extra::Starts).with(Extra::RowMap);
+
+/// A row of the summary.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
+    words: &'static str,
+    /// The part of the run that has measured it.
+    pub(super) part: &'static str,
+    /// Which of our rows are of this kind.
+    counts: fn(&Row) -> bool,
+    /// The libraries of which the fastest counts.
+    rivals: &'static [&'static str],
+    /// Our options that they need not have.
+    waived: Options,
+    /// Whether README shows it, too.
+    is_headline: bool,
+}
+
+impl Kind {
+    const fn new(words: &'static str, part: &'static str, counts: fn(&Row) -> bool) -> Self {
+        Self { words, part, counts, rivals: &[], waived: Options::NONE, is_headline: false }
+    }
+
+    const fn against(self, rivals: &'static [&'static str]) -> Self {
+        Self { rivals, ..self }
+    }
+
+    const fn against_indexers(self, rivals: &'static [&'static str]) -> Self {
+        Self { rivals, waived: WAIVED_FOR_SERVERS, ..self }
+    }
+
+    const fn headline(self) -> Self {
+        Self { is_headline: true, ..self }
+    }
+}
+
+const SGLANG: &[&str] = &["SGLang"];
+const GVR: &[&str] = &["GVR V2"];
+const FLASHINFER: &[&str] = &["FlashInfer"];
+
+const PAGED_ANY_ORDER: Kind = Kind::new("paged indexer, any order", "indexer", |row| row.name == PAGED);
+const PAGED_ASCENDING: Kind = Kind::new("paged indexer, ascending", "indexer", |row| ascends(row, PAGED));
+const UNPAGED_ASCENDING: Kind = Kind::new("indexer, ascending", "indexer", |row| ascends(row, INDEXER));
+const DEPENDENT: Kind = Kind::new("paged indexer, dependent launches", "dependent", |row| {
+    row.name == "ours-index-nondet-dependent+pages+fill"
+});
+
+pub(super) const KINDS: &[Kind] = &[
+    PAGED_ASCENDING.against_indexers(SGLANG).headline(),
+    PAGED_ASCENDING.against_indexers(GVR).headline(),
+    UNPAGED_ASCENDING.against_indexers(&["vLLM"]).headline(),
+    UNPAGED_ASCENDING.against(FLASHINFER).headline(),
+    PAGED_ANY_ORDER.against(SGLANG).headline(),
+    PAGED_ANY_ORDER.against(GVR),
+    Kind::new("indexer, any order", "indexer", |row| row.name == INDEXER).against(&["vLLM"]),
+    Kind::new("paged indexer, bf16", "bf16", |row| row.name == PAGED).against(&["DeepSelect"]),
+    DEPENDENT.against(&["GVR V2", "SGLang"]),
+    Kind::new("paged indexer, ascending, rows of 1,024 keys", "indexer", |row| {
+        ascends(row, PAGED) && row.length == SHORTEST
+    })
+    .against_indexers(GVR)
+    .headline(),
+    Kind::new("prefill, ascending", "prefill", |row| row.name == PREFILL)
+        .against_indexers(SERVERS)
+        .headline(),
+    Kind::new("paged prefill, ascending", "prefill", |row| {
+        row.name.trim_end_matches("+starts+row-map").strip_suffix(ASCENDING) == Some(PAGED)
+    })
+    .against_indexers(SERVERS),
+    Kind::new("keys and indices", "peers", |row| row.name == USUAL).against(LIBRARIES).headline(),
+    Kind::new("indices, large calls", "peers", |row| is_served(row) && !is_small(row)).against(SERVERS),
+    Kind::new("indices, small calls", "peers", |row| is_served(row) && is_small(row)).against(SERVERS),
+    Kind::new("sampler with a top-k", "jobs", |row| row.name == "ours-sample" && row.k < row.length)
+        .against(FLASHINFER)
+        .headline(),
+    Kind::new("sampler without a top-k", "jobs", |row| row.name == "ours-sample" && row.k == row.length)
+        .against(FLASHINFER)
+        .headline(),
+    Kind::new("router, many tokens", "jobs", |row| row.name == "ours-route" && row.segments > FEW_TOKENS)
+        .against(FLASHINFER),
+    Kind::new("router, few tokens", "jobs", |row| row.name == "ours-route" && row.segments <= FEW_TOKENS)
+        .against(FLASHINFER)
+        .headline(),
+];
+
+fn ascends(row: &Row, call: &str) -> bool {
+    row.name.strip_suffix(ASCENDING) == Some(call)
+}
+
+fn is_served(row: &Row) -> bool {
+    row.name == INDICES && row.length >= SHORTEST
+}
+
+const fn is_small(row: &Row) -> bool {
+    row.segments * row.length <= FEW_KEYS
+}
+
+/// How a kind of call has done.
+pub(super) struct Standing<'a> {
+    kind: Kind,
+    /// Those of the rivals that were timed.
+    rivals: String,
+    /// The time of the fastest of them over ours.
+    speedups: Summary<Pair<'a>>,
+}
+
+impl<'a> Standing<'a> {
+    /// From the rows of its part. There is none if no rival was timed.
+    pub(super) fn of(kind: Kind, rows: &'a [Row]) -> Option<Self> {
+        let mut lines = Line::beside_peers_without(rows, kind.waived);
+        lines.retain(|line| (kind.counts)(line.ours));
+        let speedups =
+            Summary::of(lines.iter().filter_map(|line| line.fastest_of(kind.rivals)).map(Pair::speedup))?;
+        let is_timed = |rival: &&str| lines.iter().any(|line| line.fastest_of(&[rival]).is_some());
+        let rivals = Vec::from_iter(kind.rivals.iter().copied().filter(is_timed)).join(", ");
+        Some(Self { kind, rivals, speedups })
+    }
+
+    /// The geometric mean, and the least and the greatest ratio.
+    fn speed(&self) -> String {
+        let Self { speedups, .. } = self;
+        format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.least().value, speedups.greatest().value)
+    }
+}
+
+/// All kinds, each with its worst case if a rival is faster in it.
+pub(super) fn summary(standings: &[Standing<'_>]) -> String {
+    let mut table = Table::new(&["call", "against", "our speed", "cases lost", "worst: segments × keys, k"]);
+    for standing @ Standing { kind, rivals, speedups } in standings {
+        let worst = speedups.least();
+        table.push(vec![
+            kind.words.into(),
+            rivals.clone(),
+            standing.speed(),
+            format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
+            if worst.value < 1.0 { worst.of.ours.case_in_words() } else { String::new() },
+        ]);
+    }
+    table.markdown()
+}
+
+/// README's kinds.
+pub(super) fn headlines(standings: &[Standing<'_>]) -> String {
+    let mut table = Table::new(&["call", "against", "our speed"]);
+    for standing in standings.iter().filter(|standing| standing.kind.is_headline) {
+        table.push(vec![standing.kind.words.into(), standing.rivals.clone(), standing.speed()]);
+    }
+    table.markdown()
+}
