@@ -29,7 +29,8 @@ pub(crate) struct Check {
     #[arg(long)]
     reassemble: bool,
     /// Spare the compilation if `host/prebuilt` is of these sources, and `device/assembled.csv` has each of
-    /// its modules. Only a check that has compiled a module records it.
+    /// its modules. Only a check that has compiled a module records it. That the sources compile to these
+    /// bytes is then not checked again.
     #[arg(long, conflicts_with_all = ["bless", "reassemble"])]
     trust_record: bool,
     /// Assemble and judge only the modules whose name contains one of these. The record keeps its rows of
@@ -51,8 +52,16 @@ impl Check {
 /// Prints a table; fails with all faults found.
 pub(crate) fn check(arguments: &Check) -> Result<()> {
     let recorded = if arguments.trust_record { recorded_modules()? } else { None };
-    let manifest = recorded.map_or_else(|| build::compile_all(false, &[]), Ok)?;
-    let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
+    let mut faults = Vec::new();
+    let manifest = match recorded {
+        // These are the modules of `host/prebuilt`, so there is nothing to compare those with.
+        Some(manifest) => manifest,
+        None => {
+            let compiled = build::compile_all(false, &[])?;
+            faults.extend(prebuilt::fault(&compiled)?);
+            compiled
+        }
+    };
     faults.extend(text_faults("the example", &build::example()?));
     let extent = if arguments.all { Extent::All } else { Extent::Usual };
     let mut found = Expected::new();

@@ -132,6 +132,9 @@ pub(crate) fn unpack(manifest: &Manifest) -> Result<bool> {
     // A later build must not take these files for its own.
     Manifest::remove()?;
     let texts = stored_texts()?;
+    if texts.len() != manifest.modules.len() {
+        return Ok(false);
+    }
     for module in &manifest.modules {
         let Some(text) = texts.get(&format!("{}.zst", module.name)) else { return Ok(false) };
         let path = module.path();
