@@ -40,6 +40,12 @@ pub(crate) fn add(tests: &mut Tests) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
         tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
     }
+    // Few of those cases are draws.
+    for (first, name) in (0..).step_by(100).zip(["H200", "L4"]) {
+        let of_draw = |seed| Recipe { job: Job::Draw, ..Recipe::of_any_job(seed, &mut rng(seed)) };
+        let test = move || fuzz(Device::get().unwrap(), of_draw, first..first + 24);
+        tests.add_on_emulated(&format!("fuzz::only_draws_on_{name}"), &[("EMULATED_GPU", name)], test);
+    }
     // With and without clusters, each with much and with little shared memory. `cargo xtask fuzz` gives each
     // the same seeds.
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {

@@ -18,9 +18,16 @@ const CHANGING: &str = "CLUSTER_TOPK_KEYS_CHANGE";
 /// that the calls reach.
 const MUTATIONS: &str = include_str!("../../mutations.txt");
 
+/// Whether a kernel is to be tested. `CLUSTER_TOPK_KERNELS` may list how the names of those begin.
+fn is_chosen(kernel: &str) -> bool {
+    let chosen = env::var("CLUSTER_TOPK_KERNELS").unwrap_or_default();
+    chosen.is_empty() || chosen.split_whitespace().any(|begin| kernel.starts_with(begin))
+}
+
 pub(crate) fn add(tests: &mut Tests) {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutations.csv");
-    let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", MUTATIONS)];
+    let mutated = Vec::from_iter(MUTATIONS.lines().filter(|line| is_chosen(line))).join("\n");
+    let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", &*mutated.leak())];
     tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file));
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
     tests.add_on_emulated("hostile::keys_change_in_each_family", &[(CHANGING, "1")], || {
@@ -29,7 +36,7 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
-    for call in kernels::calls::<K>(gpu) {
+    for call in kernels::calls::<K>(gpu).into_iter().filter(|call| is_chosen(call.entry)) {
         seeds.clone().for_each(|seed| _ = run_case(&call.gpu, &call.case::<K>(seed)));
     }
 }
@@ -55,7 +62,7 @@ fn barriers(file: &str) {
     fs::write(file, "").unwrap();
     let gpu = Device::get().unwrap().runner.gpu();
     for call in kernels::calls::<f32>(gpu) {
-        if MUTATIONS.split_whitespace().any(|word| word == call.entry) {
+        if is_chosen(call.entry) && MUTATIONS.split_whitespace().any(|word| word == call.entry) {
             (0..12).for_each(|seed| _ = run_case(&call.gpu, &call.case::<f32>(seed)));
         }
     }
@@ -70,7 +77,10 @@ fn barriers(file: &str) {
     let count = |(kernel, lines): (&&str, &BTreeMap<_, bool>)| {
         format!("{kernel} {} of {}\n", lines.values().filter(|&&noticed| noticed).count(), lines.len())
     };
-    let found: String = kernels.iter().map(count).collect();
+    let unchanged = MUTATIONS.lines().filter(|line| !is_chosen(line)).map(|line| format!("{line}\n"));
+    let mut lines = Vec::from_iter(kernels.iter().map(count).chain(unchanged));
+    lines.sort();
+    let found = lines.concat();
     if env::var_os("BLESS").is_some() {
         return fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/mutations.txt"), &found).unwrap();
     }
@@ -82,9 +92,8 @@ fn barriers(file: &str) {
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
     // More items than a block has room for: it counts them, and then reads all keys again to write them.
-    for mut call in
-        kernels::calls::<f32>(gpu).into_iter().filter(|call| call.entry == "sampled_cooperative_32")
-    {
+    let reads_again = |entry: &str| entry == "sampled_cooperative_32" && is_chosen(entry);
+    for mut call in kernels::calls::<f32>(gpu).into_iter().filter(|call| reads_again(call.entry)) {
         (call.shape.row, call.shape.k) = (40_000, 30_000);
         (0..8).for_each(|nth| _ = run_case(&call.gpu, &call.case::<f32>(6 * nth)));
     }
