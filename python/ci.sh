@@ -3,26 +3,33 @@
 # Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy, without torch's slow tests
-#   --newest         also runs torch's tests with the CUDA build that SGLang pins: the slow ones on the CPU, the others on the emulated driver
+#   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver
 #   --transformers   also tests that adapter, which downloads distilgpt2
-#   --integrations   tests the adapters for transformers, SGLang (with a whole server) and vLLM, in place of the first tests
-#   --all            the first tests, --oldest, --newest and the adapters, with one build
+#   --adapters       also tests the adapters for transformers, SGLang and vLLM
+#   --server         also tests a whole SGLang server
+#   --integrations   the last two, in place of the first tests
+#   --all            the first tests, --oldest, --newest, --adapters and --server, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built.
 set -euo pipefail
-arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' adapters=()
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' with_server='' adapters=()
+all_adapters=(transformers sglang vllm tuned_servers)
 for option; do
     case $option in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
     --newest) with_newest=1 ;;
     --transformers) adapters[0]=transformers ;;
-    --integrations) arrays='' adapters=(transformers sglang vllm tuned_servers) ;;
-    --all) with_oldest=1 with_newest=1 adapters=(transformers sglang vllm tuned_servers) ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--transformers] [--integrations] [--all]" >&2; exit 2 ;;
+    --adapters) adapters=("${all_adapters[@]}") ;;
+    --server) with_server=1 ;;
+    --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
+    --all) with_oldest=1 with_newest=1 with_server=1 adapters=("${all_adapters[@]}") ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
 package=$PWD work=$(mktemp -d)
+source ../ci/step.sh
+open_logs "${package%/*}/target/ci-python"
 trap 'wait; rm -rf "$work"' EXIT
 # A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
 unset RUSTUP_TOOLCHAIN CARGO CARGO_TARGET_DIR PYTHONPATH
@@ -32,22 +39,16 @@ unset PYTHONDONTWRITEBYTECODE
 # Inductor's workers would each import torch.
 export TORCHINDUCTOR_COMPILE_THREADS=1
 
-step() { # step COMMAND...: runs it, and takes the time
-    local begin=$SECONDS
-    "$@"
-    echo "--- $*: passed in $((SECONDS - begin)) s"
-}
-
 install() { # install ENVIRONMENT ARGUMENT...
     UV_HTTP_TIMEOUT=600 uv pip install --quiet --cache-dir "$work/uv" --python "$work/$1/bin/python" "${@:2}"
 }
 
-# The workspace's profile for tests optimises the emulator and little else.
+# The workspace's profile for tests optimises the emulator and little else. In a folder of its own it does not wait for the workspace's build.
 driver() {
     cd ..
     [[ -e ${EMULATED_DRIVER-} ]] || {
-        cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver
-        EMULATED_DRIVER=target/debug/libemulated_driver.so
+        cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver --target-dir target/driver
+        EMULATED_DRIVER=target/driver/debug/libemulated_driver.so
     }
     mkdir "$work/driver"
     cp "$EMULATED_DRIVER" "$work/driver/libcuda.so"
@@ -55,12 +56,12 @@ driver() {
 
 # What the wheel does not need is made beside it, since much of its build uses one core.
 beside() {
-    step install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*' 'pdoc==16.0.*' 'typing_extensions==4.*'
-    step cargo fmt --check
-    step ruff check --no-cache
-    step ruff format --no-cache --check
-    step mypy --cache-dir /dev/null
-    step driver
+    step "the tools" install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*' 'pdoc==16.0.*' 'typing_extensions==4.*'
+    step "cargo fmt" cargo fmt --check
+    step "ruff check" ruff check --no-cache
+    step "ruff format" ruff format --no-cache --check
+    step "mypy" mypy --cache-dir /dev/null
+    step "the emulated driver" driver
 }
 
 environment() { # environment NAME PACKAGE...
@@ -69,29 +70,32 @@ environment() { # environment NAME PACKAGE...
 
 environments() {
     # The versions of `_versions.py` and `pyproject.toml`.
-    [[ -z $with_oldest ]] || step environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
-    [[ -z $with_newest && ${#adapters[@]} == 0 ]] || step projects
+    [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the servers' torch" projects
 }
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. SGLang pins this version, and vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.15.0' numpy)
-    ((${#adapters[@]} == 0)) || wanted+=('transformers==5.27.*')
-    ((${#adapters[@]} < 2)) || wanted+=(torchvision --requirement tests/servers.txt)
+    local wanted=('torch==2.15.0' numpy) needs_servers=$with_server
+    ((${#adapters[@]} < 2)) || needs_servers=1
+    [[ -z $needs_servers && ${#adapters[@]} == 0 ]] || wanted+=('transformers==5.27.*')
+    [[ -z $needs_servers ]] || wanted+=(torchvision --requirement tests/servers.txt)
     environment projects python=3.12
     install projects "${wanted[@]}"
-    ((${#adapters[@]} < 2)) || install projects --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
+    [[ -z $needs_servers ]] || install projects --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
 }
 
 in_projects() {
     PATH=$work/projects/bin:$PATH PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 "$@"
 }
-tested=(python3 -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider)
+tested=(python3 -m pytest --quiet --tb=short --durations 5 --timeout 600 -p no:cacheprovider)
 
 # A process for each, since a plugin stays loaded. torch finds no GPU here: with one, the servers would call their own kernels.
-adapter() {
-    mkdir "$work/$1"
-    LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 in_projects "${tested[@]}" --arrays torch --adapter "$1" tests
+adapter() { # adapter PROJECT KEYWORDS
+    local profile
+    profile=$(mktemp -d -p "$work")
+    LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$profile EMULATED_MULTIPROCESSORS=132 \
+        in_projects "${tested[@]}" --arrays torch --adapter "$1" -k "$2" tests
 }
 
 # Every function in every mode, `opcheck`, and the costliest transforms. They run once, with the torch that a server has.
@@ -104,8 +108,7 @@ newest() {
 }
 
 newest_on_cpu() {
-    local not_emulated='compile_with_gradient or first_call or an_exported_program'
-    in_projects "${tested[@]}" --arrays torch -k "$slow or $not_emulated" tests/test_torch*.py tests/test_stored.py
+    in_projects "${tested[@]}" --arrays torch tests
 }
 
 oldest() {
@@ -115,6 +118,30 @@ oldest() {
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
+test_wheel() {
+    local on_torch project
+    install env --no-index "$work"/wheel/*.whl
+    install env --no-index --target "$work/site" "$work"/wheel/*.whl
+    cp -R "$package/tests" "$work"
+    cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$work/tests"
+    cd "$work"
+    step "the reference" "$package/reference.sh" "$work/reference"
+    # Side by side, since each keeps one core busy.
+    {
+        [[ -z $with_newest ]] || step "the servers' torch on the CPU" newest_on_cpu
+        [[ -z $with_oldest ]] || step "the oldest torch" oldest
+    } &
+    on_torch=$!
+    if [[ -n $arrays ]]; then
+        step "the arrays $arrays" env LD_LIBRARY_PATH="$work/driver" EMULATED_DEVICES=2 \
+            pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
+    fi
+    for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
+    [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
+    [[ -z $with_newest ]] || step "the servers' torch on the emulated driver" newest
+    wait "$on_torch"
+}
+
 python3 -m venv "$work/env"
 pip install --quiet --disable-pip-version-check --no-compile maturin 'uv==0.14.*'
 beside &
@@ -122,30 +149,15 @@ others=$!
 environments &
 environments=$!
 # Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
-step maturin build --quiet --profile dev --out "$work/wheel"
+step "the wheel" maturin build --quiet --profile dev --out "$work/wheel"
 # After the build, whose macros and build scripts it uses.
-step cargo clippy --quiet --locked --all-targets -- --deny warnings &
+step "clippy" cargo clippy --quiet --locked --all-targets -- --deny warnings &
 lints=$!
 wait "$others"
 wait "$environments"
 
-install env --no-index "$work"/wheel/*.whl
-install env --no-index --target "$work/site" "$work"/wheel/*.whl
-cp -r "$package/tests" "$work"
-cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$work/tests"
-cd "$work"
-step "$package/reference.sh" "$work/reference"
-# Side by side, since each keeps one core busy.
-{
-    [[ -z $with_oldest ]] || step oldest
-    [[ -z $with_newest ]] || step newest_on_cpu
-} >beside.log 2>&1 &
-others=$! failed=0
-[[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
-for project in "${adapters[@]}"; do step adapter "$project"; done
-[[ -z $with_newest ]] || step newest
+if has_passed "the wheel"; then
+    test_wheel
+fi
 wait "$lints"
-wait "$others" || failed=$?
-cat beside.log
-((failed == 0)) || exit "$failed"
-echo "The Python package passed in $SECONDS s"
+close_logs
