@@ -1,10 +1,13 @@
 """`tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with times that the tests dictate."""
 
+import gc
 import json
 import os
 import re
 import sys
 import threading
+from contextlib import contextmanager, nullcontext
+from ctypes import byref, c_size_t
 from types import SimpleNamespace
 
 import emulated
@@ -229,12 +232,34 @@ def test_a_wrong_launch_is_reported(kind, file, monkeypatch, capsys):
     assert "FAILED: shapes with a wrong answer: 1" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("has_one", [False, True])
-def test_a_launch_that_was_not_timed_at_an_end_is_reported(file, monkeypatch, capsys, has_one):
-    if has_one:
-        monkeypatch.setattr(_native.Report, "has_untimed_end", lambda report: True)
-    assert main(["tune", str(file), "--shape", "1,99,1", *HURRIED]) == 0
-    assert ("To try these again: --again" in capsys.readouterr().out) == has_one
+@contextmanager
+def leaving_free(size):
+    """Takes all but so many bytes of the GPU's memory."""
+    gc.collect()
+    emulated.call("cuCtxSynchronize")
+    free = emulated.made("cuMemGetInfo_v2", byref(c_size_t()))
+    taken = emulated.made("cuMemAlloc_v2", free - size)
+    try:
+        yield
+    finally:
+        emulated.call("cuMemFree_v2", taken)
+
+
+@pytest.mark.parametrize("is_memory_short", [False, True])
+def test_a_launch_that_was_not_timed_at_an_end_is_reported(file, monkeypatch, capsys, is_memory_short):
+    def selecting(*arguments, **options):
+        # The call's keys take 9 KB. Those at the upper end of its class, 32 x 256, take 32 KB.
+        with leaving_free(24_000) if is_memory_short else nullcontext():
+            return select(*arguments, **options)
+
+    command = ["tune", str(file), "--shape", "17,132,1"]
+    assert main([*command, *HURRIED]) == 0
+    rewrite(file, untried=[WINNER])
+    monkeypatch.setattr(tune, "select", selecting)
+    assert main([*command, "--processes", "1", "--seconds", "250"]) == 0
+    out = capsys.readouterr().out
+    assert bool(re.search(r"not timed at 32 x 256, k 1: .*OUT_OF_MEMORY", out)) == is_memory_short, out
+    assert ("To try these again: --again" in out) == is_memory_short
 
 
 def test_other_processes_compile(file):
