@@ -28,17 +28,19 @@ enum class Distribution {
     Ramp,
     Window,
     PlateauZero,
-    PlateauInf
+    PlateauInf,
+    Peaked
 };
 inline const std::string DISTRIBUTIONS[] = {
     "normal",       "uniform-bits", "sorted",      "reversed",     "all-equal",   "clustered",
     "few-distinct", "masked",       "running-sum", "period-64",    "period-1024", "period-4096",
-    "period-520",   "ramp",         "window",      "plateau-zero", "plateau-inf"};
+    "period-520",   "ramp",         "window",      "plateau-zero", "plateau-inf", "peaked"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
 // said of the order.
 inline const std::string CONTRACTS[] = {"nondet", "det", "smaller", "nondet-sorted", "smaller-stable"};
-inline const std::string LENGTHS[] = {"full", "full-on-device", "uniform", "short", "mixed"};
+inline const std::string LENGTHS[] = {"full",  "full-on-device", "uniform", "short",
+                                      "mixed", "causal",         "packed"};
 
 struct Shape {
     std::string dtype;
@@ -50,13 +52,18 @@ struct Shape {
     }
 };
 
+// Plain selections and prefills count as jobs of these names, and take the shapes before any `--job`.
+inline const std::string SELECTIONS = "", PREFILLS = "prefill";
+
 struct Arguments {
     std::vector<Distribution> distributions;
     std::vector<std::string> all_lengths, contracts;
-    // Whether a call with a page table is asked for, and one without. No program has other options.
+    // Whether a call with a page table is asked for, and one without.
     bool wants_pages = false, wants_raw = false;
+    // The same with starts. No program has other options.
+    bool wants_paged_prefill = false, wants_raw_prefill = false;
     bool dependent_launches = false;
-    // By the job; those of plain selections have the empty name.
+    // By the job.
     std::map<std::string, std::vector<Shape>> shapes;
 
     // Those of the measurement at hand.
@@ -98,8 +105,17 @@ inline Shape parse_shape(const std::string& text) {
     return shape;
 }
 
+inline void ask_for(const std::string& options) {
+    bool has_pages = options.find("pages") != std::string::npos;
+    if (options.find("starts") == std::string::npos) {
+        (has_pages ? arguments.wants_pages : arguments.wants_raw) = true;
+    } else {
+        (has_pages ? arguments.wants_paged_prefill : arguments.wants_raw_prefill) = true;
+    }
+}
+
 inline void parse_arguments(int count, char** values) {
-    std::string job;
+    std::string job = SELECTIONS;
     for (int i = 1; i < count; i++) {
         std::string name = values[i];
         if (name.rfind("--", 0) != 0) {
@@ -119,7 +135,7 @@ inline void parse_arguments(int count, char** values) {
         } else if (name == "--lengths") {
             arguments.all_lengths.push_back(LENGTHS[place(LENGTHS, value)]);
         } else if (name == "--options") {
-            (value.find("pages") == std::string::npos ? arguments.wants_raw : arguments.wants_pages) = true;
+            ask_for(value);
         } else if (name == "--job") {
             job = value;
         } else if (name == "--contract") {
@@ -137,5 +153,12 @@ inline void parse_arguments(int count, char** values) {
     if (arguments.all_lengths.empty()) {
         arguments.all_lengths = {"full"};
     }
-    arguments.wants_raw |= !arguments.wants_pages;
+    if (!arguments.wants_raw_prefill && !arguments.wants_paged_prefill) {
+        arguments.wants_raw |= !arguments.wants_pages;
+        return;
+    }
+    arguments.shapes[PREFILLS] = arguments.shapes[SELECTIONS];
+    if (!arguments.wants_raw && !arguments.wants_pages) {
+        arguments.shapes[SELECTIONS].clear();
+    }
 }

@@ -13,8 +13,10 @@ struct Buffers {
     T *inputs = nullptr, *keys = nullptr;
     int *indices = nullptr, *device_lengths = nullptr;
     std::vector<int> lengths;
+    // Where each segment begins in its row: at 0, but in a prefill.
+    std::vector<int> starts;
 
-    explicit Buffers(const Shape& shape) : shape(shape) {}
+    explicit Buffers(const Shape& shape) : shape(shape), starts(shape.segments) {}
     Buffers(const Buffers&) = delete;
     ~Buffers() {
         cudaFree(inputs);
@@ -76,8 +78,9 @@ uint32_t ordered(T key) {
     return bits & SIGN ? ~uint32_t(bits) & (SIGN | (SIGN - 1)) : bits | SIGN;
 }
 
-// `Filled` are indices with -1 behind them, and `Paged` the same through the page table.
-enum class Writes { Pairs, Indices, Filled, Paged };
+// `Filled` are indices with -1 behind them, `Paged` the same through the page table, and `Mapped` through
+// the row map, too.
+enum class Writes { Pairs, Indices, Filled, Paged, Mapped };
 
 constexpr long PAGE_SIZE = 64;
 
@@ -88,6 +91,11 @@ inline long pages_of(const Shape& shape) {
 // The entry of the page table. Each segment has its own pages, in reverse order.
 inline long page_entry(const Shape& shape, long segment, long page) {
     return (segment + 1) * pages_of(shape) - 1 - page;
+}
+
+// The entry of the row map, which takes the rows of the page table in reverse order.
+inline long mapped_row(const Shape& shape, long segment) {
+    return shape.segments - 1 - segment;
 }
 
 // What is wrong with the selected items of one segment; nothing if it is empty.
@@ -132,16 +140,17 @@ std::string fault(const Buffers<T>& buffers, Writes writes) {
         auto copy = [](auto& to, auto* from) {
             return download(to, from) == cudaSuccess;
         };
-        if (!copy(input, buffers.input(buffers.rotations - 1) + segment * shape.length) ||
-            !copy(keys, buffers.keys + segment * shape.k) ||
+        T* first = buffers.input(buffers.rotations - 1) + segment * shape.length + buffers.starts[segment];
+        if ((!input.empty() && !copy(input, first)) || !copy(keys, buffers.keys + segment * shape.k) ||
             !copy(indices, buffers.indices + segment * shape.k)) {
             return "the results cannot be copied";
         }
+        long table_row = writes == Writes::Mapped ? mapped_row(shape, segment) : segment;
         for (int& i : indices) {
-            if (writes == Writes::Paged && i >= 0) {
+            if ((writes == Writes::Paged || writes == Writes::Mapped) && i >= 0) {
                 // The table of a segment is its own inverse. Another segment's page gives an index out of
                 // range.
-                long page = page_entry(shape, segment, i / PAGE_SIZE);
+                long page = page_entry(shape, table_row, i / PAGE_SIZE);
                 i = page < 0 || page >= pages_of(shape) ? -2 : int(page * PAGE_SIZE + i % PAGE_SIZE);
             }
         }

@@ -68,6 +68,10 @@ scripts() { # scripts MODULE...: a program in Python, and what it imports from `
     step cp lib/torch_rows.py "$@" "$to/bin/lib"
 }
 
+shapes_of() { # shapes_of CONSTANT: those of a set of the benchmark, as lines ROWS,LENGTH,K
+    sed -n "/^const $1:/,/^}/{s/[_ ]//g; s/MI/1048576/; s/x\(.*\);/,\1/p}" ../src/sets.rs
+}
+
 recipe() {
     case $program in
     cub)
@@ -115,8 +119,8 @@ recipe() {
             cuda-pathfinder numpy packaging typing-extensions
         tvm_ffi
         dsl=$to/cute-dsl/nvidia_cutlass_dsl kernels=$to/objects/gvr-$gvr
-        # Its kernels are made for a shape. These are those of the set `indexer`.
-        mapfile -t shapes < <(sed -n '/^const INDEXER/,/^}/{s/[_ ]//g; s/MI/1048576/; s/x\(.*\);/,\1/p}' ../src/sets.rs)
+        # Its kernels are made for a shape.
+        mapfile -t shapes < <(for set in indexer prefill packed; do echo "--$set" && shapes_of "${set^^}"; done)
         PYTHONPATH=$to/cute-dsl:$dsl/dsl_packages:$to/gvr/flashinfer/topk_varlen/kernels LD_LIBRARY_PATH=$cuda/lib \
             step python3 -B -W ignore gvr_export.py "$kernels" "${shapes[@]}"
         own=(-I"$kernels" "${with_tvm[@]}" -Xlinker '--wrap=cudaLaunchKernelExC,-znoexecstack')
@@ -145,7 +149,7 @@ recipe() {
     vllm)
         sources vllm "vllm==$vllm" csrc
         step nvcc "${sm_90a[@]}" -DVERSION="\"vLLM $vllm\"" -DNDEBUG -Ivllm -I"$to/vllm" -o "$binary" vllm.cu \
-            "$to"/vllm/attention/dsa/topk/{cooperative_topk,topk}.cu
+            "$to"/vllm/attention/dsa/topk/{cooperative_topk,top_k_per_row,topk}.cu
         ;;
     torch_topk.py) scripts ;;
     vllm_sample.py)

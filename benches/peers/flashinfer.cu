@@ -1,10 +1,9 @@
 // FlashInfer's top-k. Segments with lengths of their own have two forms: one writes indices only, which is
-// less work than the others do; the other takes k up to 2,048.
+// less work than the others do; the other takes k up to 2,048. A prefill calls its transforms.
 #include <flashinfer/math.cuh>
 #include <flashinfer/topk.cuh>
 
-#include "rows.hpp"
-#include "timing.cuh"
+#include "prefill.cuh"
 
 namespace sampling = flashinfer::sampling;
 using sampling::TopKTieBreak;
@@ -21,11 +20,12 @@ const Contract CONTRACTS_OFFERED[] = {
     {"smaller-stable", true, TopKTieBreak::Small, true},
 };
 
+constexpr size_t STATE_BYTES = 1 << 20;
+
 enum class Form { Rows, RaggedIndices, RaggedPairs };
 
 template <class T>
 double run(const Shape& shape, Contract contract, Form form, std::string& fault_found) {
-    constexpr size_t STATE_BYTES = 1 << 20;
     Buffers<T> buffers(shape);
     if (buffers.make() < 0) {
         return -1;
@@ -95,6 +95,46 @@ void list(const Shape& shape, std::vector<Measurement>& all) {
     }
 }
 
+void prefill(const Contract& contract, const Prefill& of) {
+    // The kernels leave it zeroed. The first call is not captured.
+    static void* state = to_device(std::vector<int>(STATE_BYTES / sizeof(int))).release();
+    if (!state) {
+        throw std::runtime_error("no memory for the rows' states");
+    }
+    auto states = static_cast<sampling::RadixRowState*>(state);
+    uint32_t rows = of.shape.segments, k = of.shape.k, length = of.shape.length;
+    cudaError_t status;
+    if (of.table) {
+        using Pages = sampling::ConfigurablePageTableKernelPolicy<int>;
+        // By default a row's pages would begin at its start, too.
+        int* first_pages = of.zeros;
+        status = sampling::TopKPageTableTransformDispatch<float, int, Pages>(
+            of.scores, of.indices, of.table, pages_of(of.shape), of.lengths, of.starts, of.row_map, rows, k,
+            length, states, contract.deterministic, contract.tie_break, of.stream, false, first_pages,
+            Pages(nullptr, length, __builtin_ctzl(PAGE_SIZE)));
+    } else {
+        status = sampling::TopKRaggedTransformDispatch<float, int>(
+            of.scores, of.indices, of.zeros, of.lengths, of.starts, rows, k, length, states,
+            contract.deterministic, contract.tie_break, of.stream);
+    }
+    if (status != cudaSuccess) {
+        throw std::runtime_error(cudaGetErrorString(status));
+    }
+}
+
+void list_prefills(const Shape& shape, std::vector<Measurement>& all) {
+    for (const Contract& contract : CONTRACTS_OFFERED) {
+        if (arguments.wants(contract.name) && !contract.sorted) {
+            std::string name = std::string("flashinfer-index-") + contract.name;
+            auto call = [=](const Prefill& of) {
+                prefill(contract, of);
+            };
+            add_prefill(all, name, shape, false, call);
+            add_prefill(all, name, shape, true, call);
+        }
+    }
+}
+
 int main(int count, char** values) {
-    return run_program(count, values, list);
+    return run_program(count, values, Lists{{SELECTIONS, list}, {PREFILLS, list_prefills}});
 }

@@ -92,5 +92,5 @@ void list(const Shape& shape, std::vector<Measurement>& all) {
 }
 
 int main(int count, char** values) {
-    return run_program(count, values, list, Launches::Plain, "route");
+    return run_program(count, values, Lists{{"route", list}});
 }

@@ -1,10 +1,11 @@
 """Compiles the kernels of GVR V2 for an H200, without a GPU, and writes what `gvr.cu` needs to launch them.
 
-    python3 gvr_export.py FOLDER ROWS,LENGTH,K...
+    python3 gvr_export.py FOLDER --indexer ROWS,LENGTH,K... --prefill ROWS,LENGTH,K... --packed ROWS,LENGTH,K...
 
 FOLDER gets `kernels.a` and `launches.hpp`. FlashInfer's own planner chooses each kernel and its arguments.
 """
 
+import argparse
 import importlib
 import inspect
 import itertools
@@ -17,7 +18,14 @@ from typing import Any
 from unittest import mock
 
 MULTIPROCESSORS, SHARED_BYTES, PAGE_SHIFT = 132, 228 << 10, 6
-folder = Path(sys.argv[1])
+PACKED_REQUESTS = 4
+
+parser = argparse.ArgumentParser()
+parser.add_argument("folder", type=Path)
+for option in ("--indexer", "--prefill", "--packed"):
+    parser.add_argument(option, nargs="+", required=True)
+arguments = parser.parse_args()
+folder = arguments.folder
 folder.mkdir(exist_ok=True)
 
 
@@ -47,7 +55,7 @@ with mock.patch.dict(sys.modules, torch=mock.MagicMock()):
 planner.update(_device=lambda: kernels, _sm_count=lambda: MULTIPROCESSORS, _gate_first_call=lambda name: name)
 
 names, launches = set(), []
-for shape, is_paged in itertools.product(sys.argv[2:], (False, True)):
+for shape, is_paged in itertools.product(arguments.indexer, (False, True)):
     rows, length, k = map(int, shape.split(","))
     family, name, *numbers = planner["_varlen_launcher"](
         rows, length, k, length, next_n=1, cr=1, hint_free=True, page_shift=PAGE_SHIFT if is_paged else None
@@ -56,8 +64,25 @@ for shape, is_paged in itertools.product(sys.argv[2:], (False, True)):
         values = ["of.indices", "of.workspace", *numbers[0], "of.lengths", *numbers[1]]
     else:
         values = ["of.lengths", "of.indices", *(numbers if family == "reg_clus" else numbers[0])]
-    call = f"launch(__tvm_ffi_{name}, of.scores, of.table, {', '.join(map(str, values))})"
+    call = f"launch(__tvm_ffi_{name}, of.scores, of.extra, {', '.join(map(str, values))})"
     launches.append(f'{{"f32,{shape}", {int(is_paged)}, [](const Tensors& of) {{ {call}; }}}},')
+    names.add(name)
+
+prefills = []
+for shape in arguments.prefill + arguments.packed:
+    rows, length, k = map(int, shape.split(","))
+    # As `bound_of` in `keys.cuh`.
+    bound = length // PACKED_REQUESTS - 1 if shape in arguments.packed else length
+    bucket = planner["_prefill_bucket_for"](bound, k)
+    family, name, *numbers = planner["_prefill_get"](rows, k, bound, bucket, compile_ok=True)
+    if family == "main":
+        # One block takes a row, which leaves five numbers unused.
+        sizes = [length, length, k, *numbers[0], 1, *[0] * 5]
+        values = ["of.indices", "of.workspace", *sizes, "of.lengths", *numbers[1]]
+    else:
+        values = ["of.lengths", "of.indices", length, *numbers[0]]
+    call = f"launch(__tvm_ffi_{name}, of.scores, of.extra, {', '.join(map(str, values))})"
+    prefills.append(f'{{"f32,{shape}", {bound}, [](const Tensors& of) {{ {call}; }}}},')
     names.add(name)
 
 lines = [f'extern "C" int __tvm_ffi_{name}(void*, const TVMFFIAny*, int32_t, TVMFFIAny*);' for name in sorted(names)]
@@ -65,6 +90,9 @@ lines += [
     f"constexpr long WORKSPACE_WORDS = {planner['WS_BYTES'] // 4};",
     "const Launch LAUNCHES[] = {",
     *launches,
+    "};",
+    "const PrefillLaunch PREFILL_LAUNCHES[] = {",
+    *prefills,
     "};\n",
 ]
 (folder / "launches.hpp").write_text("\n".join(lines))

@@ -133,6 +133,9 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
             case Distribution::PlateauInf:
                 value = 128 * at < length ? value : -INFINITY;
                 break;
+            case Distribution::Peaked:
+                value = float(-1.5 * log(uniform));
+                break;
             case Distribution::Normal:
             case Distribution::UniformBits:
             case Distribution::RunningSum:
@@ -146,8 +149,32 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
     }
 }
 
-// The length of segment `i`, counted through all inputs in rotation. `Lengths::of` in
-// `benches/src/lengths.rs` computes the same.
+// The rest of this file computes the same as `benches/src/lengths.rs`, which explains it.
+
+constexpr long PACKED_REQUESTS = 4;
+
+inline long causal_length(long row, long rows, long length) {
+    return rows > length ? ((row + 1) * length + rows - 1) / rows : length - (rows - 1 - row);
+}
+
+inline long rows_of_request(const Shape& shape) {
+    return (shape.segments + PACKED_REQUESTS - 1) / PACKED_REQUESTS;
+}
+
+// The most keys of a segment.
+inline long bound_of(const Shape& shape) {
+    return arguments.lengths == "packed" ? std::max(shape.length / PACKED_REQUESTS - 1, 0L) : shape.length;
+}
+
+// Where a segment begins in its row, if it has a start.
+inline long start_of(long segment, const Shape& shape) {
+    if (arguments.lengths == "packed") {
+        return segment / rows_of_request(shape) * bound_of(shape);
+    }
+    return std::min((1 + 7 * segment) % 61, shape.length);
+}
+
+// Where segment `i` ends in its row, counted through all inputs in rotation.
 inline long length_of(uint64_t i, const Shape& shape) {
     uint64_t random = hash((i + 1) * 0x9E3779B97F4A7C15);
     auto within = [&](long least, long most) {
@@ -163,6 +190,14 @@ inline long length_of(uint64_t i, const Shape& shape) {
     }
     if (arguments.lengths == "mixed") {
         return random % 10 == 0 ? shape.length : within(shape.k / 2, 4 * shape.k);
+    }
+    long segment = long(i % shape.segments);
+    if (arguments.lengths == "causal") {
+        return causal_length(segment, shape.segments, shape.length);
+    }
+    if (arguments.lengths == "packed") {
+        long rows = rows_of_request(shape);
+        return start_of(segment, shape) + causal_length(segment % rows, rows, bound_of(shape));
     }
     return shape.length;
 }

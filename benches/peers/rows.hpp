@@ -141,9 +141,11 @@ inline int print_rows(const std::vector<Measurement>& all) {
 
 enum class Launches { Plain, AlsoDependent };
 
+// By the job.
+using Lists = std::map<std::string, List>;
+
 // The whole program. `build.sh` defines VERSION.
-inline int run_program(int count, char** values, List list, Launches launches = Launches::Plain,
-                       const std::string& job = "") {
+inline int run_program(int count, char** values, const Lists& lists, Launches launches = Launches::Plain) {
     parse_arguments(count, values);
     printf("# version: %s\n", VERSION);
     if (arguments.dependent_launches && launches == Launches::Plain) {
@@ -154,10 +156,17 @@ inline int run_program(int count, char** values, List list, Launches launches = 
         for (Distribution distribution : arguments.distributions) {
             arguments.lengths = lengths;
             arguments.distribution = distribution;
-            for (const Shape& shape : arguments.shapes[job]) {
-                list(shape, all);
+            for (const auto& [job, list] : lists) {
+                for (const Shape& shape : arguments.shapes[job]) {
+                    list(shape, all);
+                }
             }
         }
     }
     return print_rows(all);
+}
+
+// One that has only plain selections.
+inline int run_program(int count, char** values, List list) {
+    return run_program(count, values, Lists{{SELECTIONS, list}});
 }

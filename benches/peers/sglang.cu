@@ -1,12 +1,12 @@
 // SGLang's top-k v2 in its exact mode, through the entry points that its Python code calls. With f32 keys
 // that is `transform_paged`, as in decoding. Its plan is made once for all layers of a model, and is not
-// timed. It takes bf16 keys only in `transform_ragged`, as in a prefill, and in a build of its own.
+// timed. A prefill calls `transform_ragged`, or with a page table `transform_packed`. It takes bf16 keys only
+// in `transform_ragged`, and in a build of its own.
 #include <deepseek_v4/topk_v2.cuh>
 #include <mutex>
 #include <occupancy/cluster_probe.cuh>
 
-#include "indexer.cuh"
-#include "rows.hpp"
+#include "prefill.cuh"
 #include "tensor.cuh"
 
 using Key = sglang::score_t;
@@ -77,18 +77,57 @@ double run(const Shape& shape, Writes writes, std::string& fault_found) {
     return time_indexer(buffers, call, writes, fault_found);
 }
 
-void list(const Shape& shape, std::vector<Measurement>& all) {
-    if (!arguments.wants("nondet") || shape.dtype != (IS_F32 ? "f32" : "bf16")) {
-        return;
+// It overwrites up to three scores before each start, which no row reads.
+template <bool DEPENDENT>
+void prefill(const Prefill& of) {
+    using Kernel = sglang::TopKKernel<DEPENDENT>;
+    long rows = of.shape.segments;
+    Tensor<2> scores{{rows, of.shape.length}, of.scores, {kDLFloat, 32, 1}};
+    Tensor<2> indices{{rows, of.shape.k}, of.indices}, table{{rows, pages_of(of.shape)}, of.table};
+    Tensor<1> starts{{rows}, of.starts}, lengths{{rows}, of.lengths};
+    Tensor<1> offsets{{rows}, of.zeros}, row_map{{rows}, of.row_map};
+    TVMFFIEnvSetStream(kDLCUDA, 0, of.stream, nullptr);
+    if (of.table) {
+        Kernel::transform_packed(scores.view(), lengths.view(), starts.view(), table.view(), indices.view(),
+                                 PAGE_SIZE, row_map.view());
+    } else {
+        Kernel::transform_ragged(scores.view(), lengths.view(), starts.view(), offsets.view(),
+                                 indices.view());
     }
-    std::string name = arguments.dependent_launches ? "sglang-index-nondet-dependent" : "sglang-index-nondet";
+}
+
+std::string row_name() {
+    return arguments.dependent_launches ? "sglang-index-nondet-dependent" : "sglang-index-nondet";
+}
+
+// Whether a shape is for this program. Says so if SGLang does not take it.
+bool is_served(const Shape& shape) {
+    if (!arguments.wants("nondet") || shape.dtype != (IS_F32 ? "f32" : "bf16")) {
+        return false;
+    }
     if (shape.k > sglang::kMaxTopK || shape.length % 4 != 0) {
-        return skip(name, shape, "takes k up to 2048, and a multiple of 4 keys");
+        skip(row_name(), shape, "takes k up to 2048, and a multiple of 4 keys");
+        return false;
+    }
+    return true;
+}
+
+void list_prefills(const Shape& shape, std::vector<Measurement>& all) {
+    if (IS_F32 && is_served(shape)) {
+        auto call = arguments.dependent_launches ? prefill<true> : prefill<false>;
+        add_prefill(all, row_name(), shape, false, call);
+        add_prefill(all, row_name(), shape, true, call);
+    }
+}
+
+void list(const Shape& shape, std::vector<Measurement>& all) {
+    if (!is_served(shape)) {
+        return;
     }
     auto add = [&](const char* options, Writes writes) {
         auto run_it = arguments.dependent_launches ? run<true> : run<false>;
         all.push_back(
-            {name + options, shape, [=](std::string& fault) { return run_it(shape, writes, fault); }});
+            {row_name() + options, shape, [=](std::string& fault) { return run_it(shape, writes, fault); }});
     };
     if (arguments.wants_raw) {
         add("+fill", Writes::Filled);
@@ -99,5 +138,6 @@ void list(const Shape& shape, std::vector<Measurement>& all) {
 }
 
 int main(int count, char** values) {
-    return run_program(count, values, list, Launches::AlsoDependent);
+    return run_program(count, values, Lists{{SELECTIONS, list}, {PREFILLS, list_prefills}},
+                       Launches::AlsoDependent);
 }

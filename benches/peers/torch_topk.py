@@ -14,7 +14,7 @@ import sys
 DISTRIBUTIONS = [
     *("normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"),
     *("running-sum", "period-64", "period-1024", "period-4096", "period-520"),
-    *("ramp", "window", "plateau-zero", "plateau-inf"),
+    *("ramp", "window", "plateau-zero", "plateau-inf", "peaked"),
 ]
 
 parser = argparse.ArgumentParser()

@@ -1,7 +1,6 @@
-// The top-k of vLLM's indexer in decoding. Its operators choose their kernels themselves; the choice between
-// the two is that of its backend "auto" (`indexer_topk.py`). They have no page table and no dependent launch.
-#include "indexer.cuh"
-#include "rows.hpp"
+// The top-k of vLLM's indexer. Its operators choose their kernels themselves; the choice between them is that
+// of its backend "auto" (`indexer_topk.py`). They have no page table and no dependent launch.
+#include "prefill.cuh"
 #include "vllm/ops.h"
 
 using torch::headeronly::ScalarType;
@@ -47,6 +46,21 @@ void list(const Shape& shape, std::vector<Measurement>& all) {
     }
 }
 
+void prefill(const Prefill& of) {
+    const auto& [_, rows, length, k] = of.shape;
+    current_stream = of.stream;
+    Tensor scores{of.scores, ScalarType::Float, {rows, length}},
+        indices{of.indices, ScalarType::Int, {rows, k}};
+    Tensor starts{of.starts, ScalarType::Int, {rows}}, ends{of.ends, ScalarType::Int, {rows}};
+    top_k_per_row_prefill(scores, starts, ends, indices, rows, length, 1, k);
+}
+
+void list_prefills(const Shape& shape, std::vector<Measurement>& all) {
+    if (arguments.wants("nondet")) {
+        add_prefill(all, "vllm-index-nondet", shape, false, prefill);
+    }
+}
+
 int main(int count, char** values) {
-    return run_program(count, values, list);
+    return run_program(count, values, Lists{{SELECTIONS, list}, {PREFILLS, list_prefills}});
 }

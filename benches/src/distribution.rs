@@ -44,11 +44,14 @@ pub enum Distribution {
     PlateauZero,
     /// The first 128th of the segment is [`Normal`](Self::Normal), and the rest the lowest number: padding.
     PlateauInf,
+    /// Exponential with a mean of 1.5 deviations. As logits these keys follow Zipf's law, as a model's do: a
+    /// few tokens have nearly all of the probability.
+    Peaked,
 }
 
 impl Distribution {
     /// All of them.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Normal,
         Self::UniformBits,
         Self::Sorted,
@@ -66,6 +69,7 @@ impl Distribution {
         Self::Window,
         Self::PlateauZero,
         Self::PlateauInf,
+        Self::Peaked,
     ];
 
     /// The name in tables.
@@ -89,6 +93,7 @@ impl Distribution {
             Self::Window => "window",
             Self::PlateauZero => "plateau-zero",
             Self::PlateauInf => "plateau-inf",
+            Self::Peaked => "peaked",
         }
     }
 
@@ -126,6 +131,7 @@ impl Distribution {
                 Self::Period520 => raised(&mut rng, 10.0, i % 520 < 8),
                 Self::Ramp => raised(&mut rng, 8.0 * i as f64 / length as f64, true),
                 Self::Window => raised(&mut rng, 6.0, 16 * i / length == 8),
+                Self::Peaked => K::at_deviation(-1.5 * (1.0 - rng.random::<f64>()).ln()),
                 Self::PlateauZero => {
                     let excess = deviation(&mut rng) - 3.0;
                     K::at_deviation(if excess > 0.0 { excess } else { 0.0 })
@@ -170,6 +176,25 @@ mod tests {
         assert!(places.iter().filter(|&i| places.contains(&(i + 1))).count() > 16, "{places:?}");
         assert_eq!(best(Distribution::PlateauZero).1, 0.0);
         assert_eq!(best(Distribution::PlateauInf).1, f32::NEG_INFINITY);
+    }
+
+    /// At the temperature and the top-p of the jobs.
+    #[test]
+    fn peaked_logits_have_a_small_nucleus() {
+        let nucleus = |distribution: Distribution, row| {
+            let mut logits = distribution.segment::<f32>(row, 151_936);
+            logits.sort_unstable_by(|a, b| b.total_cmp(a));
+            let weights = logits.iter().map(|&logit| (f64::from(logit) / 0.8).exp());
+            let sums = Vec::from_iter(weights.scan(0.0, |sum, weight| {
+                *sum += weight;
+                Some(*sum)
+            }));
+            1 + sums.partition_point(|&sum| sum < 0.95 * sums[sums.len() - 1])
+        };
+        for row in 0..4 {
+            assert!(nucleus(Distribution::Peaked, row) < 500);
+        }
+        assert!(nucleus(Distribution::Normal, 0) > 50_000);
     }
 
     /// The peers' programs refuse a name that they do not know.

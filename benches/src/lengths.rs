@@ -16,7 +16,15 @@ pub enum Lengths {
     Short,
     /// One in ten is full, the others have half to four times `k` keys.
     Mixed,
+    /// The last chunk of a prompt of the shape's length: each row has one key more than the row before it.
+    /// More rows than keys share their lengths evenly, as if keys were compressed.
+    Causal,
+    /// Four causal requests side by side, as SGLang packs them. Each has a quarter of the rows and of the
+    /// shape's length. It needs the option `starts`.
+    Packed,
 }
+
+const PACKED_REQUESTS: usize = 4;
 
 impl Lengths {
     /// The name on the command line and in rows.
@@ -28,11 +36,32 @@ impl Lengths {
             Self::Uniform => "uniform",
             Self::Short => "short",
             Self::Mixed => "mixed",
+            Self::Causal => "causal",
+            Self::Packed => "packed",
         }
     }
 
-    /// The length of segment `i`, counted through all inputs in rotation. `length_of` in `peers/keys.cuh`
-    /// computes the same.
+    /// The most keys of a segment, which the host knows.
+    #[must_use]
+    pub const fn bound(self, shape: Shape) -> usize {
+        match self {
+            // One less, so that most requests begin within a vector.
+            Self::Packed => (shape.length / PACKED_REQUESTS).saturating_sub(1),
+            _ => shape.length,
+        }
+    }
+
+    /// Where a segment begins in its row, if it has a start. Most begin within a vector.
+    #[must_use]
+    pub fn start(self, shape: Shape, segment: usize) -> usize {
+        match self {
+            Self::Packed => segment / rows_of_request(shape) * self.bound(shape),
+            _ => ((1 + 7 * segment) % 61).min(shape.length),
+        }
+    }
+
+    /// Where segment `i` ends in its row, counted through all inputs in rotation. Without a start that is its
+    /// length. `peers/keys.cuh` computes the same.
     #[must_use]
     pub fn of(self, shape: Shape, i: usize) -> usize {
         let Shape { length, k, .. } = shape;
@@ -48,8 +77,22 @@ impl Lengths {
             Self::Short => within(2 * k, 6 * k),
             Self::Mixed if random.is_multiple_of(10) => length,
             Self::Mixed => within(k / 2, 4 * k),
+            Self::Causal => causal_length(i % shape.segments, shape.segments, length),
+            Self::Packed => {
+                let (segment, rows) = (i % shape.segments, rows_of_request(shape));
+                self.start(shape, segment) + causal_length(segment % rows, rows, self.bound(shape))
+            }
         }
     }
+}
+
+const fn rows_of_request(shape: Shape) -> usize {
+    shape.segments.div_ceil(PACKED_REQUESTS)
+}
+
+/// That of one of `rows` rows, the last of which has `length` keys.
+const fn causal_length(row: usize, rows: usize, length: usize) -> usize {
+    if rows > length { ((row + 1) * length).div_ceil(rows) } else { length - (rows - 1 - row) }
 }
 
 /// The finalizer of MurmurHash3.
@@ -72,5 +115,21 @@ mod tests {
         assert_eq!(of(Lengths::Uniform), [43_823, 70_462, 46_778, 92_285]);
         assert_eq!(of(Lengths::Short), [281, 153, 253, 186]);
         assert_eq!(of(Lengths::Mixed), [127, 206, 198, 131_072]);
+    }
+
+    #[test]
+    fn causal_rows_grow_to_the_length_in_each_input() {
+        let ends = |shape: &str| [0, 1, 2, 3, 4].map(|i| Lengths::Causal.of(shape.parse().unwrap(), i));
+        assert_eq!(ends("f32,4,4,1"), [1, 2, 3, 4, 1]);
+        assert_eq!(ends("f32,4,100,1"), [97, 98, 99, 100, 97]);
+        assert_eq!(ends("f32,4,2,1"), [1, 1, 2, 2, 1]);
+    }
+
+    #[test]
+    fn packed_requests_lie_side_by_side() {
+        let shape: Shape = "f32,8192,32768,2048".parse().unwrap();
+        let window = |row| Lengths::Packed.start(shape, row)..Lengths::Packed.of(shape, row);
+        assert_eq!([0, 2047, 2048, 8191].map(window), [0..6144, 0..8191, 8191..14_335, 24_573..32_764]);
+        assert_eq!(Lengths::Packed.bound(shape), 8191);
     }
 }

@@ -26,8 +26,8 @@ pub enum Extra {
     Fill,
     /// `SortedByIndex`, instead of the contract's order.
     ByIndex,
-    /// `starts` and `ends`, as in a prefill. Each segment begins up to 60 keys into its row, and ends where
-    /// its length says.
+    /// `starts` and `ends`, as in a prefill. Each segment [begins](crate::lengths::Lengths::start) within its
+    /// row, and ends where its length says.
     Starts,
     /// A `row_map` for the page table, which takes its rows in reverse order.
     RowMap,

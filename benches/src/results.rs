@@ -17,6 +17,8 @@ pub const PAGED: &str = "ours-index-nondet+pages+fill";
 pub const ASCENDING: &str = "+by-index";
 /// The adapters' call in a prefill without a page table.
 pub const PREFILL: &str = "ours-index-nondet+fill+by-index+starts";
+/// The same with a page table and a row map.
+pub const PAGED_PREFILL: &str = "ours-index-nondet+pages+fill+by-index+starts+row-map";
 
 /// The peers that write keys, too, by the names of [`library`].
 pub const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
@@ -86,7 +88,7 @@ impl Row {
     /// Whose time it is and of which job, if it is one that peers have, too: `flashinfer-route`.
     #[must_use]
     pub fn job(&self) -> Option<(&str, &'static str)> {
-        let jobs = ["sample", "route", "route-softmax"];
+        let jobs = ["sample", "sample-joint", "filter", "route", "route-softmax"];
         jobs.into_iter().find_map(|job| Some((self.name.strip_suffix(job)?.strip_suffix('-')?, job)))
     }
 

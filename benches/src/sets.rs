@@ -25,6 +25,10 @@ pub enum Set {
     /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and
     /// 2,048.
     Indexer,
+    /// The indexer in a prefill: thousands of rows.
+    Prefill,
+    /// A prefill of SGLang, for packed lengths: rows of about 7,000 keys.
+    Packed,
     /// One shape with `k` from 16 to 8,192.
     K,
     /// A shape for each kind of kernel, for options and distributions.
@@ -47,6 +51,8 @@ impl Set {
             Self::Streaming => STREAMING,
             Self::Ragged => RAGGED,
             Self::Indexer => INDEXER,
+            Self::Prefill => PREFILL,
+            Self::Packed => PACKED,
             Self::K => K,
             Self::Variants => VARIANTS,
             Self::Distributions => DISTRIBUTIONS,
@@ -254,6 +260,24 @@ const INDEXER: &[Shape] = shapes! {
         256 x 262_144, 2048;
         1024 x 32_768, 2048;
         4096 x 8192, 2048;
+    }
+};
+
+const PREFILL: &[Shape] = shapes! {
+    F32 {
+        8192 x 8192, 2048;
+        8192 x 2048, 512;
+        4096 x 1024, 512;
+        2048 x 16_384, 2048;
+        4096 x 32_768, 2048;
+        4096 x 32_768, 512;
+        1024 x 131_072, 2048;
+    }
+};
+
+const PACKED: &[Shape] = shapes! {
+    F32 {
+        8192 x 32_768, 2048;
     }
 };
 

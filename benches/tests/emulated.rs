@@ -2,6 +2,7 @@
 #![cfg(unix)]
 
 use emulated_driver::place;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -46,6 +47,45 @@ fn every_job_is_checked() {
     for job in ["sample", "route", "route-softmax", "merge", "accumulate"] {
         assert!(text.contains(&format!("# checked ours-{job} bf16,3,256,8")), "{text}");
     }
+}
+
+#[test]
+fn the_jobs_of_logits_are_checked_on_peaked_ones() {
+    let arguments =
+        "--job sample --job sample-joint --job filter --distribution peaked f32,2,300,8 f32,2,300,300";
+    let text = benchmark(&Vec::from_iter(arguments.split(' ')));
+    for job in ["sample", "sample-joint", "filter"] {
+        for k in [8, 300] {
+            assert!(text.contains(&format!("# checked ours-{job} f32,2,300,{k}\n")), "{text}");
+        }
+    }
+}
+
+/// With more keys than rows, and with fewer.
+#[test]
+fn prefills_are_checked_with_causal_and_packed_lengths() {
+    let arguments = "--lengths causal --lengths packed --outputs index --options fill+by-index+starts \
+                     --options pages+fill+by-index+starts+row-map f32,9,600,20 f32,40,32,4";
+    let text = benchmark(&Vec::from_iter(arguments.split(' ')));
+    assert_eq!(text.matches("# checked").count(), 8, "{text}");
+}
+
+#[test]
+fn packed_lengths_need_starts() {
+    let output = Command::new(env!("CARGO_BIN_EXE_gpu")).args(["--lengths", "packed"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("needs the option `starts`"), "{output:?}");
+}
+
+#[test]
+fn all_variants_are_those_of_the_serving_kernel_and_others() {
+    let checked = |which: &str| {
+        let arguments = format!("{which} --lengths causal --outputs index --options fill+starts f32,2,200,9");
+        let text = benchmark(&Vec::from_iter(arguments.split(' ')));
+        BTreeSet::from_iter(text.lines().filter(|line| line.starts_with("# checked")).map(String::from))
+    };
+    let (serving, all) = (checked("--serving-variants"), checked("--all-variants"));
+    assert!(serving.len() > 1 && all.is_superset(&serving), "{serving:?}\n{all:?}");
+    assert!(all.difference(&serving).any(|line| line.contains("-warp+")), "{all:?}");
 }
 
 /// Rows shorter than `k` are filled, and uniform bits hold NaNs.

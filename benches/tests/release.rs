@@ -48,7 +48,7 @@ fn release(folder: &Path, name: &str, arguments: &str) -> (bool, String) {
 
 #[test]
 fn the_parts_survive_each_other_and_give_tables() {
-    let sglang = "echo '# version: SGLang 0'; echo '# lengths mixed'; echo sglang-index-nondet+fill,f32,1,4096,512,normal,0.01";
+    let sglang = "echo '# version: SGLang 0'; echo '# lengths mixed'; echo sglang-index-nondet+pages+fill,f32,1,4096,512,normal,0.01";
     let tests =
         "case $* in *--list*) echo 'slow::a: test';; *) echo 'test slow::a ...'; exec sleep 1000;; esac";
     // As `peers/rows.hpp` reports it. Many such lines must not hide why a program has ended.
@@ -97,20 +97,17 @@ fn the_parts_survive_each_other_and_give_tables() {
     }
     let figures = Figures::of(&runs).unwrap();
     let table = |name| figures.table(name).unwrap();
-    assert!(
-        table("runs").contains("commit 1234567; `./run-gpu.sh --release --only indexer -- "),
-        "{}",
-        table("runs")
-    );
-    assert!(table("runs").contains("Peers: SGLang 0."), "{}", table("runs"));
-    assert!(
-        table("losses").contains("| indexer, mixed lengths | 1 × 4,096, 512, mixed lengths | SGLang |"),
-        "{}",
-        table("losses")
-    );
-    // A head of two lines; both lengths.
-    assert_eq!(table("indexer").lines().count(), 2 + 2);
-    assert!(table("slowdowns").contains("| one of 10 options |"), "{}", table("slowdowns"));
+    let command = runs[0].1.command.as_deref().unwrap();
+    assert!(command.starts_with("`./run-gpu.sh --release --only indexer -- "), "{command}");
+    for (name, words) in [
+        ("runs", "commit 1234567: [indexer]"),
+        ("runs", "Peers: SGLang 0."),
+        ("standing", "| paged indexer, ascending | SGLang |"),
+        ("standing", "| 1/1 | 1 × 4,096, 512, mixed |"),
+        ("slowdowns", ", 10 options |"),
+    ] {
+        assert!(table(name).contains(words), "{words}:\n{}", table(name));
+    }
 }
 
 #[test]
@@ -196,19 +193,48 @@ fn a_part_that_is_cut_keeps_its_rows() {
 
 #[test]
 fn jobs_are_compared_with_the_same_job_of_a_peer() {
-    let peer = "echo \"$*\" >arguments; echo flashinfer-route,f32,2,64,8,normal,7.0";
+    let peer = "echo \"$*\" >>arguments; echo flashinfer-route,f32,1,256,8,normal,7.0";
     let folder = gathered("release-jobs", &[("peers/flashinfer-route", peer)]);
-    let arguments = "--results out --only jobs --seconds warm=0,jobs=300 -- --host-clock f32,2,64,8";
+    let arguments = "--results out --only jobs --seconds warm=0,jobs=300 -- --host-clock f32,1,256,8";
     let (has_passed, summary) = release(&folder, "release", arguments);
     assert!(has_passed && summary.contains("1 ratios:"), "{summary}");
-    let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
-    assert!(read("arguments").starts_with("--job sample f32,2,64,8 --job route f32,2,64,8 "));
+    let asked = fs::read_to_string(folder.join("arguments")).unwrap();
+    let of_logits = "--job sample f32,1,256,8 --job sample-joint f32,1,256,8 --job filter f32,1,256,8";
+    let of_router = "--job route f32,1,256,8 --job route-softmax f32,1,256,8";
+    assert_eq!(
+        asked,
+        format!("{of_logits} {of_router} --distribution normal\n{of_logits} --distribution peaked\n")
+    );
     let runs = [("jobs.csv".to_owned(), measured(&folder, "jobs"))];
     let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
-    let lines = Vec::from_iter(
-        table.lines().skip(2).map(|line| (line.contains(", route |"), line.ends_with("| 7.0 |"))),
-    );
-    assert_eq!(lines, [(false, false), (true, true), (false, false)], "{table}");
+    let with_peer = Vec::from_iter(table.lines().filter(|line| line.ends_with("| 7.0 |")));
+    assert!(matches!(with_peer[..], [line] if line.contains(", route |")), "{table}");
+    assert_eq!(table.lines().count(), 2 + 5, "{table}");
+}
+
+#[test]
+fn the_prefills_come_with_packed_rows_and_all_launches() {
+    let rows = |lengths| {
+        let row = "sglang-index-nondet+pages+fill+starts+row-map,f32,4,128,4,normal,1.0";
+        format!("echo '# lengths {lengths}'; echo {row}")
+    };
+    let peer = format!("{}; {}", rows("causal"), rows("packed"));
+    let folder = gathered("release-prefill", &[("peers/sglang", &peer)]);
+    let arguments = "--results out --only prefill --seconds warm=0,prefill=300 -- --host-clock f32,4,128,4";
+    let (has_passed, summary) = release(&folder, "release", arguments);
+    assert!(has_passed, "{summary}");
+    let variants = measured(&folder, "prefill-variants").rows;
+    let forced = "ours-index-nondet-serving-t512+pages+fill+by-index+starts+row-map";
+    assert!(variants.iter().any(|row| row.name == forced && row.lengths == "causal"), "{variants:?}");
+
+    let runs =
+        ["prefill", "prefill-packed"].map(|part| (format!("h200-{part}.csv"), measured(&folder, part)));
+    let table = Figures::of(&runs).unwrap().table("standing").unwrap();
+    for (call, lengths) in [("paged", "causal"), ("packed", "packed")] {
+        let (start, end) =
+            (format!("| {call} prefill, ascending | SGLang |"), format!("| 1/1 | 4 × 128, 4, {lengths} |"));
+        assert!(table.lines().any(|line| line.starts_with(&start) && line.ends_with(&end)), "{table}");
+    }
 }
 
 #[test]

@@ -22,8 +22,8 @@ const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
 const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
-/// This helps to choose between our own launches, and says nothing about the library as it ships.
-const UNPUBLISHED: &str = "variants.csv";
+/// These help to choose between our own launches, and say nothing about the library as it ships.
+const UNPUBLISHED: [&str; 2] = ["variants.csv", "prefill-variants.csv"];
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
 /// The files that the pictures in `docs/plots` are drawn from.
@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     let (fits, mut parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
     println!("The logs are in {}.", unpacked.join("logs").display());
 
-    parts.retain(|name| name != UNPUBLISHED);
+    parts.retain(|name| !UNPUBLISHED.contains(&name.as_str()));
     for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
         let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
         ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());

@@ -71,6 +71,8 @@ def fill(rows: torch.Tensor, distribution: str) -> None:
             rows.normal_().sub_(3).relu_()
         case "plateau-inf":
             rows.normal_().masked_fill_(128 * at >= length, -torch.inf)
+        case "peaked":
+            rows.exponential_().mul_(1.5)
         case order:
             # One key from each of `length` equally likely intervals, in their order. In parts, for less memory.
             for part in rows.split(max(1, (1 << 26) // length)):

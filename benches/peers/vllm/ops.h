@@ -7,6 +7,11 @@ using TopK = void(const torch::stable::Tensor&, const torch::stable::Tensor&, to
                   torch::stable::Tensor&, int64_t, int64_t);
 TopK cooperative_topk, persistent_topk;
 
+// The arguments are scores, starts, ends, indices, rows, the two strides of the scores, and k.
+void top_k_per_row_prefill(const torch::stable::Tensor&, const torch::stable::Tensor&,
+                           const torch::stable::Tensor&, torch::stable::Tensor&, int64_t, int64_t, int64_t,
+                           int64_t);
+
 // `persistent_topk` turns to this one only on GPUs with less than 128 KiB of shared memory for a block.
 template <class... Arguments>
 void top_k_per_row_decode(const Arguments&...) {

@@ -4,6 +4,7 @@
 #include <cuda_runtime.h>
 
 #include <cstdint>
+#include <optional>
 #include <sstream>
 #include <stdexcept>
 #include <vector>
@@ -27,6 +28,7 @@ struct Tensor {
     headeronly::ScalarType scalar_type() const { return type; }
     bool is_cuda() const { return true; }
     bool is_contiguous() const { return true; }
+    int device() const { return 0; }
     int get_device_index() const { return 0; }
     template <class T = void>
     const T* const_data_ptr() const {
@@ -37,6 +39,11 @@ struct Tensor {
         return static_cast<T*>(data);
     }
 };
+
+// Only `top_k_per_row_decode` allocates, which is not timed.
+inline Tensor empty(std::vector<int64_t>, headeronly::ScalarType, std::nullopt_t, int) {
+    throw std::runtime_error("torch's allocator is missing");
+}
 
 namespace accelerator {
 struct DeviceGuard {

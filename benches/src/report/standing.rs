@@ -2,7 +2,9 @@
 
 use super::{Line, Pair, Summary, Table};
 use crate::options::{Extra, Options};
-use crate::results::{ASCENDING, INDEXER, INDICES, LIBRARIES, PAGED, PREFILL, Row, SERVERS, USUAL};
+use crate::results::{
+    ASCENDING, INDEXER, INDICES, LIBRARIES, PAGED, PAGED_PREFILL, PREFILL, Row, SERVERS, USUAL,
+};
 
 /// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all
 /// else in a mean.
@@ -79,10 +81,12 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("prefill, ascending", "prefill", |row| row.name == PREFILL)
         .against_indexers(SERVERS)
         .headline(),
-    Kind::new("paged prefill, ascending", "prefill", |row| {
-        row.name.trim_end_matches("+starts+row-map").strip_suffix(ASCENDING) == Some(PAGED)
-    })
-    .against_indexers(SERVERS),
+    Kind::new("prefill, ascending", "prefill", |row| row.name == PREFILL)
+        .against_indexers(&["FlashInfer", "GVR V2"]),
+    Kind::new("paged prefill, ascending", "prefill", |row| row.name == PAGED_PREFILL || ascends(row, PAGED))
+        .against_indexers(SERVERS),
+    Kind::new("packed prefill, ascending", "prefill-packed", |row| row.name == PAGED_PREFILL)
+        .against_indexers(SGLANG),
     Kind::new("keys and indices", "peers", |row| row.name == USUAL).against(LIBRARIES).headline(),
     Kind::new("indices, large calls", "peers", |row| is_served(row) && !is_small(row)).against(SERVERS),
     Kind::new("indices, small calls", "peers", |row| is_served(row) && is_small(row)).against(SERVERS),
@@ -92,6 +96,11 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("sampler without a top-k", "jobs", |row| row.name == "ours-sample" && row.k == row.length)
         .against(FLASHINFER)
         .headline(),
+    Kind::new("sampler, SGLang's joint filters", "jobs", |row| row.name == "ours-sample-joint")
+        .against(FLASHINFER),
+    Kind::new("`filter_logits`", "jobs", |row| row.name == "ours-filter").against(FLASHINFER),
+    Kind::new("samplers and filter, peaked logits", "jobs-peaked", |row| row.job().is_some())
+        .against(FLASHINFER),
     Kind::new("router, many tokens", "jobs", |row| row.name == "ours-route" && row.segments > FEW_TOKENS)
         .against(FLASHINFER),
     Kind::new("router, few tokens", "jobs", |row| row.name == "ours-route" && row.segments <= FEW_TOKENS)

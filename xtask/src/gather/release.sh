@@ -9,7 +9,8 @@ set -uo pipefail
 # so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 variants=130 indexer=75 tests=170 bf16=35 peers=115 jobs=60)
+    plan=(warm=30 variants=130 indexer=75 prefill=55 prefill-packed=20 prefill-variants=60)
+    plan+=(tests=170 bf16=35 peers=115 jobs=60 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
 else
@@ -48,7 +49,12 @@ mkdir -p "$work/logs" || exit 2
 # All processes share what the driver has compiled.
 export CUDA_CACHE_PATH=${CUDA_CACHE_PATH:-$PWD/work/cache} CUDA_CACHE_MAXSIZE=$((4 << 30)) PYTHONUNBUFFERED=1
 
-is_chosen() { [[ ${seconds[$1]-0} != 0 && (-z $only || $1 == warm || ,$only, == *,$1,*) ]]; }
+# The parts that `--only` chooses together with another.
+declare -A chosen_with=([prefill-packed]=prefill [prefill-variants]=prefill [jobs-peaked]=jobs)
+
+is_chosen() {
+    [[ ${seconds[$1]-0} != 0 ]] && [[ -z $only || $1 == warm || ,$only, == *,$1,* || ,$only, == *,${chosen_with[$1]-$1},* ]]
+}
 
 say() { tee -a "$work/summary.txt"; }
 
@@ -88,11 +94,16 @@ limited() {
 both="--peers peers --outputs pairs --outputs index"
 paged="--set indexer --outputs index --lengths full-on-device --lengths mixed --options pages+fill"
 indexer="--peers peers --options fill $paged"
+paged_prefill="--outputs index --options pages+fill+by-index+starts+row-map"
+prefills="--set prefill --lengths causal --lengths uniform --lengths full-on-device $paged_prefill"
 declare -A fitted=([fit]=plain [fit-options]=options) timed=(
     [variants]="$paged --serving-variants"
     [bf16]="$indexer --dtype bf16"
     [peers]="$both $(echo --set={peers,attention,routing,sampling,k,quick,long,streaming})"
     [indexer]="$indexer --options fill+by-index --options pages+fill+by-index"
+    [prefill]="--peers peers --options fill+by-index+starts $prefills"
+    [prefill-packed]="--peers peers --options fill+by-index+starts --set packed --lengths packed $paged_prefill --all-variants"
+    [prefill-variants]="$prefills --all-variants"
     [dependent]="$indexer --dependent-launches"
     [lengths]="$both --set ragged --lengths uniform --lengths short --lengths mixed"
     [options]="--set variants --options each"
@@ -151,8 +162,10 @@ bench() { # bench OPTION...: the rows go to PART.csv
     ! grep -qE '^# cut short: (ours:|gpu-bench ended)' "$csv"
 }
 
+of_logits=(--job sample --job sample-joint --job filter)
 # Most of its time is for Triton, which compiles the filter of vLLM.
-part_jobs() { bench --peers peers --job sample --job route --job route-softmax; }
+part_jobs() { bench --peers peers "${of_logits[@]}" --job route --job route-softmax; }
+part_jobs-peaked() { bench --peers peers "${of_logits[@]}" --distribution peaked; }
 
 part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,256,4; }
 

@@ -1,5 +1,6 @@
 //! The command line.
 
+use super::every_kernel::Variants;
 use super::jobs::Job;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
@@ -34,7 +35,7 @@ pub(crate) struct Arguments {
     pub(crate) dtype: Option<Dtype>,
     /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered,
     /// few-distinct, masked, running-sum, period-64, period-1024, period-4096, period-520, ramp, window,
-    /// plateau-zero, plateau-inf or all.
+    /// plateau-zero, plateau-inf, peaked or all.
     #[arg(long, default_values = ["normal"])]
     distribution: Vec<String>,
     /// How long the segments are; but for full ones, the GPU reads their lengths.
@@ -129,7 +130,11 @@ pub(crate) struct Arguments {
     /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest;
     /// appended to a row's name.
     #[arg(long, conflicts_with_all = ["fit", "job", "backend"])]
-    pub(crate) serving_variants: bool,
+    serving_variants: bool,
+    /// Also time every launch that the planner lists, of any kernel that applies the options itself;
+    /// appended to a row's name.
+    #[arg(long, conflicts_with_all = ["fit", "job", "backend", "serving_variants"])]
+    all_variants: bool,
 
     /// Also run the programs in this folder, on the same shapes, and print a table of ratios.
     #[arg(long, value_name = "FOLDER")]
@@ -169,6 +174,17 @@ fn share(text: &str) -> Result<(usize, usize), &'static str> {
 impl Arguments {
     pub(crate) fn options(&self) -> Vec<Options> {
         self.options.concat()
+    }
+
+    /// The launches that are timed besides the planner's.
+    pub(crate) const fn variants(&self) -> Option<Variants> {
+        if self.all_variants {
+            Some(Variants::All)
+        } else if self.serving_variants {
+            Some(Variants::Serving)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn caps(&self) -> ClusterCaps {

@@ -63,7 +63,7 @@ impl<K: Key> Reference<K> {
         let (mut keys, mut indices) = (vec![K::zeroed(); segments * k], vec![0; segments * k]);
         let (mut kth, mut better) = (vec![K::zeroed(); segments], vec![0; segments]);
         let rows = Segments::rows(host, segments, DeferredSequence::new(&lengths).bounds(0..=length));
-        let starts = Vec::from_iter((0..segments).map(|segment| extras::start(shape, segment) as u32));
+        let starts = extras::starts(shape, setting.lengths);
         let rows = if options.has(Extra::Starts) { rows.starts(&starts).ends(&lengths) } else { rows };
         let request = max_keys_and_indices(rows, k, &mut keys, &mut indices).fill_with(no_key(), NO_INDEX);
         let env = Env::cpu().require_contract(Contract { pair, order: Order::Stable }.requirement())?;
@@ -104,7 +104,7 @@ impl<K: Key> Reference<K> {
         let (Setting { contract, outputs, options, .. }, Self { shape, wanted, .. }) = (setting, self);
         let require = |holds: bool, fault| if holds { Ok(()) } else { Err(fault) };
         let own = &host[segment * shape.length..][..self.lengths[segment] as usize];
-        let start = if options.has(Extra::Starts) { extras::start(*shape, segment) } else { 0 };
+        let start = if options.has(Extra::Starts) { setting.lengths.start(*shape, segment) } else { 0 };
         let own = &own[start.min(own.len())..];
         let row = segment * shape.k..(segment + 1) * shape.k;
         let count = wanted.indices[row.clone()].iter().take_while(|&&i| i != NO_INDEX).count();

@@ -66,14 +66,25 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(rows)
 }
 
-/// Checks and times each launch of the serving kernel.
-pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+/// Some of the launches that the planner lists for a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Variants {
+    /// Those of the serving kernel.
+    Serving,
+    /// Those of any kernel that applies the call's options itself.
+    All,
+}
+
+/// Checks and times each of these launches.
+pub(crate) fn variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
     unforced: Setting,
+    which: Variants,
     skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
-    let is_timed = |one: &Variant| one.family.is_serving() && !one.options_in_other_launches;
+    let is_timed =
+        |one: &Variant| (which == Variants::All || one.family.is_serving()) && !one.options_in_other_launches;
     for variant in input.variants(gpu, unforced)?.into_iter().filter(is_timed) {
         time(gpu, input, Setting { variant: Some(variant), ..unforced }, skipped)?;
     }

@@ -6,7 +6,7 @@ use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::memory::{Input, Memory, Output};
 use cluster_topk::request::WithIndices;
 use cluster_topk::{Key, Mask, NanOrder, PageTable, Request};
-use cluster_topk_benches::lengths::hash;
+use cluster_topk_benches::lengths::{Lengths, hash};
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::Shape;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
     pub(crate) fn new(
         stream: &Arc<CudaStream>,
         shape: Shape,
+        lengths: Lengths,
         options: &[Options],
     ) -> Result<Self, DriverError> {
         let rows = |extra| if options.iter().any(|options| options.has(extra)) { shape.segments } else { 1 };
@@ -42,8 +43,7 @@ impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
             offsets: stream.clone_htod(&(0..shape.segments).map(offset).collect::<Vec<_>>())?,
             pages: stream.clone_htod(&entries.collect::<Vec<_>>())?,
             row_map: stream.clone_htod(&Vec::from_iter((0..shape.segments as i32).rev()))?,
-            starts: stream
-                .clone_htod(&Vec::from_iter((0..shape.segments).map(|at| start(shape, at) as u32)))?,
+            starts: stream.clone_htod(&starts(shape, lengths))?,
             kth: stream.alloc_zeros(shape.segments)?,
             better: stream.alloc_zeros(shape.segments)?,
         })
@@ -64,9 +64,9 @@ pub(crate) fn always(options: Options, k: usize) -> [usize; 2] {
     [Extra::First, Extra::Last].map(|extra| if options.has(extra) { k.div_ceil(4).min(4) } else { 0 })
 }
 
-/// Where a segment begins in its row, if it has a start. Most begin within a vector.
-pub(crate) fn start(shape: Shape, segment: usize) -> usize {
-    ((1 + 7 * segment) % 61).min(shape.length)
+/// Where each segment begins in its row, if it has a start.
+pub(crate) fn starts(shape: Shape, lengths: Lengths) -> Vec<u32> {
+    (0..shape.segments).map(|segment| lengths.start(shape, segment) as u32).collect()
 }
 
 /// Less than a page.

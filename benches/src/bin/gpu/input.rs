@@ -52,8 +52,8 @@ macro_rules! with_rows {
                 $body
             }
             Some(lengths) => {
-                let whole =
-                    rows(keys, shape, DeferredSequence::new(lengths).bounds(0..=shape.length), stride);
+                let bound = $setting.lengths.bound(shape);
+                let whole = rows(keys, shape, DeferredSequence::new(lengths).bounds(0..=bound), stride);
                 let has_starts = $setting.options.has(Extra::Starts);
                 let $rows = if has_starts { whole.starts($starts).ends(lengths) } else { whole };
                 $body
@@ -121,7 +121,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
             lengths: lengths.collect::<Result<_, _>>()?,
             keys: stream.alloc_zeros::<K>(shape.segments * shape.k)?,
             indices: stream.alloc_zeros(shape.segments * shape.k)?,
-            extras: Extras::new(stream, shape, options)?,
+            extras: Extras::new(stream, shape, setting.lengths, options)?,
             reference: None,
             workspace: None,
             host,

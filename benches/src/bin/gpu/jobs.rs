@@ -1,5 +1,5 @@
-//! Times what is built on the selection: sampling, routing from logits and merging. Each result is compared
-//! with the CPU engine's.
+//! Times what is built on the selection: sampling, filtering, routing from logits and merging. Each result is
+//! compared with the CPU engine's.
 
 use super::arguments::Arguments;
 use super::check::Wrong;
@@ -11,7 +11,7 @@ use cluster_topk::half::{bf16, f16};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Draw, sample};
+use cluster_topk::sampling::{Draw, filter_logits, sample};
 use cluster_topk::{Direction, Gpu, Logit};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
@@ -19,11 +19,19 @@ use cluster_topk_benches::shape::{Dtype, Shape};
 use std::error::Error;
 use std::time::Instant;
 
+const TEMPERATURE: f32 = 0.8;
+const TOP_P: f32 = 0.95;
+
 /// What is timed instead of a plain selection.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Job {
     /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
     Sample,
+    /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: the filter, then a draw
+    /// with a k for each row.
+    SampleJoint,
+    /// Rows of logits to rows with −∞ for the tokens that `sample` would remove.
+    Filter,
     /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4
     /// serve a token.
     Route,
@@ -40,9 +48,20 @@ impl Job {
     pub(crate) fn shapes(self) -> Vec<Shape> {
         const ALL: usize = 151_936;
         let (dtype, shapes): (_, &[_]) = match self {
-            Self::Sample => {
-                (Dtype::F32, &[(1, ALL, 50), (32, ALL, 50), (32, ALL, 4096), (1, ALL, ALL), (32, ALL, ALL)])
-            }
+            Self::Sample => (
+                Dtype::F32,
+                &[
+                    (1, ALL, 50),
+                    (32, ALL, 50),
+                    (256, ALL, 50),
+                    (32, ALL, 4096),
+                    (1, ALL, ALL),
+                    (32, ALL, ALL),
+                    (256, ALL, ALL),
+                ],
+            ),
+            Self::SampleJoint => (Dtype::F32, &[(1, ALL, 50), (32, ALL, 50), (256, ALL, 50)]),
+            Self::Filter => (Dtype::F32, &[(1, ALL, ALL), (32, ALL, ALL), (256, ALL, ALL)]),
             Self::Route => {
                 (Dtype::F32, &[(1, 256, 8), (256, 256, 8), (65_536, 256, 8), (1, 128, 8), (65_536, 128, 8)])
             }
@@ -98,6 +117,8 @@ impl Timed<'_> {
         let env = &Env::gpu(self.gpu.clone());
         let (is_right, time) = match self.job {
             Job::Sample => self.sample(env, &keys, &copies)?,
+            Job::SampleJoint => self.sample_joint(env, &keys, &copies)?,
+            Job::Filter => self.filter(env, &keys, &copies)?,
             Job::Route | Job::RouteSoftmax => self.route(env, &keys, &copies)?,
             Job::Merge => self.merge(env, &keys, &copies)?,
             Job::Accumulate => self.accumulate(env, &keys, &copies)?,
@@ -141,7 +162,9 @@ impl Timed<'_> {
         macro_rules! call {
             ($logits:expr, $seeds:expr, $tokens:expr) => {{
                 let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
-                sample(Segments::rows($logits, rows, length), k, draw, $tokens).temperature(0.8).top_p(0.95)
+                sample(Segments::rows($logits, rows, length), k, draw, $tokens)
+                    .temperature(TEMPERATURE)
+                    .top_p(TOP_P)
             }};
         }
         let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);
@@ -153,6 +176,62 @@ impl Timed<'_> {
             enqueue!(call!(logits, &seeds_in, &mut out).workspace(&mut workspace), env, captures)
         })?;
         Ok((stream.clone_dtoh(&out)? == tokens, time))
+    }
+
+    /// The adapter filters in place. Here the logits must outlast a call, so the filter writes a copy.
+    fn sample_joint<K: Logit + DeviceRepr>(
+        &self,
+        env: &Env<Gpu>,
+        keys: &[K],
+        copies: &[CudaSlice<K>],
+    ) -> Outcome {
+        let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        // As the adapter rounds it up.
+        let bound = [64, 1024].into_iter().find(|bound| (k..=length).contains(bound)).unwrap_or(length);
+        macro_rules! filter {
+            ($logits:expr, $kept:expr) => {
+                filter_logits(Segments::rows($logits, rows, length), length, $kept)
+                    .temperature(TEMPERATURE)
+                    .top_p(TOP_P)
+            };
+        }
+        macro_rules! draw {
+            ($kept:expr, $ks:expr, $seeds:expr, $tokens:expr) => {{
+                let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
+                let ks = DeferredSequence::new($ks).bounds(0..=bound);
+                sample(Segments::rows($kept, rows, length), ks, draw, $tokens).temperature(TEMPERATURE)
+            }};
+        }
+        let (ks, seeds) = (vec![k as i32; rows], Vec::from_iter(0..rows as u64));
+        let (mut kept, mut tokens) = (vec![K::zeroed(); keys.len()], vec![-1; rows]);
+        let (ks_in, seeds_in) = (stream.clone_htod(&ks)?, stream.clone_htod(&seeds)?);
+        let (mut between, mut out) = (stream.clone_htod(&kept)?, stream.clone_htod(&tokens)?);
+        filter!(keys, &mut kept).run(&Env::cpu())?;
+        draw!(&kept, &ks, &seeds, &mut tokens).run(&Env::cpu())?;
+        let mut workspace =
+            stream.alloc_zeros(draw!(&between, &ks_in, &seeds_in, &mut out).workspace_bytes(env)?)?;
+        let time = self.graph(copies, |logits, captures| {
+            enqueue!(filter!(logits, &mut between), env, captures)?;
+            enqueue!(draw!(&between, &ks_in, &seeds_in, &mut out).workspace(&mut workspace), env, captures)
+        })?;
+        Ok((stream.clone_dtoh(&out)? == tokens, time))
+    }
+
+    fn filter<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
+        let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        macro_rules! call {
+            ($logits:expr, $kept:expr) => {
+                filter_logits(Segments::rows($logits, rows, length), k, $kept)
+                    .temperature(TEMPERATURE)
+                    .top_p(TOP_P)
+            };
+        }
+        let mut kept = vec![K::zeroed(); keys.len()];
+        let mut out = stream.clone_htod(&kept)?;
+        call!(keys, &mut kept).run(&Env::cpu())?;
+        let time = self.graph(copies, |logits, captures| enqueue!(call!(logits, &mut out), env, captures))?;
+        let found = stream.clone_dtoh(&out)?;
+        Ok((bytemuck::cast_slice::<K, u8>(&found) == bytemuck::cast_slice::<K, u8>(&kept), time))
     }
 
     fn route<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {

@@ -10,6 +10,7 @@
 //! gpu --peers peers --set routing --set sampling
 //! gpu --options each --set variants
 //! gpu --job sample --job route --job merge --job accumulate
+//! gpu --set prefill --outputs index --options pages+fill+by-index+starts+row-map --lengths causal --all-variants
 //! gpu --stage-clock f32,1,131072,64
 //! gpu --fit h200.csv
 //! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
@@ -55,7 +56,7 @@ use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::{Dtype, Shape};
-use every_kernel::FitFile;
+use every_kernel::{FitFile, Variants};
 use input::Input;
 use setting::Setting;
 use skipped::Skipped;
@@ -71,6 +72,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let has_starts = arguments.options().iter().any(|options| options.has(Extra::Starts));
     if has_starts && arguments.lengths.contains(&Lengths::Full) {
         return Err("the option `starts` needs `--lengths` on the device".into());
+    }
+    let all_have_starts = arguments.options().iter().all(|options| options.has(Extra::Starts));
+    if arguments.lengths.contains(&Lengths::Packed) && !all_have_starts {
+        return Err("`--lengths packed` needs the option `starts` in each call".into());
     }
     if arguments.options().iter().any(|options| options.has(Extra::RowMap) && !options.has(Extra::Pages)) {
         return Err("the option `row-map` needs `pages`".into());
@@ -107,8 +112,7 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         gpu = unsafe { clock.engine(gpu) };
     }
     let fit = arguments.fit.clone().map(FitFile::new);
-    let mut run =
-        Run { gpu, clock, fit, has_variants: arguments.serving_variants, skipped: Skipped::default() };
+    let mut run = Run { gpu, clock, fit, variants: arguments.variants(), skipped: Skipped::default() };
     for (settings, shapes) in arguments.rounds() {
         println!("# lengths {}", settings[0].lengths.name());
         for distribution in arguments.distributions()? {
@@ -136,8 +140,8 @@ struct Run {
     clock: Option<StageClock>,
     /// Where the rows go, if every kernel is measured.
     fit: Option<FitFile>,
-    /// Whether the variants of the serving kernel are measured, too.
-    has_variants: bool,
+    /// Which launches are measured besides the planner's.
+    variants: Option<Variants>,
     skipped: Skipped,
 }
 
@@ -160,8 +164,8 @@ impl Run {
             let time = plan
                 .and_then(|plan| measure::planned(gpu, &mut input, (setting, &plan), self.clock.as_mut()));
             self.skipped.unless_done(input.case(setting), time)?;
-            if self.has_variants {
-                every_kernel::serving_variants(gpu, &mut input, setting, &mut self.skipped)?;
+            if let Some(which) = self.variants {
+                every_kernel::variants(gpu, &mut input, setting, which, &mut self.skipped)?;
             }
         }
         Ok(())
