@@ -100,6 +100,8 @@ adapter() { # adapter PROJECT KEYWORDS
 
 # Every function in every mode, `opcheck`, and the costliest transforms. They run once, with the torch that a server has.
 slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
+# With these, which compile, too, they get a process of their own.
+compiling="$slow or compile_with_gradient or first_call or an_exported_program"
 
 # What depends on the version of torch, and the adapters' functions with CUDA tensors. `tests/run.sh` has the rest.
 newest() {
@@ -107,8 +109,8 @@ newest() {
         "${tested[@]}" --arrays torch-cuda -k "not ($slow)" tests/test_torch*.py tests/test_manual.py
 }
 
-newest_on_cpu() {
-    in_projects "${tested[@]}" --arrays torch tests
+newest_on_cpu() { # newest_on_cpu KEYWORDS
+    in_projects "${tested[@]}" --arrays torch -k "$1" tests
 }
 
 oldest() {
@@ -128,7 +130,8 @@ test_wheel() {
     step "the reference" "$package/reference.sh" "$work/reference"
     # Side by side, since each keeps one core busy.
     {
-        [[ -z $with_newest ]] || step "the servers' torch on the CPU" newest_on_cpu
+        [[ -z $with_newest ]] || step "the servers' torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
+        [[ -z $with_newest ]] || step "the servers' torch on the CPU: all modes" newest_on_cpu "$compiling"
         [[ -z $with_oldest ]] || step "the oldest torch" oldest
     } &
     on_torch=$!
