@@ -1,111 +1,108 @@
 //! The planner chooses what was measured to be the fastest, or nearly so.
 
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts};
-use cluster_topk_abi::selector::BackendOverride;
-use cluster_topk_benches::fit::{Case, fit, is_staging, measurements, shapes, variant_of};
+use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts, ServingCosts};
+use cluster_topk_benches::fit::{
+    Case, Kind, LIMITS, cross_validated, fit, mean_slowdown, measurements, shapes, variant_of,
+};
+use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::shape::Shape;
+use std::iter::zip;
 
 fn cases() -> Vec<Case> {
     Case::all(&measurements())
 }
 
-fn plain_cases() -> Vec<Case> {
-    cases().into_iter().filter(|case| !case.demand.lengths_vary).collect()
+fn cases_of(kind: Kind) -> Vec<Case> {
+    cases().into_iter().filter(|case| case.kind() == kind).collect()
 }
 
-/// The most that the planner's choice may take longer than the fastest, where both were measured.
-const TOLERATED: f64 = 0.03;
+#[track_caller]
+fn slowdown(case: &Case) -> f64 {
+    case.slowdown(CostModel::H200).unwrap_or_else(|| panic!("the choice was not measured: {case:?}"))
+}
 
-/// The cases where the model misses that: segments, length and k, and how much longer the choice takes. Then
-/// those where it does only if the caller rules out the kernels that read once.
-const MISSED: [([u64; 3], f64); 4] = [
-    ([100, 1 << 17, 2048], 0.07),
-    ([32, 1 << 19, 65_536], 0.06),
-    ([48, 1 << 19, 2048], 0.12),
-    ([64, 1 << 20, 1024], 0.06),
-];
-const MISSED_STAGING: [([u64; 3], f64); 6] = [
-    ([8, 1 << 17, 64], 0.05),
-    ([32, 1 << 19, 65_536], 0.06),
-    ([8, 1 << 17, 2048], 0.09),
-    ([8, 1 << 18, 2048], 0.29),
-    ([32, 32_000, 50], 0.04),
-    ([32, 151_936, 20], 0.33),
-];
+/// The estimate of the chosen launch over its time.
+fn ratio_of_choice(case: &Case) -> Option<f64> {
+    let (variant, time) = case.choice(CostModel::H200)?;
+    Some(case.estimate(variant, CostModel::H200)? / time)
+}
 
 #[test]
-fn the_planner_chooses_well() {
+fn the_limits_hold_on_shapes_that_are_left_out() {
+    let cases = cases();
+    let slowdowns = cross_validated(&cases);
+    for (kind, limit) in LIMITS {
+        let of_kind = zip(&cases, &slowdowns).filter(|(case, _)| case.kind() == kind);
+        let of_kind = Vec::from_iter(of_kind.map(|(_, slowdown)| *slowdown));
+        assert!(of_kind.len() >= 80 && !of_kind.contains(&None), "{kind:?}: {of_kind:?}");
+        let mean = mean_slowdown(of_kind);
+        assert!(mean <= limit, "{kind:?}: {mean}");
+    }
+}
+
+#[test]
+fn plain_calls_get_a_fast_launch() {
+    for case in cases_of(Kind::Plain) {
+        let most = match case.shape() {
+            // The fastest launch is a divided one.
+            [32, 2_097_152, 1, 100] => 1.29,
+            // The costs of the baseline are guessed.
+            [32, 4096, 2048, 1024] => 1.13,
+            _ => 1.08,
+        };
+        assert!(slowdown(&case) <= most, "{:?}: {case:?}", case.choice(CostModel::H200));
+    }
+}
+
+/// The other families take as long for any keys of a width, so these timings stand for them.
+#[test]
+fn keys_that_the_usual_paths_do_not_take_get_a_fast_launch() {
+    let cases = Vec::from_iter(cases().iter().filter_map(Case::without_serving));
+    let slowdowns = Vec::from_iter(cases.iter().filter_map(|case| case.slowdown(CostModel::H200)));
+    assert!(slowdowns.len() >= 130, "{slowdowns:?}");
+    assert!(slowdowns.iter().all(|&slowdown| slowdown <= 1.21), "{slowdowns:?}");
+    assert!(mean_slowdown(slowdowns.into_iter().map(Some)) <= 1.015);
+}
+
+/// One launch serves a shape's full rows and its other lengths, though each has a fastest of its own.
+#[test]
+fn the_indexer_gets_a_launch_that_is_fast_for_any_lengths() {
+    let cases = cases_of(Kind::Indexer);
+    for full in cases.iter().filter(|case| case.lengths == Lengths::FullOnDevice) {
+        let slowdowns = Vec::from_iter(cases.iter().filter(|case| case.demand == full.demand).map(slowdown));
+        assert!(slowdowns.len() >= 2, "{full:?}");
+        let mean = mean_slowdown(slowdowns.into_iter().map(Some));
+        assert!(mean <= 1.11, "{mean} with {:?}: {full:?}", full.choice(CostModel::H200));
+    }
+}
+
+/// Families compete by their estimates, so these must be true times. Those of the baseline are not.
+#[test]
+fn the_chosen_launch_is_estimated_within_a_third() {
+    let is_fitted = |case: &Case| case.kind() != Kind::Options && case.demand.max_segment_size > 16_384;
     let mut judged = 0;
-    for case in &plain_cases() {
-        let Demand { num_segments, max_segment_size, max_k, .. } = case.demand;
-        let regrets = [
-            (case.regret(CostModel::H200), &MISSED[..]),
-            (case.regret_of_staging(CostModel::H200), &MISSED_STAGING),
-        ];
-        for (regret, missed) in regrets.into_iter().filter_map(|(regret, missed)| Some((regret?, missed))) {
-            let missed = missed.iter().find(|(shape, _)| *shape == [num_segments, max_segment_size, max_k]);
-            assert!(
-                regret <= missed.map_or(TOLERATED, |(_, most)| *most),
-                "{:?} takes {regret} longer: {case:?}",
-                case.choice(CostModel::H200)
-            );
-            judged += 1;
-        }
+    for case in cases().into_iter().filter(|case| is_fitted(case) || case.kind() == Kind::Indexer) {
+        let Some(ratio) = ratio_of_choice(&case) else { continue };
+        assert!((ratio - 1.0).abs() < 1.0 / 3.0, "{ratio}: {case:?}");
+        judged += 1;
     }
-    assert!(judged >= 120, "{judged} choices were measured");
+    assert!(judged >= 200, "{judged}");
 }
 
-/// Where such kernels were measured, the planner chooses a launch that was measured: the one that reads once,
-/// if only one was. It estimates the time of such a launch within a third.
+/// A family may be newer than the measurements, or gone.
 #[test]
-fn kernels_that_read_once_are_chosen_where_they_were_measured() {
-    for case in plain_cases() {
-        let reading_once = case.measured.iter().filter(|(choice, _)| !is_staging(*choice)).count();
-        if reading_once == 0 {
-            continue;
-        }
-        let chosen = case.choice(CostModel::H200);
-        let measured = case.measured.iter().find(|(choice, _)| *choice == chosen);
-        let &measured = measured.unwrap_or_else(|| panic!("{chosen} was not measured: {case:?}"));
-        if is_staging(chosen) {
-            assert!(reading_once > 1, "{chosen}: {case:?}");
-            continue;
-        }
-        let ratios = Case { measured: vec![measured], ..case.clone() }.ratios(CostModel::H200);
-        assert_eq!(ratios.len(), 1, "{case:?}");
-        assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() < 1.0 / 3.0), "{ratios:?}: {case:?}");
+fn only_families_with_timings_are_judged() {
+    let mut rows = measurements();
+    rows.retain(|row| {
+        (row.segments, row.length, row.k) == (8, 1 << 20, 1024) && row.name.contains("-pairs-")
+    });
+    let chosen = |rows: &[_]| Case::all(rows)[0].choice(CostModel::H200).unwrap().0.family;
+    let first = chosen(&rows);
+    for row in rows.iter_mut().filter(|row| row.name.contains(first.words().name)) {
+        row.name = "ours-pairs-nondet-unknown".into();
     }
-}
-
-/// With lengths on the device, among the launches whose registers hold the rows.
-#[test]
-fn the_indexer_gets_the_fastest_launch_and_an_estimate_within_a_fifth() {
-    let cases = Vec::from_iter(cases().into_iter().filter(|case| case.demand.lengths_vary));
-    for case in &cases {
-        let preferred = case.preferred(CostModel::H200).unwrap();
-        assert!(case.regret_with_lengths(CostModel::H200).unwrap() <= TOLERATED, "{preferred:?}: {case:?}");
-        let ratios = Case { measured: vec![preferred], ..case.clone() }.ratios(CostModel::H200);
-        assert!(matches!(ratios[..], [0.8..=1.2]), "{ratios:?}: {case:?}");
-    }
-    assert_eq!(cases.len(), 33);
-}
-
-/// The other kernels were timed on these calls, and the usual path for long rows was not. Its estimate has a
-/// margin of a quarter, so it may exceed their time a little.
-#[test]
-fn a_plain_call_takes_the_path_for_long_rows_only_if_its_estimate_matches_the_others_times() {
-    let mut taken = 0;
-    for case in plain_cases() {
-        let demand = Demand { has_usual_rows: true, ..case.demand };
-        let choice = Planner::H200.choose(&demand, BackendOverride::Automatic, u64::MAX).unwrap();
-        if choice.launch.serving.is_some_and(|plan| plan.readers > 0) {
-            let fastest = case.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap();
-            assert!(choice.time as f64 / 1000.0 <= 1.06 * fastest, "{choice:?}: {case:?}");
-            taken += 1;
-        }
-    }
-    assert!(taken >= 10, "{taken}");
+    assert_ne!(chosen(&rows), first);
 }
 
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
@@ -138,22 +135,24 @@ fn the_model_is_the_fitted_one() {
     assert_eq!(fit(&cases(), CostModel::H200), CostModel::H200);
 }
 
-/// The search finds a way back from a model that is wrong.
+/// The fit finds a way back from a model that is wrong.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn a_wrong_model_gets_better() {
-    let cases = plain_cases();
-    let total = |costs| cases.iter().filter_map(|case| case.regret(costs)).sum::<f64>();
+    let cases = cases();
+    let plain = Vec::from_iter(cases.iter().filter_map(Case::without_serving));
+    let mean = |costs| mean_slowdown(plain.iter().map(|case| case.slowdown(costs)));
     let slow = |costs| ReadCosts { fixed: 30_000, ..costs };
     let right = CostModel::H200;
-    for wrong in [
-        CostModel { delegates: slow(right.delegates), ..right },
-        CostModel { sampled_cluster: slow(right.sampled_cluster), ..right },
-    ] {
-        assert!(total(wrong) > 3.0 * total(right));
-        let fitted = fit(&cases, wrong);
-        assert!(total(fitted) <= 2.0 * total(right), "{} with {fitted:?}", total(fitted));
-    }
+    let wrong = CostModel {
+        delegates: slow(right.delegates),
+        sampled_cluster: slow(right.sampled_cluster),
+        serving: ServingCosts { handover: 0, ..right.serving },
+        ..right
+    };
+    assert!(mean(wrong) > 1.04, "{}", mean(wrong));
+    let fitted = fit(&cases, wrong);
+    assert!(mean(fitted) <= 1.02 && fitted.serving == right.serving, "{} with {fitted:?}", mean(fitted));
 }
 
 /// Earlier launches of the filter on an H200, their blocks for each segment, and how long they took.

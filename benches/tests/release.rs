@@ -2,7 +2,7 @@
 //! and the peers.
 #![cfg(target_os = "linux")]
 
-use cluster_topk_benches::fit::Case;
+use cluster_topk_benches::fit::{Case, Kind};
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::results::Run;
 use std::collections::BTreeSet;
@@ -166,10 +166,10 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
         "ours-pairs-nondet-serving-t256+mask full",
     ];
     assert_eq!(Vec::from_iter(calls), expected);
-    let demands = Case::all(&rows)
-        .into_iter()
-        .map(|case| (case.demand.lengths_vary, case.demand.has_options, case.is_mixed));
-    assert_eq!(Vec::from_iter(demands), [(true, true, false), (true, false, false), (true, true, true)]);
+    let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
+    let with_lengths =
+        [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
+    assert_eq!(kinds, [with_lengths, [(Kind::Options, "full"); 3]].concat());
     // It serves lengths, but options go to another kernel, whose time is not its own.
     let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
     assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);

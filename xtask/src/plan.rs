@@ -8,7 +8,8 @@ use std::process::{Command as Process, Stdio};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Fit the cost model to the measurements in `benches/fit/`, and write it to the sources.
+    /// Fit the cost model to the measurements in `benches/fit/`, and write it to the sources. Prints how well
+    /// the planner then chooses, also on shapes that are left out of the fit.
     Fit,
 }
 

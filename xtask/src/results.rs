@@ -17,13 +17,12 @@ pub(crate) struct Results {
     archives: Vec<PathBuf>,
 }
 
-/// The measurements of the cost model, in an archive.
-const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
+/// The measurements of the cost model, in an archive. Of a call that two have, the later name counts: only
+/// `variants.csv` has the late forms.
+const FITS: [&str; 4] = ["fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
 const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
-/// These help to choose between our own launches, and say nothing about the library as it ships.
-const UNPUBLISHED: [&str; 2] = ["variants.csv", "prefill-variants.csv"];
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
 /// The files that the pictures in `docs/plots` are drawn from.
@@ -40,10 +39,9 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     }
     let mut parts = files(&unpacked)?;
     parts.retain(|name| name.ends_with(".csv"));
-    let (fits, mut parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
+    let (fits, parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
     println!("The logs are in {}.", unpacked.join("logs").display());
 
-    parts.retain(|name| !UNPUBLISHED.contains(&name.as_str()));
     for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
         let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
         ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());

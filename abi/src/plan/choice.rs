@@ -17,7 +17,7 @@ pub struct Choice {
     pub warps: Option<Launch>,
     /// The launch that sorts its items.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of the selection in nanoseconds. If lengths vary, it is the mean of full rows and
+    /// The estimated time of the selection in nanoseconds. If lengths vary, it is a mean of full rows and
     /// mixed lengths.
     pub time: u64,
     /// Whether that estimate holds for such a call.

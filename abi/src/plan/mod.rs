@@ -83,9 +83,10 @@
 //!
 //! The indices of the 2,048 best floats in each of 32 rows of up to 32,768 keys, as an indexer of sparse
 //! attention asks for them. A family that is sized for the longest row would take as long for a short one, so
-//! only the serving kernel is trusted. Its estimates weigh full rows three times as much as
-//! mixed lengths. The lowest is for clusters that have just enough threads to hold a full row in registers,
-//! 16 keys in each. Fewer threads would have to stream it, and more would not all run at once.
+//! only the serving kernel is trusted. Its estimates weigh full rows and mixed lengths alike. The lowest is
+//! for clusters that have just enough threads to hold a full row in registers, 16 keys in each, and whose
+//! first block holds a short row alone. Fewer threads would have to stream a row, and more would not all run
+//! at once.
 //!
 //! ```
 //! # use cluster_topk_abi::key_order::KeyWidth;
@@ -97,7 +98,7 @@
 //! assert!(trusted.iter().all(|one| one.variant.family.is_serving()));
 //!
 //! trusted.sort_by_key(|one| one.time);
-//! assert_eq!(trusted[0].variant.to_string(), "serving-cluster-t256-w8");
+//! assert_eq!(trusted[0].variant.to_string(), "serving-cluster-t512-w4");
 //! assert_eq!(trusted[0].variant.width * trusted[0].launch.shape.threads * 16, 32_768);
 //! assert_eq!(Planner::H200.choose(&call, Automatic, 0), Ok(trusted[0]));
 //! ```

@@ -85,7 +85,10 @@ impl Planner {
         let Choice { launch, demand, .. } = choice;
         let mut time = match lengths {
             RowLengths::Full => launch.time,
-            // Full rows count for more, since the slowest calls set a server's latency.
+            // Full rows and mixed lengths weigh alike: a percent of one time counts as much as one of the
+            // other.
+            RowLengths::MayBeShort if demand.has_usual_rows => geometric_mean(launch.time, launch.mixed_time),
+            // The general path's time for mixed lengths is a rough guess, and counts for a quarter.
             RowLengths::MayBeShort => launch.time.midpoint(launch.time.midpoint(launch.mixed_time)),
         };
         if has_list(launch.family, demand) {
@@ -141,6 +144,10 @@ const fn time_around(around: Around) -> u64 {
     }
 }
 
-pub(super) const fn percent_of(time: u64, percent: u64) -> u64 {
+fn geometric_mean(one: u64, other: u64) -> u64 {
+    (u128::from(one) * u128::from(other)).isqrt() as u64
+}
+
+const fn percent_of(time: u64, percent: u64) -> u64 {
     time.saturating_mul(percent) / 100
 }

@@ -1,11 +1,12 @@
 //! Which estimates hold for a call.
 //!
 //! An estimate is *trusted* if it was made for calls like this one. That does not mean that it was measured:
-//! the costs of short segments and of the serving kernel's long rows were not. An estimate for another kind
-//! of call may be far off, so the planner takes it only if no trusted variant serves the call.
+//! the costs of short segments and of the serving kernel's general path were not. An estimate for another
+//! kind of call may be far off, so the planner takes it only if no trusted variant serves the call.
 
 use super::call::{Call, CallKind};
-use super::{Launch, Variant};
+use super::{Family, Launch, Variant};
+use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::params::{Assignment, ServingPlan, Start};
 use crate::selector::Backend;
 
@@ -20,6 +21,30 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
     traits.trusted_for.contains(&call.kind)
         && (call.has_long_rows || !traits.is_for_long_rows)
         && !has_needless_launches(call, variant)
+        && !yields_to_serving(call, variant.family)
+}
+
+/// Whether the serving kernel beat the family on such usual rows when they were measured, although the
+/// family's estimate, which hardly depends on the call, is too low to show that.
+fn yields_to_serving(call: &Call, family: Family) -> bool {
+    let Call { planner, demand, kind, .. } = *call;
+    if kind != CallKind::UsualRows {
+        return false;
+    }
+    match family {
+        // Each row has a multiprocessor to itself.
+        Family::Block | Family::BlockOfMoreThreads => {
+            demand.len() > ServingPlan::WARP_LEN
+                && demand.num_segments <= planner.limits.multiprocessors.into()
+        }
+        // The widest clusters take its place, up to the length at which they draw level.
+        Family::HeldWorkspace => {
+            let has_widest = planner.gathering_width(demand).is_some()
+                && planner.limits.max_cluster_width == MAX_CLUSTER_WIDTH;
+            has_widest && demand.len() < 1 << 21
+        }
+        _ => false,
+    }
 }
 
 /// Options that the serving kernel has are not worth other launches, unless these let a warp replace a block:
@@ -40,7 +65,7 @@ fn takes_a_usual_path(call: &Call, launch: &Launch) -> bool {
         // it is.
         Start::Early => call.demand.len() > ServingPlan::WARP_LEN,
         // They may take several waves. The baseline's estimates are guesses that hold only beside each other,
-        // and cannot be compared with that. A plain call has no lengths to divide its rows by.
+        // and cannot be compared with that. A divided launch would need a fill, which its timings lack.
         Start::AfterLength => call.backend != Backend::Baseline && plan.assignment == Assignment::Own,
         Start::General => false,
     }

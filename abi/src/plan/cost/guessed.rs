@@ -28,9 +28,43 @@ pub(in crate::plan) struct Guessed {
     pub short_rows_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
     pub behind_warps_percent: u64,
-    /// The serving kernel's usual path for long rows in a plain call, which writes keys, too. Its rivals
-    /// there were timed, so it has to win by more than its estimate may be off.
-    pub long_plain_rows_percent: u64,
+    /// A launch of the serving kernel whose rows take the general path.
+    pub general_launch: u64,
+    /// Dividing these by their lengths.
+    pub general_division: u64,
+    /// That path for a row in shared memory.
+    pub general_held: GeneralCosts,
+    /// The same for a longer one.
+    pub general_streamed: GeneralCosts,
+}
+
+/// How long parts of the serving kernel's general path take. Those for 1,024 of something are a
+/// multiprocessor's.
+pub(in crate::plan) struct GeneralCosts {
+    /// What a block waits for memory and barriers, whatever the row's length.
+    pub wait: u64,
+    /// What a cluster waits besides.
+    pub cluster: u64,
+    /// What each doubling of its width adds to that.
+    pub doubling: u64,
+    /// Bringing the candidates of a split row to its last block.
+    pub handover: u64,
+    /// What a block waits for the keys that it has in flight together.
+    pub batch: u64,
+    /// A MiB that the whole device reads.
+    pub mebibyte: u64,
+    /// The instructions of 1,024 threads, without those for keys.
+    pub kilo_thread: u64,
+    /// 1,024 keys.
+    pub kilo_key: u64,
+    /// 1,024 keys of a sample.
+    pub kilo_sampled: u64,
+    /// 1,024 candidates that it leaves.
+    pub kilo_candidate: u64,
+    /// 1,024 selected items.
+    pub kilo_item: u64,
+    /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
+    pub idle_percent: u64,
 }
 
 pub(in crate::plan) const GUESSED: Guessed = Guessed {
@@ -46,7 +80,36 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     options_percent: 140,
     short_rows_percent: 200,
     behind_warps_percent: 50,
-    long_plain_rows_percent: 115,
+    general_launch: 596,
+    general_division: 1200,
+    general_held: GeneralCosts {
+        wait: 1121,
+        cluster: 874,
+        doubling: 437,
+        handover: 0,
+        batch: 54,
+        mebibyte: 345,
+        kilo_thread: 3400,
+        kilo_key: 221,
+        kilo_sampled: 0,
+        kilo_candidate: 0,
+        kilo_item: 163,
+        idle_percent: 34,
+    },
+    general_streamed: GeneralCosts {
+        wait: 3121,
+        cluster: 874,
+        doubling: 437,
+        handover: 1800,
+        batch: 1600,
+        mebibyte: 245,
+        kilo_thread: 1800,
+        kilo_key: 40,
+        kilo_sampled: 120,
+        kilo_candidate: 300,
+        kilo_item: 163,
+        idle_percent: 34,
+    },
 };
 
 const WAVE_KEYS: u32 = 4096;

@@ -2,15 +2,13 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`]: long segments, the serving kernel's rows in registers | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | [`ServingCosts::long`] | estimated: fitted to a simulation of the machine code, until that file has such calls |
-//! | [`ServingCosts`]: the general path | guessed |
-//! | `guessed.rs`: short segments, options, lengths that vary | guessed |
+//! | [`CostModel`]: long segments, the serving kernel's usual paths | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;
 mod h200;
 
-pub(super) use guessed::{GUESSED, WaveCosts};
+pub(super) use guessed::{GUESSED, GeneralCosts, WaveCosts};
 
 use super::{Demand, DeviceLimits};
 use crate::policy::GridPolicy;
@@ -55,57 +53,74 @@ pub struct CostModel {
     pub unlisted_kilo_item: u64,
     /// What each KiB of such a block adds if its candidates overflow, so that every pass reads all keys.
     pub overflow_kib: u64,
-    /// The serving kernel.
+    /// The serving kernel's usual paths.
     pub serving: ServingCosts,
 }
 
-/// How long parts of a launch of the serving kernel take, in nanoseconds.
+/// How long parts of a launch of the serving kernel take if its rows take the usual paths, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ServingCosts {
-    /// Dividing the rows by their lengths.
-    pub division: u64,
-    /// The usual path for a row in registers.
-    pub short: PathCosts,
-    /// The usual path for a longer one.
-    pub long: PathCosts,
-    /// The general path for a row in shared memory.
-    pub held: PathCosts,
-    /// The general path for a longer one.
-    pub streamed: PathCosts,
-}
-
-/// How long parts of a path of the serving kernel take, in nanoseconds. Those for 1,024 of something are a
-/// multiprocessor's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct PathCosts {
     /// A launch, once for all its waves.
     pub launch: u64,
-    /// What a block waits for memory and barriers, whatever the row's length.
-    pub wait: u64,
-    /// What a cluster waits besides.
+    /// Dividing the rows by their lengths.
+    pub division: u64,
+    /// What 1,024 threads of a block add to that.
+    pub division_kilo_thread: u64,
+    /// What 1,024 rows add.
+    pub division_kilo_row: u64,
+    /// What a block of a cluster waits, even if it has a row to itself.
     pub cluster: u64,
-    /// What each doubling of its width adds to that.
-    pub doubling: u64,
     /// Bringing the candidates of a split row to its last block.
     pub handover: u64,
-    /// What a block waits for the keys that it has in flight together.
-    pub batch: u64,
-    /// A MiB that the whole device reads.
-    pub mebibyte: u64,
-    /// The instructions of 1,024 threads, without those for keys.
-    pub kilo_thread: u64,
-    /// What each pair of blocks in their cluster adds to these: each block reads the counts of all.
-    pub pair: u64,
-    /// 1,024 keys.
-    pub kilo_key: u64,
-    /// 1,024 keys of a sample.
-    pub kilo_sampled: u64,
-    /// 1,024 candidates that it leaves.
+    /// What a block waits for the keys that its rings hold.
+    pub ring: u64,
+    /// What it waits for each key of a sample that a thread has.
+    pub sampled_of_thread: u64,
+    /// Likewise for each candidate that the sample leaves a thread.
+    pub candidate_of_thread: u64,
+    /// The instructions that keep 1,024 candidates.
     pub kilo_candidate: u64,
-    /// 1,024 selected items.
+    /// Of full rows and short ones in one launch, the percent of the quicker kind's time that add to the
+    /// other's.
+    pub mixed_percent: u64,
+    /// The same in a divided launch.
+    pub divided_mixed_percent: u64,
+    /// What many waves add to these percents.
+    pub later_mixed_percent: u64,
+    /// The path for a row in registers.
+    pub short: PathCosts,
+    /// The path for a longer one.
+    pub long: PathCosts,
+}
+
+/// How long parts of a usual path take, in nanoseconds. Instructions take a multiprocessor's time, and the
+/// memory is the whole device's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PathCosts {
+    /// What a block waits for memory and barriers, whatever the row's length.
+    pub wait: u64,
+    /// What it waits besides if a cluster shares the row.
+    pub exchange: u64,
+    /// The instructions of 1,024 threads, without those for keys and items.
+    pub kilo_thread: u64,
+    /// What each other block of their cluster adds to these: each block reads the counts of all.
+    pub peer: u64,
+    /// The instructions for 1,024 keys.
+    pub kilo_key: u64,
+    /// Those for 1,024 selected items.
     pub kilo_item: u64,
-    /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
-    pub idle_percent: u64,
+    /// What writing their keys adds.
+    pub kilo_written_key: u64,
+    /// The memory's time for a MiB of keys.
+    pub mebibyte: u64,
+    /// That for 1,048,576 selected items.
+    pub mebi_item: u64,
+    /// What writing their keys adds.
+    pub mebi_written_key: u64,
+    /// What passes between two waves.
+    pub further_wave: u64,
+    /// The percent of the shorter of selecting and streaming that other blocks can hide behind the longer.
+    pub hidden_percent: u64,
 }
 
 /// How long parts of a launch take whose blocks read their keys once, in nanoseconds.
@@ -179,7 +194,6 @@ pub struct Time {
 }
 
 impl CostModel {
-    /// Fitted to an H200, as far as the table of this module says. It is taken for all
-    /// devices: no other was measured.
+    /// Fitted to an H200. It is taken for all devices: no other was measured.
     pub const H200: Self = h200::MODEL;
 }

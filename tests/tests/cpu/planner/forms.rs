@@ -133,11 +133,11 @@ fn caps_and_a_forced_grid_need_no_workspace() {
     }
 }
 
-/// The launches that were the fastest for a prototype of the serving kernel on an H200.
+/// The launches that were the fastest on an H200, if full rows and mixed lengths weigh alike.
 #[test]
-fn long_rows_get_the_launches_of_the_prototype() {
+fn long_rows_get_the_launches_that_were_the_fastest() {
     for (rows, len, shape) in [
-        (1, 1 << 20, (132, 1024, 1)),
+        (1, 1 << 20, (16, 512, 16)),
         (64, 1 << 17, (128, 1024, 2)),
         (128, 1 << 15, (128, 1024, 1)),
         (64, 1 << 20, (132, 1024, 1)),

@@ -79,12 +79,10 @@ pub(super) fn short_rows_in_wide_buffers() {
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred
-            // instructions for any row. The widest gets a divided launch, whose blocks also add up the
-            // lengths.
-            let most = if pitch == 1 << 20 { 4.2 } else { 2.1 };
+            // instructions for any row.
             let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
             assert!(
-                work.steps.len() == 1 && work.busiest <= most * own.busiest,
+                work.steps.len() == 1 && work.busiest <= 2.1 * own.busiest,
                 "{call:?}: {work:?}, {own:?}"
             );
         }

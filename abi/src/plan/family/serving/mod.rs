@@ -7,8 +7,6 @@ mod sample;
 
 use super::{Demand, DeviceLimits, Form, KernelName, Launch, LaunchShape, Planner, Variant, warp};
 use crate::params::{Assignment, LaunchParams, ServingPlan};
-use crate::plan::GUESSED;
-use crate::plan::offer::percent_of;
 use crate::policy::ServingMemory;
 use estimate::Estimate;
 use layout::Layout;
@@ -79,16 +77,13 @@ pub(super) fn launch(
 
     let kernel = kernel(demand, size, width);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let times = Estimate { shape, plan: &plan, demand, limits }.times();
-    let mut time = times.with_full_rows;
-    if demand.is_known && !demand.has_options && times.has_long_usual_rows {
-        time = percent_of(time, GUESSED.long_plain_rows_percent);
-    }
+    let estimate = Estimate { shape, plan: &plan, demand, limits };
+    let times = estimate.times();
     let mut launch = Launch {
         serving: Some(plan),
         mixed_time: times.with_mixed_lengths,
-        has_sound_estimate: has_sound_estimate(variant, size, &plan, planner, demand),
-        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
+        has_sound_estimate: has_sound_estimate(variant, planner, &estimate),
+        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), times.with_full_rows)
     };
     if is_divided {
         // Each split row has a slab for its candidates, and at least two blocks.
@@ -141,30 +136,38 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
 }
 
 /// Whether the estimate of this launch holds as well as the kernel's others.
-fn has_sound_estimate(
-    variant: Variant,
-    size: BlockSize,
-    plan: &ServingPlan,
-    planner: &Planner,
-    demand: &Demand,
-) -> bool {
+fn has_sound_estimate(variant: Variant, planner: &Planner, estimate: &Estimate) -> bool {
+    let demand = estimate.demand;
     // A test that forces a family gets the usual form, whatever the rows.
     if planner.forced.is_some() {
         return variant.form == Form::Usual;
     }
     let is_form_sound = match variant.form {
         Form::Usual => true,
-        // Rows of one length are left to clusters, if there are any.
+        // Rows of one length are left to clusters, if there are any. The timings lack the fill of the
+        // counters.
         Form::Divided => demand.lengths_vary || planner.gathering_width(demand).is_none(),
         _ => false,
     };
-    // Small blocks have too few warps to keep a stream going.
-    let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
-    let starves_stream = size == BlockSize::T256 && mean_length > (variant.width * plan.held).into();
     // No call was timed that a warp serves fast.
     let is_for_warps =
         demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
-    is_form_sound && !starves_stream && !is_for_warps
+    is_form_sound
+        && !is_for_warps
+        && (estimate.takes_usual_paths() || is_general_guess_sound(planner, estimate))
+}
+
+/// The same question for a launch whose rows take the general path.
+fn is_general_guess_sound(planner: &Planner, estimate: &Estimate) -> bool {
+    let Estimate { shape, plan, demand, .. } = *estimate;
+    // Other launches of the call take the usual paths, and a guess cannot be compared with their estimates.
+    let has_usual_rivals =
+        demand.has_usual_rows && demand.mean_length.is_none() && planner.serving_mode == ServingMode::Usual;
+    // Small blocks have too few warps to keep a stream going.
+    let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
+    let starves_stream =
+        shape.threads == BlockSize::T256.threads() && mean_length > (shape.cluster_width * plan.held).into();
+    !has_usual_rivals && !starves_stream
 }
 
 /// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving

@@ -1,0 +1,64 @@
+//! The planner's cost model: its fit to measurements, and how well the planner then chooses.
+//!
+//! | question | file |
+//! | --- | --- |
+//! | what was measured, and what does the planner choose there | `case.rs` |
+//! | which numbers are fitted, and to which timings | `part.rs` |
+//! | how are they fitted | `least_squares.rs` |
+//! | how well does the planner choose, also on shapes that are left out | `judge.rs` |
+
+mod case;
+mod judge;
+mod least_squares;
+mod part;
+
+pub use case::{Case, Kind, variant_of};
+pub use judge::{FOLDS, LIMITS, cross_validated, mean_slowdown};
+
+use crate::results::{self, Row};
+use crate::shape::Shape;
+use cluster_topk_abi::plan::CostModel;
+use part::Part;
+
+/// How much a new fit of the plain families must gain in the mean before it replaces their costs.
+const WORTHWHILE: f64 = 1.01;
+
+/// The measurements that [`CostModel::H200`] is fitted to.
+///
+/// # Panics
+///
+/// If `fit/h200.csv` is not a table of rows.
+#[must_use]
+pub fn measurements() -> Vec<Row> {
+    results::read(&include_bytes!("../../fit/h200.csv")[..]).expect("the file holds rows")
+}
+
+/// Their shapes, each once.
+#[must_use]
+pub fn shapes() -> Vec<Shape> {
+    let mut shapes = Vec::new();
+    for Row { dtype, segments, length, k, .. } in measurements() {
+        let shape = dtype.parse().ok().map(|dtype| Shape { dtype, segments, length, k });
+        shapes.extend(shape.filter(|shape| !shapes.contains(shape)));
+    }
+    shapes
+}
+
+/// The model that is to replace the `present` one.
+///
+/// The serving kernel's costs depend on the cases alone. Those of the plain families also decide for key
+/// types and orders that no case has, so they stay unless new ones choose better.
+#[must_use]
+pub fn fit(cases: &[Case], present: CostModel) -> CostModel {
+    let kept = Part::Serving.fitted(cases, Part::Serving.blank(present));
+    let renewed = Part::Plain.fitted(cases, kept);
+    let plain = Vec::from_iter(cases.iter().filter_map(Case::without_serving));
+    let slowdown = |costs| mean_slowdown(plain.iter().map(|case| case.slowdown(costs)));
+    if slowdown(kept) > WORTHWHILE * slowdown(renewed) { renewed } else { kept }
+}
+
+/// A model in which no fitted number owes anything to other measurements than the cases.
+fn fit_from_scratch(cases: &[Case]) -> CostModel {
+    let parts = [Part::Serving, Part::Plain];
+    parts.into_iter().fold(CostModel::H200, |model, part| part.fitted(cases, part.blank(model)))
+}

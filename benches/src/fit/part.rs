@@ -1,0 +1,195 @@
+//! The two parts of the model, and the errors that the fit of each makes small.
+
+use super::least_squares::minimise;
+use super::{Case, Kind};
+use cluster_topk_abi::plan::{CostModel, PathCosts, ReadCosts, ServingCosts, Time, Variant};
+use cluster_topk_abi::selector::Backend;
+use std::iter::zip;
+
+/// What each number is before a fit from scratch.
+const BLANK: u64 = 50;
+/// Timings of a lower [weight](Part::weight) are left out.
+const LEAST_WEIGHT: f64 = 0.06;
+/// An error that all launches of a call share changes no choice among them, so only this much of it counts.
+const OF_SHARED_ERROR: f64 = 0.3;
+
+/// Numbers that are fitted together.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    /// Those of the serving kernel's usual paths.
+    Serving,
+    /// Those of the other families for long rows.
+    Plain,
+}
+
+impl Part {
+    /// The model without what it knows of this part.
+    pub(super) fn blank(self, mut model: CostModel) -> CostModel {
+        self.numbers(&mut model).into_iter().for_each(|number| *number = BLANK);
+        model
+    }
+
+    /// The model with this part fitted to the cases.
+    pub(super) fn fitted(self, cases: &[Case], mut start: CostModel) -> CostModel {
+        let cases = Vec::from_iter(cases.iter().filter_map(|case| self.timings(case, start)));
+        let numbers = self.numbers(&mut start).into_iter().map(|number| *number).collect();
+        let with = |numbers: &[u64]| {
+            let mut model = start;
+            zip(self.numbers(&mut model), numbers).for_each(|(number, new)| *number = *new);
+            model
+        };
+        with(&minimise(numbers, |numbers| {
+            let model = with(numbers);
+            cases.iter().flat_map(|case| self.errors(case, model)).collect()
+        }))
+    }
+
+    /// The case with those of its timings that this part is fitted to. None if it has none.
+    fn timings(self, case: &Case, model: CostModel) -> Option<Case> {
+        let is_fitted = |Variant { family, .. }| match self {
+            Self::Serving => {
+                family.is_serving() && case.demand.has_usual_rows && case.kind() != Kind::Options
+            }
+            Self::Plain => {
+                !family.is_serving() && family.backend() != Backend::Baseline && case.kind() == Kind::Plain
+            }
+        };
+        let mut case = case.clone();
+        case.measured.retain(|&(variant, _)| is_fitted(variant));
+        if case.measured.is_empty() {
+            return None;
+        }
+        let (_, least) = case.fastest();
+        let counts = |&(variant, time): &(Variant, f64)| {
+            self.weight(least / time) >= LEAST_WEIGHT && case.estimate(variant, model).is_some()
+        };
+        let measured = Vec::from_iter(case.measured.iter().copied().filter(counts));
+        (!measured.is_empty()).then_some(Case { measured, ..case })
+    }
+
+    /// What the error of a launch weighs that has this `speed` beside the call's fastest.
+    fn weight(self, speed: f64) -> f64 {
+        match self {
+            Self::Serving => speed * speed * speed,
+            // Only slow launches show what it costs if candidates overflow.
+            Self::Plain => speed,
+        }
+    }
+
+    /// The weighted relative error of each estimate.
+    fn errors(self, case: &Case, model: CostModel) -> Vec<f64> {
+        let (_, least) = case.fastest();
+        let all = Vec::from_iter(case.measured.iter().map(|&(variant, time)| {
+            let estimate =
+                case.estimate(variant, model).expect("costs do not decide which launches there are");
+            (self.weight(least / time), estimate / time - 1.0)
+        }));
+        let squared_weights: f64 = all.iter().map(|(weight, _)| weight * weight).sum();
+        let shared = all.iter().map(|(weight, error)| weight * weight * error).sum::<f64>() / squared_weights;
+        all.iter().map(|(weight, error)| weight * (error - (1.0 - OF_SHARED_ERROR) * shared)).collect()
+    }
+
+    fn numbers(self, model: &mut CostModel) -> Vec<&mut u64> {
+        match self {
+            Self::Serving => numbers_of_serving(&mut model.serving),
+            Self::Plain => numbers_of_plain_families(model),
+        }
+    }
+}
+
+fn numbers_of_serving(costs: &mut ServingCosts) -> Vec<&mut u64> {
+    let ServingCosts {
+        launch,
+        division,
+        division_kilo_thread,
+        division_kilo_row,
+        cluster,
+        handover,
+        ring,
+        sampled_of_thread,
+        candidate_of_thread,
+        kilo_candidate,
+        mixed_percent,
+        divided_mixed_percent,
+        later_mixed_percent,
+        short,
+        long,
+    } = costs;
+    let mut numbers = vec![
+        launch,
+        division,
+        division_kilo_thread,
+        division_kilo_row,
+        cluster,
+        handover,
+        ring,
+        sampled_of_thread,
+        candidate_of_thread,
+        kilo_candidate,
+        mixed_percent,
+        divided_mixed_percent,
+        later_mixed_percent,
+    ];
+    for path in [short, long] {
+        let PathCosts {
+            wait,
+            exchange,
+            kilo_thread,
+            peer,
+            kilo_key,
+            kilo_item,
+            kilo_written_key,
+            mebibyte,
+            mebi_item,
+            mebi_written_key,
+            further_wave,
+            hidden_percent,
+        } = path;
+        numbers.extend([
+            wait,
+            exchange,
+            kilo_thread,
+            peer,
+            kilo_key,
+            kilo_item,
+            kilo_written_key,
+            mebibyte,
+            mebi_item,
+            mebi_written_key,
+            further_wave,
+            hidden_percent,
+        ]);
+    }
+    numbers
+}
+
+fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
+    let CostModel {
+        wave,
+        resident_chunk,
+        streamed_chunk,
+        every_pass_chunk,
+        large_k_wave,
+        large_k_chunk,
+        unit: _,
+        held_workspace,
+        held_cluster,
+        held_cluster_long,
+        sampled_cluster,
+        sampled_cooperative,
+        delegates,
+        unlisted_kilo_item,
+        overflow_kib,
+        serving: _,
+    } = model;
+    let mut numbers = vec![held_workspace, unlisted_kilo_item, overflow_kib];
+    let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave];
+    for Time { alone, sharing } in times.into_iter().chain(large_k_chunk) {
+        numbers.extend([alone, sharing]);
+    }
+    for costs in [held_cluster, held_cluster_long, sampled_cluster, sampled_cooperative, delegates] {
+        let ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean } = costs;
+        numbers.extend([fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]);
+    }
+    numbers
+}
