@@ -6,7 +6,6 @@
 
 use crate::array::Device;
 use crate::engine::keeping_context;
-use crate::framework::Framework;
 use cluster_topk::cudarc::driver::sys::{self, CUresult, CUstream, CUstreamCaptureStatus as Status};
 use cluster_topk::gpu::Counters;
 use cluster_topk::{Error, Gpu};
@@ -27,12 +26,13 @@ struct OfDevice {
 static ALL: Mutex<BTreeMap<Device, OfDevice>> = Mutex::new(BTreeMap::new());
 
 /// The engine of a call with its counters. Without any it fills the workspace, and gives the same results.
-pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Error> {
+/// `stream` is the handle by which the engine was found.
+pub(crate) fn counting(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, Error> {
     keeping_context(|| {
         let Ok(capture) = capture_of(gpu) else { return Ok(gpu.clone()) };
         let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-        let OfDevice { used, spare } = all.entry(framework.device).or_default();
-        let place = (framework.stream, capture);
+        let OfDevice { used, spare } = all.entry(device).or_default();
+        let place = (stream, capture);
         let is_new = !used.contains_key(&place);
         while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
             // The framework's cache may hold all memory. Any other failure of the driver recurs in the call,

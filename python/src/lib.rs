@@ -5,7 +5,7 @@
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
 //! | `masks` | masks from booleans and ids, on the CPU |
-//! | `trial` | the selections of `python -m cluster_topk` |
+//! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
 //! | `inputs` | the arrays that a call reads beside its keys |
@@ -54,7 +54,9 @@ mod _native {
     #[pymodule_export]
     use crate::topk::{plan, prepare_select, select, topk, tuning_status, variants};
     #[pymodule_export]
-    use crate::trial::{describe, families, trial};
+    use crate::trial::jobs::{trial_of_filter, trial_of_router, trial_of_sampler};
+    #[pymodule_export]
+    use crate::trial::{describe, families, indexer::trial_of_indexer, multiprocessors, selection::trial};
     #[pymodule_export]
     use crate::tuning::{
         Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,

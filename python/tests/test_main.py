@@ -1,31 +1,50 @@
 """`python -m cluster_topk`, and `prepare`."""
 
+import json
+import re
 import sys
+from functools import partial
+from itertools import product
 
 import numpy as np
 import pytest
-from process import python
+from process import python, run
 
 from cluster_topk import __version__, _native, prepare
 from cluster_topk.__main__ import main
-from cluster_topk._commands import check, timing
+from cluster_topk._commands import check, servers, timing
 
 
 @pytest.fixture
 def small(monkeypatch):
     monkeypatch.setattr(check, "SHAPES", check.SHAPES[-2:])
     monkeypatch.setattr(timing, "SHAPES", [(3, 100, 5)])
+    monkeypatch.setattr(servers, "of_indexer", lambda dtype: [])
+    monkeypatch.setattr(servers, "of_sampler_and_router", lambda gpu: [])
 
 
 @pytest.mark.only("emulated")
 def test_every_family_is_checked():
     # The emulator would take a minute to give the longest rows to each.
-    program = "from cluster_topk._commands import check, main; del check.RUNS[0]; raise SystemExit(main.main())"
+    program = """
+from cluster_topk._commands import check, main, servers
+del check.RUNS[0]
+servers.BLOCK_SIZES, servers.VOCABULARY = (256,), 4200
+raise SystemExit(main.main())
+"""
     done = python("-c", program, "--seconds", "0", "--no-times")
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"cluster-topk {__version__}" in done.stdout
     assert "GPU 0: emulated GPU, compute capability 9.0" in done.stdout
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
+    names = list(dict.fromkeys(line.split()[0] for line in lines))
+    launches = ["serving-t256", "serving-cluster-t256-w2", "serving-t256-divided"]
+    assert names[:7] == [*launches, "prefill", "sampler", "filter", "router"]
+    *listed, count = lines
+    assert count == f"  {len(listed)} of {len(listed)} are right"
+    last = r"All answers are right\. Left out of (\d+) checks: (\d+) for lack of time \(see --seconds\)\."
+    total, left_out = map(int, re.fullmatch(last, done.stdout.splitlines()[-1]).groups())
+    assert total - left_out == len(listed)
     for is_run in (False, True):
         verdicts = dict(line.split()[:2] for line in lines if ("a run of ties" in line) == is_run)
         assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
@@ -47,6 +66,122 @@ def test_a_slot_that_is_not_written_gives_status_1(small, monkeypatch, capsys):
     assert capsys.readouterr().out.count("WRONG") == 1
 
 
+def stages_of_checks(folder, setup, checks):
+    """Runs some checks in a process of their own. For each its line, and its last launch's kernel and stages."""
+    program = f"""
+import json, pathlib
+from cluster_topk._commands import servers
+{setup}
+for check in {checks}:
+    what, is_right = check.run(0)
+    assert is_right, what
+    kernel, *fields = pathlib.Path({str(folder)!r}, "work.csv").read_text().splitlines()[-1].split(",")
+    stages = [field.removeprefix("stage ") for field in fields if field.startswith("stage ")]
+    print(json.dumps([what, kernel, stages]))
+"""
+    return [json.loads(line) for line in run(program, EMULATED_PROFILE=str(folder)).splitlines()]
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("threads", servers.BLOCK_SIZES)
+def test_the_usual_paths_decide_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
+    setup = f"servers.BLOCK_SIZES, servers._NAN_WITH_SIGN = ({threads},), bytes(4)"
+    found = stages_of_checks(tmp_path, setup, "[check for check in servers.of_indexer('float32') if check.variant]")
+    reached = set()
+    for what, kernel, stages in found:
+        assert kernel.endswith(f"_32_t{threads}")
+        assert ("ascending" in kernel) == what.endswith("ascending")
+        # Only short rows have the first, and only long ones the second.
+        assert {"count", "long"} <= set(stages), what
+        assert "general" not in stages, what
+        launch = "cluster" if "cluster" in kernel else "divided" if "hand_over" in stages else "block"
+        reached.add((launch, "ascending" in kernel, "starts" in what))
+    assert reached == set(product(("block", "cluster", "divided"), (False, True), (False, True)))
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
+def test_the_nan_lies_behind_every_sample_and_is_selected(dtype):
+    for has_starts in (False, True):
+        case = servers.few_rows(dtype, 256, 1, 512, has_starts, is_ascending=True)
+        bits = np.frombuffer(case.keys, "uint32" if dtype == "float32" else "uint16").astype("uint32")
+        keys = (bits if dtype == "float32" else bits << 16).view("float32")
+        end = (case.starts[0] if has_starts else 0) + case.lengths[0]
+        (place,) = np.flatnonzero(np.isnan(keys))
+        assert np.signbit(keys[place])
+        assert end // 4 * 4 <= place == end - 1
+        page, in_page = divmod(case.lengths[0] - 1, case.page_size)
+        slot = case.page_table[case.page_rows[0] if has_starts else 0][page] * case.page_size + in_page
+        assert _native.trial_of_indexer(case, 0, "serving-t256")[1][case.k - 1] == slot
+
+
+@pytest.mark.only("emulated")
+def test_the_checks_load_the_kernels_of_dependent_launches():
+    """These are other kernels than the usual ones, and a capture refuses to load any."""
+    program = """
+import emulated as e, cluster_topk as c
+from cluster_topk._commands import servers
+for threads in servers.BLOCK_SIZES:
+    servers._of_variant(f"serving-t{threads}", "float32", threads, blocks=1, k=512)[0].run(0)
+servers.of_sampler_and_router(0)[-1].run(0)
+x, lengths, logits = e.empty((2, 2048), "float32"), e.empty((2,), "int32"), e.empty((2, 128), "float32")
+for is_dependent in (True, False):
+    c.set_dependent_launches(is_dependent)
+    try:
+        with e.graph():
+            c.select(x, 512, lengths=lengths, order="sorted_by_index")
+            c.route(logits, 8, activation="sigmoid")
+        print("loaded")
+    except RuntimeError as error:
+        print("not loaded yet" in str(error))
+"""
+    assert run(program) == "loaded\nTrue\n"
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("is_ascending", [False, True])
+@pytest.mark.parametrize("fault", ["first launch", "second launch", "fill in front"])
+def test_a_wrong_index_of_the_indexer_is_found(monkeypatch, fault, is_ascending):
+    def wrong(case, ordinal, variant, trial=_native.trial_of_indexer):
+        kernels, indices = trial(case, ordinal, variant)
+        if ordinal is not None and fault == "fill in front":
+            indices[-case.k :] = reversed(indices[-case.k :])
+        elif ordinal is not None:
+            indices[0 if fault == "first launch" else -case.k] += 1
+        return kernels, indices
+
+    monkeypatch.setattr(_native, "trial_of_indexer", wrong)
+    case = partial(servers.few_rows, "float32", 256, 1, 512, False, is_ascending)
+    assert servers.IndexerCheck("serving-t256", "float32", case).run(0)[1] is False
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("job", ["sampler", "filter", "router"])
+def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
+    trial = getattr(_native, f"trial_of_{job}")
+
+    def wrong(case, ordinal):
+        kernels, results = trial(case, ordinal)
+        return kernels, results if ordinal is None else results[:-1] + bytes([results[-1] ^ 1])
+
+    monkeypatch.setattr(servers, "VOCABULARY", 200)
+    monkeypatch.setattr(_native, f"trial_of_{job}", wrong)
+    first = next(each for each in servers.of_sampler_and_router(0) if each.name == job)
+    assert first.run(0)[1] is False
+
+
+@pytest.mark.only("emulated")
+def test_the_last_line_counts_what_a_gpu_without_clusters_cannot_run():
+    program = """
+from cluster_topk._commands import main, servers
+servers.BLOCK_SIZES = (256,)
+main.rounds_of_checks = lambda gpu: [servers.of_indexer("float32")[:12:4]]
+raise SystemExit(main.main(["--no-times"]))
+"""
+    last = run(program, EMULATED_CAPABILITY="80").splitlines()[-1]
+    assert last == "All answers are right. Left out of 3 checks: 1 that do not run on this GPU."
+
+
 @pytest.mark.only("numpy")
 def test_a_gpu_that_is_named_and_missing_gives_status_1():
     for number, variables in (("99", {}), ("0", {"LD_LIBRARY_PATH": "", "CUDA_VISIBLE_DEVICES": ""})):
@@ -65,7 +200,7 @@ def test_without_a_gpu_it_says_why_and_uses_the_cpu(kind, small, monkeypatch, ca
     assert main([]) == 0
     out, progress = capsys.readouterr()
     assert "The CPU is used, since GPU 0 cannot be: " in out
-    assert "No GPU was checked" in out
+    assert out.endswith("All answers are right. No check was left out. No GPU was checked.\n")
     assert "32 of 32 are right" in out
     assert ("torch.topk" in out) == kind.is_torch
     assert "3 x 100, 5" in out

@@ -2,11 +2,13 @@
 
 import random
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import Protocol
 
 from .. import _native
+from . import servers
 
 # One of each width, with its bytes.
 DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
@@ -94,6 +96,10 @@ class Check:
     has_ties: bool
     has_options: bool
 
+    @property
+    def name(self) -> str:
+        return self.family or "as planned"
+
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right: a GPU against the CPU engine, and that against a sort."""
         for shape in self.shapes:
@@ -114,6 +120,10 @@ class RunOfTies:
 
     family: str
     dtype = "float32"
+
+    @property
+    def name(self) -> str:
+        return self.family
 
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right, for either tie-break."""
@@ -153,7 +163,18 @@ class RunOfTies:
         return f"{kernel} for a run of ties in {case}", all(are_right)
 
 
-Round = list[Check | RunOfTies]
+class AnyCheck(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def dtype(self) -> str: ...
+
+    def run(self, gpu: int | None) -> tuple[str, bool] | None:
+        """What has run and whether it was right, or None if it cannot run on this GPU."""
+
+
+Round = Sequence[AnyCheck]
 
 
 def _as_planned(dtype: str, shapes: list[tuple[int, int, int]], has_ties: bool) -> Round:
@@ -164,20 +185,25 @@ def _of_every_family(dtype: str, shapes: list[tuple[int, int, int]], has_ties: b
     return [Check(family, dtype, shapes, has_ties, has_options) for family in _native.families()]
 
 
-def rounds_of_checks(has_gpu: bool) -> Iterator[Round]:
-    """The first round always runs, and on a GPU it has every family. The others run for as long as there is time."""
+def rounds_of_checks(gpu: int | None) -> Iterator[Round]:
+    """The first round always runs, and the others for as long as there is time.
+
+    On a GPU the first has the servers' calls, and then every family.
+    """
     for has_ties in (True, False):
         for dtype in DTYPES:
-            if not has_gpu:
+            if gpu is None:
                 yield _as_planned(dtype, SHAPES, has_ties)
                 continue
             shapes = SHAPES if has_ties else [*_LARGE, *SHAPES]
             plain = _of_every_family(dtype, shapes, has_ties, has_options=False)
             is_first_round = has_ties and dtype == RunOfTies.dtype
             if is_first_round:
-                runs: Round = [RunOfTies(family) for family in _native.families()]
-                yield plain + runs
+                runs = [RunOfTies(family) for family in _native.families()]
+                yield [*servers.of_indexer("float32"), *servers.of_sampler_and_router(gpu), *plain, *runs]
+                yield servers.of_longer_rows()
                 yield runs * (_ROUNDS_OF_RUNS - 1)
+                yield servers.of_indexer("bfloat16")
             else:
                 yield plain
             yield _as_planned(dtype, shapes, has_ties)

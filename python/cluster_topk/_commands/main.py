@@ -4,48 +4,70 @@ import argparse
 import platform
 import sys
 import time
+from dataclasses import dataclass
 from typing import Any
 
 from .. import _native
 from .._console import imported, progress, say
 from .._tuning import tune
 from . import timing
-from .check import Check, RunOfTies, rounds_of_checks
+from .check import AnyCheck, rounds_of_checks
 
 # The share of the time that checks may take.
 _CHECKS_SHARE = 0.6
 
 
-def _checks(gpu: int | None, seconds: float) -> int:
-    """Returns the number of faults. The first round runs however long it takes, and only its successes are listed."""
+@dataclass
+class _Tally:
+    """What has become of the checks."""
+
+    total: int
+    right: int = 0
+    wrong: int = 0
+    not_for_this_gpu: int = 0
+
+    def left_out(self) -> str:
+        """A sentence."""
+        without_time = self.total - self.right - self.wrong - self.not_for_this_gpu
+        reasons = []
+        if without_time:
+            reasons.append(f"{without_time} for lack of time (see --seconds)")
+        if self.not_for_this_gpu:
+            reasons.append(f"{self.not_for_this_gpu} that do not run on this GPU")
+        if not reasons:
+            return "No check was left out."
+        return f"Left out of {self.total} checks: {' and '.join(reasons)}."
+
+
+def _checks(gpu: int | None, seconds: float) -> _Tally:
+    """The first round runs however long it takes, and only its successes are listed."""
     say(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
-    rounds = list(rounds_of_checks(gpu is not None))
+    rounds = list(rounds_of_checks(gpu))
     checks = [check for each in rounds for check in each]
+    tally = _Tally(len(checks))
     start = time.monotonic()
-    ran = 0
-    wrong = 0
     for place, check in enumerate(checks):
         is_first_round = place < len(rounds[0])
         spent = time.monotonic() - start
         if not is_first_round and spent > seconds:
-            say(f"  no time for {len(checks) - place} more: see --seconds")
             break
-        name = check.family or "as planned"
         share_of_time = spent / seconds if seconds else 1
-        progress(_CHECKS_SHARE * max(place / len(checks), share_of_time), f"{name}, {check.dtype}")
+        progress(_CHECKS_SHARE * max(place / len(checks), share_of_time), f"{check.name}, {check.dtype}")
 
         verdict, what = _verdict(check, gpu)
-        if verdict != "-":
-            ran += 1
-        if verdict == "WRONG":
-            wrong += 1
+        if verdict == "right":
+            tally.right += 1
+        elif verdict == "WRONG":
+            tally.wrong += 1
+        else:
+            tally.not_for_this_gpu += 1
         if is_first_round or verdict == "WRONG":
-            say(f"  {name:22} {verdict:6} {what}")
-    say(f"  {ran - wrong} of {ran} are right")
-    return wrong
+            say(f"  {check.name:25} {verdict:6} {what}")
+    say(f"  {tally.right} of {tally.right + tally.wrong} are right")
+    return tally
 
 
-def _verdict(check: Check | RunOfTies, gpu: int | None) -> tuple[str, str]:
+def _verdict(check: AnyCheck, gpu: int | None) -> tuple[str, str]:
     """Runs a check. Returns "right", "WRONG" or "-" if it cannot run, and what has happened."""
     try:
         outcome = check.run(gpu)
@@ -135,11 +157,12 @@ def main(arguments: list[str] | None = None) -> int:
             return 1
         say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
-    wrong = _checks(gpu, _CHECKS_SHARE * options.seconds)
+    tally = _checks(gpu, _CHECKS_SHARE * options.seconds)
+    wrong = tally.wrong
     if not options.no_times:
         wrong += _times(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
     if wrong:
-        say(f"\nFAILED: wrong answers or errors: {wrong}")
+        say(f"\nFAILED: wrong answers or errors: {wrong}. {tally.left_out()}")
         return 1
-    say("\nAll answers are right." + (" No GPU was checked." if gpu is None else ""))
+    say(f"\nAll answers are right. {tally.left_out()}" + (" No GPU was checked." if gpu is None else ""))
     return 0

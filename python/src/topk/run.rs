@@ -64,7 +64,7 @@ pub(super) unsafe fn run(
         Engine::Gpu(gpu) => {
             let may_divide = selection.tables.lengths.is_some() || selection.ragged.is_some();
             let gpu = if may_divide && goal == Goal::Results {
-                counting(&gpu, framework).map_err(raised)?
+                counting(&gpu, framework.device, framework.stream).map_err(raised)?
             } else {
                 Gpu::clone(&gpu)
             };

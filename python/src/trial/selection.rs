@@ -1,45 +1,20 @@
-//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes, which the library copies to
-//! the GPU and back.
+//! A selection by a family of kernels. The library copies its buffers to the GPU and back.
 
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
 use crate::engine::{default_gpu, keeping_context};
 use crate::error::{raised, without_panic};
 use cluster_topk::args::{Argument as _, DeferredSequence};
-use cluster_topk::cudarc::driver::sys;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
 use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::Family;
-use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
 /// One of each width.
 const KEYS: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
-
-#[pyfunction]
-pub(crate) fn families() -> Vec<&'static str> {
-    Family::ALL.iter().map(|family| family.words().name).collect()
-}
-
-/// The name of a GPU, its compute capability, and the CUDA of its driver.
-#[pyfunction]
-pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
-    without_panic(|| {
-        let gpu = default_gpu(py, ordinal)?;
-        let name =
-            gpu.stream().context().name().map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
-        let mut version = 0;
-        // SAFETY: the place is there to be written. The engine has made the same call.
-        unsafe { sys::cuDriverGetVersion(&raw mut version) };
-        let capability = gpu.compute_capability();
-        let major = version / 1000;
-        let minor = version % 1000 / 10;
-        Ok(format!("{name}, compute capability {capability}, driver for CUDA {major}.{minor}"))
-    })
-}
 
 /// `Case` of `_commands/check.py`.
 #[derive(FromPyObject)]

@@ -1,0 +1,234 @@
+"""The checks of the calls that the adapters make in a server, each on a GPU against the CPU engine."""
+
+import random
+import struct
+from array import array
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache, partial
+
+from .. import _native
+
+# The threads of the serving kernel's blocks. Each holds so many keys in its registers, and streams a longer row.
+BLOCK_SIZES = (256, 512, 1024)
+_KEYS_OF_THREAD = 16
+_PAGE_SIZE = 64
+# Rows, width and k. The planner has other kernels from 512 rows on.
+PREFILL = 512, 1024, 256
+_LONG_PREFILL = 512, 20_000, 2048
+# Long enough for several blocks to share a row.
+VOCABULARY = 32_003
+_NAN_WITH_SIGN = struct.pack("=I", 0xFFC0_0000)
+
+
+@cache
+def _pool() -> bytes:
+    """float32 of a normal distribution. Their number is a prime, so rows differ where it is repeated."""
+    rng = random.Random(0)
+    return array("f", [rng.gauss(0, 1) for _ in range(65_537)]).tobytes()
+
+
+def _normal(count: int) -> bytes:
+    pool = _pool()
+    return (pool * (4 * count // len(pool) + 1))[: 4 * count]
+
+
+def _as_dtype(floats: bytes, dtype: str) -> bytes:
+    """A bfloat16 is the upper half of a float32."""
+    return floats if dtype == "float32" else array("H", floats)[1::2].tobytes()
+
+
+@dataclass(frozen=True)
+class IndexerCase:
+    dtype: str
+    width: int
+    k: int
+    keys: bytes
+    lengths: list[int]
+    starts: list[int] | None
+    page_table: list[list[int]]
+    page_rows: list[int] | None
+    is_ascending: bool
+    page_size: int = _PAGE_SIZE
+
+    def __str__(self) -> str:
+        options = "lengths and pages" if self.starts is None else "lengths, starts, pages and a row map"
+        order = "ascending" if self.is_ascending else "in any order"
+        return f"{self.dtype}, {len(self.lengths)} x {self.width:,}, k = {self.k:,}, {options}, {order}"
+
+
+def _page_table(rows: int, length: int) -> list[list[int]]:
+    pages = -(-length // _PAGE_SIZE)
+    entries = random.Random(0).sample(range(rows * pages), rows * pages)
+    return [entries[row * pages : (row + 1) * pages] for row in range(rows)]
+
+
+def few_rows(dtype: str, threads: int, blocks: int, k: int, has_starts: bool, is_ascending: bool) -> IndexerCase:
+    """Rows for each path of the serving kernel, if so many `blocks` of so many `threads` may share one."""
+    in_registers = blocks * threads * _KEYS_OF_THREAD
+    long = max(in_registers, 2 * threads * _KEYS_OF_THREAD) + 1000
+    lengths = [long + 3, long, in_registers - 1000, k // 2]
+    starts = [4, 61, 3, 0] if has_starts else [0] * len(lengths)
+    width = long + 72
+    keys = bytearray(_normal(len(lengths) * width))
+    # The filter of a long row relies on `fma` to clear the sign of a NaN, which PTX does not promise. The first row
+    # ends in such a NaN, behind its last four aligned keys, where no sample reaches.
+    last = starts[0] + lengths[0] - 1
+    keys[4 * last : 4 * last + 4] = _NAN_WITH_SIGN
+    return IndexerCase(
+        dtype,
+        width,
+        k,
+        _as_dtype(bytes(keys), dtype),
+        lengths,
+        starts if has_starts else None,
+        _page_table(len(lengths), width),
+        [1, 0, 3, 3] if has_starts else None,
+        is_ascending,
+    )
+
+
+def prefill(dtype: str, shape: tuple[int, int, int], is_ascending: bool) -> IndexerCase:
+    """Two requests side by side. Each row has one key more than the row before, as a causal mask leaves them."""
+    rows, width, k = shape
+    rows_of_request = rows // 2
+    # The first begins with rows of fewer than `k` keys. The second has a prefix, and begins within a vector.
+    first_length = rows_of_request + k // 4 + 1
+    lengths: list[int] = []
+    starts = []
+    page_rows = []
+    for request, (start, length) in enumerate([(0, first_length), (first_length, width - first_length)]):
+        lengths += range(length - rows_of_request + 1, length + 1)
+        starts += [start] * rows_of_request
+        page_rows += [request] * rows_of_request
+    keys = _as_dtype(_normal(rows * width), dtype)
+    return IndexerCase(dtype, width, k, keys, lengths, starts, _page_table(2, max(lengths)), page_rows, is_ascending)
+
+
+@dataclass(frozen=True)
+class IndexerCheck:
+    """An indexer's call by a variant, or with None by the planner's choice."""
+
+    variant: str | None
+    dtype: str
+    case: Callable[[], IndexerCase]
+
+    @property
+    def name(self) -> str:
+        return self.variant or "prefill"
+
+    def run(self, gpu: int | None) -> tuple[str, bool] | None:
+        """What has run and whether it was right, or None if the variant does not serve the call."""
+        case = self.case()
+        answer = _native.trial_of_indexer(case, gpu, self.variant)
+        if answer is None:
+            return None
+        answer_of_cpu = _native.trial_of_indexer(case, None, None)
+        assert answer_of_cpu is not None, "the CPU engine serves every call"
+        kernels, indices = answer
+        return f"{kernels} for {case}", _comparable(case, indices) == _comparable(case, answer_of_cpu[1])
+
+
+def _comparable(case: IndexerCase, indices: list[int]) -> list[list[int]]:
+    """The rows of indices. If their order is open the items are sorted, and the fill stays behind them."""
+    rows = [indices[first : first + case.k] for first in range(0, len(indices), case.k)]
+    if case.is_ascending:
+        return rows
+    # There are the rows of two launches.
+    return [sorted(row[:length]) + row[length:] for row, length in zip(rows, case.lengths * 2, strict=True)]
+
+
+@dataclass(frozen=True)
+class LogitsCase:
+    rows: int
+    vocabulary: int
+    k: int | None
+    top_p: float = 0.9
+
+    @property
+    def logits(self) -> bytes:
+        return _normal(self.rows * self.vocabulary)
+
+    def __str__(self) -> str:
+        top_k = "no top-k" if self.k is None else f"k = {self.k}"
+        return f"{self.rows} x {self.vocabulary:,}, {top_k}, top-p {self.top_p}"
+
+
+@dataclass(frozen=True)
+class RouterCase:
+    tokens: int
+    experts: int
+    groups: int
+    best_groups: int
+    k: int
+
+    @property
+    def logits(self) -> bytes:
+        return _normal(self.tokens * self.experts)
+
+    @property
+    def bias(self) -> bytes:
+        return array("f", [expert % 7 / 100 for expert in range(self.experts)]).tobytes()
+
+    def __str__(self) -> str:
+        return f"{self.tokens} x {self.experts}, k = {self.k}, {self.best_groups} of {self.groups} groups"
+
+
+@dataclass(frozen=True)
+class JobCheck:
+    """A call of the "sampler", the "filter" or the "router". Their results are the same on every engine."""
+
+    name: str
+    case: LogitsCase | RouterCase
+    dtype = "float32"
+
+    def run(self, gpu: int | None) -> tuple[str, bool]:
+        """What has run and whether it was right."""
+        trial = getattr(_native, f"trial_of_{self.name}")
+        kernels, results = trial(self.case, gpu)
+        return f"{kernels} for {self.dtype}, {self.case}", results == trial(self.case, None)[1]
+
+
+def _of_variant(variant: str, dtype: str, threads: int, blocks: int, k: int) -> list[IndexerCheck]:
+    """With and without starts, which take different code, and in both orders."""
+    return [
+        IndexerCheck(variant, dtype, partial(few_rows, dtype, threads, blocks, k, has_starts, is_ascending))
+        for is_ascending in (True, False)
+        for has_starts in (False, True)
+    ]
+
+
+def _of_prefill(dtype: str, shape: tuple[int, int, int]) -> list[IndexerCheck]:
+    return [IndexerCheck(None, dtype, partial(prefill, dtype, shape, is_ascending)) for is_ascending in (True, False)]
+
+
+def of_indexer(dtype: str) -> list[IndexerCheck]:
+    """Each size of block alone, in a cluster and in a divided launch, whatever the planner prefers; and a prefill."""
+    checks = []
+    for threads in BLOCK_SIZES:
+        checks += _of_variant(f"serving-t{threads}", dtype, threads, blocks=1, k=512)
+        checks += _of_variant(f"serving-cluster-t{threads}-w2", dtype, threads, blocks=2, k=512)
+        checks += _of_variant(f"serving-t{threads}-divided", dtype, threads, blocks=1, k=512)
+    return checks + _of_prefill(dtype, PREFILL)
+
+
+def of_longer_rows() -> list[IndexerCheck]:
+    """Wider clusters and a larger k."""
+    checks = _of_prefill("float32", _LONG_PREFILL)
+    for threads in BLOCK_SIZES:
+        checks += _of_variant(f"serving-t{threads}-divided", "float32", threads, blocks=16, k=2048)
+        for blocks in (4, 8, 16):
+            checks += _of_variant(f"serving-cluster-t{threads}-w{blocks}", "float32", threads, blocks, k=2048)
+    return checks
+
+
+def of_sampler_and_router(gpu: int) -> list[JobCheck]:
+    """The logits have few rows, or so many that they fill the GPU."""
+    many = _native.multiprocessors(gpu)
+    cases = [LogitsCase(2, VOCABULARY, k=64), LogitsCase(2, VOCABULARY, k=None), LogitsCase(many, VOCABULARY, k=None)]
+    routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]
+    return [
+        *(JobCheck("sampler", case) for case in cases),
+        *(JobCheck("filter", case) for case in cases),
+        *(JobCheck("router", case) for case in routers),
+    ]

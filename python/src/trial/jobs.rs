@@ -1,0 +1,107 @@
+//! The calls that the adapters make for a server's sampler and router. Their results are the same on every
+//! engine, bit for bit, so they are returned as bytes.
+
+use super::machine::{Fallible, attempt, elements_of, kernels_of, on_machine, run_job};
+use crate::engine::default_gpu;
+use crate::error::without_panic;
+use bytemuck::cast_slice;
+use cluster_topk::args::DeferredSequence;
+use cluster_topk::routing::{Activation, GroupedRouter};
+use cluster_topk::sampling::{Draw, filter_logits, sample};
+use cluster_topk::{Gpu, Segments};
+use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
+
+/// The kernels or the method, and the results.
+type Answer = (String, Vec<u8>);
+
+/// What a token or an expert is until it is written.
+const UNWRITTEN: i32 = -2;
+
+/// `LogitsCase` of `_commands/servers.py`.
+#[derive(FromPyObject)]
+pub(crate) struct LogitsCase {
+    rows: usize,
+    vocabulary: usize,
+    k: Option<usize>,
+    top_p: f32,
+    logits: PyBackedBytes,
+}
+
+/// `RouterCase` of the same file.
+#[derive(FromPyObject)]
+pub(crate) struct RouterCase {
+    tokens: usize,
+    experts: usize,
+    groups: usize,
+    best_groups: usize,
+    k: usize,
+    logits: PyBackedBytes,
+    bias: PyBackedBytes,
+}
+
+/// Does the `work` on the CPU, or on a GPU with dependent launches, as a server has them.
+fn as_in_a_server(
+    py: Python<'_>,
+    ordinal: Option<usize>,
+    work: impl FnOnce(Option<Gpu>) -> Fallible<Answer> + Send,
+) -> PyResult<Answer> {
+    without_panic(|| {
+        let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
+        attempt(py, gpu.map(Gpu::with_dependent_launches), work)
+    })
+}
+
+/// Draws a token from each row.
+#[pyfunction]
+pub(crate) fn trial_of_sampler(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<Answer> {
+    let LogitsCase { rows, vocabulary, k, top_p, logits } = case;
+    as_in_a_server(py, ordinal, |gpu| {
+        on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<f32>(&logits))?;
+            let seeds = machine.put(&Vec::from_iter(0..rows as u64))?;
+            let mut tokens = machine.put(&vec![UNWRITTEN; rows])?;
+            let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
+            let logits = Segments::rows(&logits, rows, vocabulary);
+            let job = sample(logits, k.unwrap_or(vocabulary), draw, &mut tokens);
+            let plan = run_job!(machine, &machine.env(), job.top_p(top_p));
+            Ok((kernels_of(&plan), cast_slice(&machine.take(tokens)?).to_vec()))
+        })
+    })
+}
+
+/// Filters the logits of each row.
+#[pyfunction]
+pub(crate) fn trial_of_filter(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<Answer> {
+    let LogitsCase { rows, vocabulary, k, top_p, logits } = case;
+    as_in_a_server(py, ordinal, |gpu| {
+        on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<f32>(&logits))?;
+            let mut out = machine.put(&vec![f32::NAN; rows * vocabulary])?;
+            let logits = Segments::rows(&logits, rows, vocabulary);
+            let job = filter_logits(logits, k.unwrap_or(vocabulary), &mut out);
+            let plan = run_job!(machine, &machine.env(), job.top_p(top_p));
+            Ok((kernels_of(&plan), cast_slice(&machine.take(out)?).to_vec()))
+        })
+    })
+}
+
+/// Routes each token, by the sigmoid and with a bias. The results are the experts, and then their weights.
+#[pyfunction]
+pub(crate) fn trial_of_router(py: Python<'_>, case: RouterCase, ordinal: Option<usize>) -> PyResult<Answer> {
+    let RouterCase { tokens, experts, groups, best_groups, k, logits, bias } = case;
+    let router = GroupedRouter { experts, groups, best_groups, k };
+    as_in_a_server(py, ordinal, |gpu| {
+        on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<f32>(&logits))?;
+            let bias = machine.put(&elements_of::<f32>(&bias))?;
+            let mut experts = machine.put(&vec![UNWRITTEN; tokens * k])?;
+            let mut weights = machine.put(&vec![f32::NAN; tokens * k])?;
+            let job = router.route_logits(&logits, tokens, Activation::Sigmoid, &mut experts, &mut weights);
+            let plan = run_job!(machine, &machine.env(), job.bias(&bias).weight_sum(1.0));
+            let mut results = cast_slice(&machine.take(experts)?).to_vec();
+            results.extend_from_slice(cast_slice(&machine.take(weights)?));
+            Ok((kernels_of(&plan), results))
+        })
+    })
+}

@@ -1,0 +1,44 @@
+//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes and lists.
+
+pub(crate) mod indexer;
+pub(crate) mod jobs;
+mod machine;
+pub(crate) mod selection;
+
+use crate::engine::default_gpu;
+use crate::error::without_panic;
+use cluster_topk::cudarc::driver::sys;
+use cluster_topk_abi::plan::Family;
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+
+#[pyfunction]
+pub(crate) fn families() -> Vec<&'static str> {
+    Family::ALL.iter().map(|family| family.words().name).collect()
+}
+
+/// The name of a GPU, its compute capability, and the CUDA of its driver.
+#[pyfunction]
+pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
+    without_panic(|| {
+        let gpu = default_gpu(py, ordinal)?;
+        let name =
+            gpu.stream().context().name().map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
+        let mut version = 0;
+        // SAFETY: the place is there to be written. The engine has made the same call.
+        unsafe { sys::cuDriverGetVersion(&raw mut version) };
+        let capability = gpu.compute_capability();
+        let major = version / 1000;
+        let minor = version % 1000 / 10;
+        Ok(format!("{name}, compute capability {capability}, driver for CUDA {major}.{minor}"))
+    })
+}
+
+#[pyfunction]
+pub(crate) fn multiprocessors(py: Python<'_>, ordinal: usize) -> PyResult<i32> {
+    without_panic(|| {
+        let attribute = sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
+        let count = default_gpu(py, ordinal)?.stream().context().attribute(attribute);
+        count.map_err(|error| PyRuntimeError::new_err(error.to_string()))
+    })
+}
