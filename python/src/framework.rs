@@ -180,15 +180,18 @@ impl<'py> Framework<'py> {
     }
 
     /// The contract that was `asked` for, or a stronger one if the framework needs a second call to give the
-    /// same items in the same order. The CPU engine gives that under any contract.
-    pub(crate) fn repeating(&self, asked: Contract) -> PyResult<Contract> {
+    /// same items in the same order. The CPU engine gives that under any contract. `for_unsorted` takes the
+    /// place of an order that is left open.
+    pub(crate) fn repeating(&self, asked: Contract, for_unsorted: OutputOrdering) -> PyResult<Contract> {
         let mut repeating = asked;
         if asked.determinism == Determinism::NotGuaranteed && asked.tie_break == TieBreak::Unspecified {
             repeating.determinism = Determinism::RunToRun;
         }
-        if matches!(asked.ordering, OutputOrdering::Unsorted | OutputOrdering::Sorted) {
-            repeating.ordering = OutputOrdering::StableSorted;
-        }
+        repeating.ordering = match asked.ordering {
+            OutputOrdering::Unsorted => for_unsorted,
+            OutputOrdering::Sorted => OutputOrdering::StableSorted,
+            fixed => fixed,
+        };
         if repeating == asked || self.device == Device::Cpu {
             return Ok(asked);
         }

@@ -157,7 +157,37 @@ def test_a_checkpoint_has_the_gradient_of_its_first_pass(kind, name, use_reentra
         (values.view(2, 64) * weights).sum().backward()
     assert_equal([x.grad], [torch.zeros_like(x).scatter(1, indices.view(2, 64), weights)])
     # Two passes in an open order may agree by chance.
-    assert (values.detach().view(2, 64).diff() <= 0).all()
+    if name == "with lengths":
+        assert (indices.diff() > 0).all()
+    else:
+        assert (values.detach().view(2, 64).diff() <= 0).all()
+
+
+@pytest.mark.parametrize("cause", ["gradient", "deterministic algorithms"])
+@pytest.mark.parametrize("form", ["lengths", "ends", "offsets"])
+def test_rows_with_lengths_repeat_by_ascending_indices(kind, form, cause):
+    x = distinct(kind, 2, 4096)
+    expected = torch.stack([x[0, :4096].topk(2048).indices, x[1, :4000].topk(2048).indices]).sort().values
+    keys, options = {
+        "lengths": (x, {"lengths": [4096, 4000]}),
+        "ends": (x, {"starts": [0, 0], "ends": [4096, 4000]}),
+        "offsets": (x.view(-1), {"offsets": [0, 4096, 8096]}),
+    }[form]
+    arguments = {"x": keys.requires_grad_(cause == "gradient"), "k": 2048, "values": False, **options}
+    with torch.enable_grad() if cause == "gradient" else deterministic_algorithms():
+        found = select(sorted=False, **arguments).indices
+        plans = [plan(order=order, file=io.StringIO(), **arguments) for order in ("unsorted", "sorted_by_index")]
+    assert_equal([found], [expected])
+    assert plans[0] == plans[1]
+
+
+@pytest.mark.parametrize(("dtype", "k"), [(torch.float64, 64), (torch.float32, 4097)])
+def test_both_passes_sort_by_value_where_ascending_indices_take_more_launches(kind, dtype, k):
+    x = distinct(kind, 1, 4200).to(dtype)
+    with deterministic_algorithms():
+        first = topk(x, k, sorted=False, lengths=[4200]).indices
+    second = topk(x.clone().requires_grad_(), k, sorted=False, lengths=[4200]).indices
+    assert_equal([first, second], [x.topk(k).indices] * 2)
 
 
 def test_the_plan_is_that_of_the_call_that_repeats(kind):

@@ -87,7 +87,7 @@ def topk(
         largest: Whether the largest elements are selected, or the smallest.
         sorted: Whether the best comes first, or the order is unspecified. A call that records a derivative, or runs
             under `torch.use_deterministic_algorithms(True)`, repeats its items and their order whatever `sorted`,
-            `order` and `determinism` say: on a GPU it is then sorted.
+            `order` and `determinism` say: on a GPU it is then sorted, by value or by index.
         out: The arrays to write values and indices to. Unlike in torch they are not resized: they must have the shape
             of the results. Slices of wider buffers, such as `buffer[:, :k]`, are written in place if both are such
             slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are

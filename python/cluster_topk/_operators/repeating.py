@@ -12,6 +12,10 @@ from typing import Any
 from torch import Tensor
 
 from .._frameworks.conversions import is_bool
+from .._frameworks.tracing import holds
+
+# Up to this `k` the kernel that selects also makes the indices ascend.
+_MOST_ASCENDING = 4096
 
 
 def repeating_order(x: Tensor, order: str) -> str:
@@ -19,7 +23,13 @@ def repeating_order(x: Tensor, order: str) -> str:
     return "stable_sorted" if x.is_cuda and order in ("unsorted", "sorted") else order
 
 
-def repeating(x: Tensor, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
+def _ascends_cheaply(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
+    """Whether the kernels for rows with lengths serve the call. To sort by value takes these off their usual paths."""
+    has_lengths = any(options.get(name) is not None for name in ("lengths", "ends", "offsets"))
+    return has_lengths and x.element_size() in (2, 4) and holds(k <= _MOST_ASCENDING)
+
+
+def repeating(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
     """`sorted` and the options of a selection that repeats. Wrong ones stay, for the native module to refuse."""
     options = dict(options)
     if not x.is_cuda or not is_bool(sorted):
@@ -27,6 +37,9 @@ def repeating(x: Tensor, sorted: bool, options: Mapping[str, Any]) -> tuple[bool
     if str(options.get("determinism")) == "not_guaranteed" and str(options.get("tie_break")) in ("None", "unspecified"):
         options["determinism"] = "run_to_run"
     order = options.get("order")
+    is_unsorted = not sorted if order is None else str(order) == "unsorted"
+    if is_unsorted and _ascends_cheaply(x, k, options):
+        return True, {**options, "order": "sorted_by_index"}
     if order is None:
         return True, options
     if sorted or str(order) == "unsorted":

@@ -235,7 +235,7 @@ def _has_whole_rows(x: Tensor, options: Mapping[str, Any]) -> bool:
 def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
     x, k, dim, largest, sorted, options, wanted, as_topk = _call_of(*arguments, **keywords)
     dim = from_front(x, dim)
-    sorted, options = repeating(x, sorted, options)
+    sorted, options = repeating(x, k, sorted, options)
     may_be_padded = not (as_topk and _has_whole_rows(x, options))
     flags = dict(zip(_RESULTS, wanted, strict=True))
     if flags["values"]:
@@ -375,7 +375,7 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
         # without the dispatcher, which takes the host several times as long.
         keys = x.detach()
         if not TORCH.needs_operator(keys, None):
-            arguments: Any = keys, k, dim, largest, *repeating(x, sorted, options)
+            arguments: Any = keys, k, dim, largest, *repeating(x, k, sorted, options)
             _, indices = _native.topk(TORCH, arguments, None)
             values = gathered(x, integer("dim", dim), indices)
             remember(values, largest, options.get("by_magnitude"), options.get("nans"))

@@ -49,7 +49,8 @@ pub(crate) fn topk_packed<'py>(
         let results = [items(keys.keys.dtype, 0)?, items(KeyType::I64, -1)?, offsets];
         let outputs = results.each_ref().map(|held| held.buffer);
         let call = Call { keys, ragged, order, k, ks, mask, are_global, outputs };
-        let contract = framework.repeating(Contract { ordering, ..order.contract })?;
+        let contract =
+            framework.repeating(Contract { ordering, ..order.contract }, OutputOrdering::StableSorted)?;
         let outcome = with_type!(keys.keys.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
             // results are new.

@@ -12,7 +12,7 @@ mod selection;
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
-use crate::dtype::INDICES;
+use crate::dtype::{self, INDICES};
 use crate::engine::Engine;
 use crate::error::without_panic;
 use crate::framework::Framework;
@@ -20,6 +20,7 @@ use crate::inputs::Inputs;
 use crate::outcome::Outcome;
 use crate::tuning::Status;
 use cluster_topk::plan::EnginePlan;
+use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
 use fill::Filling;
@@ -204,7 +205,7 @@ fn with_call<'py, T>(
         let outputs = &outcomes.buffers()?;
         let selection = Selection {
             direction,
-            contract: framework.repeating(contract)?,
+            contract: framework.repeating(contract, cheapest_fixed_order(keys))?,
             nans,
             keys: buffer,
             rows,
@@ -217,6 +218,20 @@ fn with_call<'py, T>(
         };
         then(&Call { framework, selection, outcomes: &outcomes, is_copied: copy.is_some() })
     })
+}
+
+/// The kernels for rows with lengths make indices ascend on their usual paths, and leave these to sort by
+/// value. For all other calls it is the ascending order that takes slower kernels, or more.
+///
+/// `_operators/repeating.py` has the same rule.
+fn cheapest_fixed_order(keys: &Keys<'_>) -> OutputOrdering {
+    const MOST_ASCENDING: usize = 4096;
+    let has_lengths = keys.tables.lengths.is_some() || keys.ragged.is_some();
+    if has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MOST_ASCENDING {
+        OutputOrdering::SortedByIndex
+    } else {
+        OutputOrdering::StableSorted
+    }
 }
 
 /// Refuses what needs indices, if there are none.
