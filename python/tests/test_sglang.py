@@ -37,6 +37,7 @@ from adapters import (
 )
 from sglang.srt import plugins, runtime_context
 from sglang.srt.layers import sampler
+from sglang.srt.layers.attention.dsa import dsa_indexer_metadata, dsa_topk_backend
 from sglang.srt.layers.attention.dsv4 import indexer
 from sglang.srt.layers.attention.qsa import glue, qsa_indexer
 from sglang.srt.layers.attention.qsa import kernel as qsa
@@ -308,6 +309,70 @@ def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, unprepare
     check(lambda: fast.fast_topk(x, lengths, 512), whole)
     check(lambda: fast.fast_topk(x, lengths, 512, starts), windows)
     check(lambda: qsa.qsa_fast_topk(x, starts, starts + lengths, 512), windows)
+
+
+def deepseek_prefill(method, x, starts, lengths, k, longest, table=None, requests=None):
+    """As their indexer calls it: through the metadata of the batch, which knows the longest request."""
+    batch = SimpleNamespace(
+        max_seq_len_k=longest,
+        dsa_seqlens_expanded=lengths,
+        cu_seqlens_q=None,
+        topk_indices_offset=starts,
+        token_to_batch_idx=requests,
+        prefill_cp_sharded=False,
+        real_page_table=table,
+        page_size=64,
+    )
+    method = dsa_topk_backend.TopkTransformMethod[method]
+    return dsa_indexer_metadata.DSAIndexerMetadata(batch, method).topk_transform(x, k, ks=starts)
+
+
+def qwen_prefill(monkeypatch, x, starts, lengths, k, longest):
+    """Without TileLang their indexer scores all requests side by side."""
+    monkeypatch.setattr(glue, "parse_qsa_profile", lambda config: config)
+    monkeypatch.setattr(qsa_indexer.QSAIndexer, "__init__", lambda self, **_: torch.nn.Module.__init__(self))
+    monkeypatch.setattr(qsa_indexer, "qsa_mqa_prefill", lambda *_: x)
+    built = glue.build_qsa_indexer("any", layer_id=0)
+    built.block_topk = k
+    arguments = torch.empty(len(x), 1, 1), torch.empty(x.shape[1]), starts, starts + lengths, None, None
+    return built.select_prefill_tokens(*arguments, max_row_keys=longest, defer_expansion=True)
+
+
+@pytest.fixture
+def bounds(monkeypatch):
+    """The `max_length` of each call of the indexer."""
+
+    def noted(out, x, options, raw, prepared_select=_indexer.prepared_select):
+        found.append(options["max_length"])
+        prepared_select(out, x, options, raw)
+
+    found = []
+    monkeypatch.setattr(_order, "_chosen", "ascending")
+    monkeypatch.setattr(_indexer, "prepared_select", noted)
+    return found
+
+
+@pytest.mark.parametrize(("longest", "bound"), [(130, 130), (None, 256), (10**6, 256)])
+def test_a_prefill_is_bounded_by_its_longest_request(monkeypatch, bounds, longest, bound):
+    x, starts, lengths = scores(4, 256), ints(0, 0, 126, 126), ints(125, 126, 129, 130)
+    table, requests = torch.randperm(8).int().view(2, 4), ints(0, 0, 1, 1)
+    windows = ascending(x, lengths.tolist(), 16, starts.tolist())
+    assert (deepseek_prefill("RAGGED", x, starts, lengths, 16, longest) - starts[:, None]).tolist() == windows
+    found = deepseek_prefill("PAGED", x, starts, lengths, 16, longest, table, requests)
+    assert found.tolist() == paged(windows, table[requests], 64)
+    assert qwen_prefill(monkeypatch, x, starts, lengths, 16, longest).tolist() == windows
+    # The bound ends with the call that has it.
+    assert qsa.qsa_fast_topk(x, ints(0, 0, 0, 0), ints(*[256] * 4), 16).tolist() == ascending(x, [256] * 4, 16)
+    assert bounds == [bound, bound, bound, 256]
+
+
+def test_a_captured_prefill_is_not_bounded_by_the_requests_of_its_step(monkeypatch, bounds):
+    monkeypatch.setattr(_replacement.TORCH, "is_capturing", lambda x: True)
+    x, starts, lengths = scores(2, 256), ints(0, 100), ints(100, 130)
+    deepseek_prefill("RAGGED", x, starts, lengths, 16, 130)
+    deepseek_prefill("PAGED", x, starts, lengths, 16, 130, torch.zeros(2, 4).int(), ints(0, 1))
+    qwen_prefill(monkeypatch, x, starts, lengths, 16, 130)
+    assert bounds == [256] * 3
 
 
 LOGITS, BIAS = scores(5, 64), scores(1, 64, seed=1)[0] / 10

@@ -12,11 +12,14 @@ from torch import Tensor
 from . import _order
 from ._comparison import Keys
 from ._indexer import keys_at, select_into, unpaged
-from ._replacement import Served, expect, fits, indexer, install_parts, owner_of, serve
+from ._replacement import Served, expect, fits, indexer, install_parts, is_recorded, owner_of, serve
 from ._router import keys_of, routed
 
 _QSA = "sglang.srt.layers.attention.qsa"
+_DSA_TRANSFORM = "sglang.srt.layers.attention.dsa.dsa_topk_backend.DSATopKBackend.topk_transform"
 _is_qwen_decoding = ContextVar("is_qwen_decoding", default=False)
+# The keys of the batch's longest request, or 0. The functions that are replaced are not told it, but their callers are.
+_longest_request = ContextVar("longest_request", default=0)
 
 
 def install(parts: Sequence[str]) -> None:
@@ -32,12 +35,16 @@ def install(parts: Sequence[str]) -> None:
 
 def _hook_indexer() -> bool:
     _order.follow("--enable-deterministic-inference", _is_deterministic)
-    of_deepseek = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
-    return (
-        _hook("sglang.kernels.ops.attention.dsv4.topk", *of_deepseek)
-        | _hook("sglang.kernels.ops.attention.fast_topk", fast_topk)
-        | _hook_qsa()
-    )
+    return _hook_deepseek() | _hook("sglang.kernels.ops.attention.fast_topk", fast_topk) | _hook_qsa()
+
+
+def _hook_deepseek() -> bool:
+    from sglang.srt.plugins.hook_registry import HookRegistry, HookType
+
+    functions = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
+    if is_hooked := _hook("sglang.kernels.ops.attention.dsv4.topk", *functions):
+        HookRegistry.register(_DSA_TRANSFORM, _as_deepseek_transform, HookType.AROUND)
+    return is_hooked
 
 
 def _hook_qsa() -> bool:
@@ -45,24 +52,46 @@ def _hook_qsa() -> bool:
 
     if is_hooked := _hook(f"{_QSA}.kernel", qsa_fast_topk):
         # A hook on the class would import TileLang and FlashInfer into every process, for any model.
-        HookRegistry.register(f"{_QSA}.glue.build_qsa_indexer", _watch_decoding, HookType.AFTER)
+        HookRegistry.register(f"{_QSA}.glue.build_qsa_indexer", _watch_qwen, HookType.AFTER)
     return is_hooked
 
 
-def _watch_decoding(built: Any, /, *args: Any, **kwargs: Any) -> None:
+def _watch_qwen(built: Any, /, *args: Any, **kwargs: Any) -> None:
     if decode := getattr(built, "select_decode_tokens", None):
         built.select_decode_tokens = functools.partial(_as_decoding, decode)
+    if prefill := getattr(built, "select_prefill_tokens", None):
+        built.select_prefill_tokens = functools.partial(_as_qwen_prefill, prefill)
 
 
 def _as_decoding(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Tells `qsa_fast_topk` that all its starts are zero. The kernel then need not wait for them."""
+    return _call_with(_is_qwen_decoding, True, original, args, kwargs)
+
+
+def _as_qwen_prefill(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    return _call_with(_longest_request, kwargs.get("max_row_keys") or 0, original, args, kwargs)
+
+
+def _as_deepseek_transform(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    longest = getattr(kwargs.get("attn_metadata"), "max_seq_len_k", None)
+    return _call_with(_longest_request, longest or 0, original, args, kwargs)
+
+
+def _call_with(variable: ContextVar[Any], value: Any, original: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+    """Calls the original while a variable has a value. torch's compiler cannot trace that, so there it has none."""
     if torch.compiler.is_compiling():
         return original(*args, **kwargs)
-    before = _is_qwen_decoding.set(True)
+    before = variable.set(value)
     try:
         return original(*args, **kwargs)
     finally:
-        _is_qwen_decoding.reset(before)
+        variable.reset(before)
+
+
+def _max_length(scores: Tensor) -> int:
+    """The bound of a prefill's rows, or 0. Its requests lie side by side, so the scores can be many times as wide."""
+    # A graph will see other lengths than this step has.
+    return 0 if is_recorded(scores) else _longest_request.get()
 
 
 def _is_deterministic() -> bool:
@@ -131,7 +160,7 @@ def topk_transform_ragged_v2(
     row_starts: Tensor | None = None,
     deterministic: bool = False,
 ) -> Served:
-    options = {"lengths": seq_lens, "index_offsets": out_offsets}
+    options = {"lengths": seq_lens, "index_offsets": out_offsets, "max_length": _max_length(scores)}
     if row_starts is not None:
         options["starts"] = row_starts
     select_into(out_indices, scores, options)
@@ -152,6 +181,7 @@ def topk_transform_packed_v2(
 ) -> Served:
     out = out_page_indices
     options = {"lengths": seq_lens, "starts": row_starts, "page_table": page_tables, "page_size": page_size}
+    options["max_length"] = _max_length(scores)
     if row_to_batch is not None:
         options["page_rows"] = row_to_batch
     select_into(out, scores, options)
@@ -173,7 +203,8 @@ def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: in
     ends = row_ends.to(logits.device)
     if not torch.compiler.is_compiling() and _is_qwen_decoding.get():
         return _new_indices(logits, topk, {"lengths": ends})
-    return _new_indices(logits, topk, {"starts": row_starts.to(logits.device), "ends": ends})
+    starts = row_starts.to(logits.device)
+    return _new_indices(logits, topk, {"starts": starts, "ends": ends, "max_length": _max_length(logits)})
 
 
 def _new_indices(scores: Tensor, k: int, options: dict[str, Any]) -> Served:

@@ -124,6 +124,7 @@ def forward_prefill(
     self: Any, logits: Tensor, row_starts: Tensor | None, row_ends: Tensor, topk_indices: Tensor, topk_tokens: int
 ) -> Served:
     out = _indices(self._backend, logits.shape[0], topk_indices, topk_tokens)
+    # No bound is tighter than the width: vLLM makes a prefill's logits as wide as the longest row may be.
     select_into(out, logits, {"lengths": row_ends} if row_starts is None else {"starts": row_starts, "ends": row_ends})
     return Served(None, lambda _: keys_at(logits, out, out, row_starts))
 
