@@ -1,7 +1,7 @@
 """Every function in every way in which torch runs it: values and gradients are torch's own, or the error says why."""
 
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import cache, partial
 from itertools import accumulate
 
@@ -12,6 +12,7 @@ from test_torch import distinct
 from torch.autograd import forward_ad
 from torch.func import jacfwd, jacrev
 from torch.fx.experimental.proxy_tensor import make_fx
+from torch.multiprocessing.reductions import StorageWeakRef
 from torch.nn.functional import normalize
 from torch.testing import assert_close
 
@@ -312,12 +313,44 @@ def skip_unless_torch_has(composition, x):
         pytest.skip(f"torch cannot do this with its own topk: {type(error).__name__}")
 
 
+def assert_derivatives(composition, x):
+    # This turns off the fuser of `jit.trace`, whose kernels lose tangents and refuse the tensors of `torch.func`.
+    with torch.jit.optimized_execution(False) if "jit.trace" in composition else nullcontext():
+        found = composed(composition, OUR_LOSSES, x)
+    wanted = eagerly(composition, THEIR_LOSSES, x)
+    assert_close(*(dict(zip(OF_EACH_OPERATOR, each, strict=True)) for each in (found, wanted)), rtol=1e-4, atol=1e-4)
+
+
 @pytest.mark.parametrize("composition", COMPOSITIONS)
 def test_every_transform_of_every_program(kind, composition):
     x = (distinct(kind, 3, 8) - 11.25) / 4
     skip_unless_torch_has(composition, x)
-    found, wanted = composed(composition, OUR_LOSSES, x), eagerly(composition, THEIR_LOSSES, x)
-    assert_close(*(dict(zip(OF_EACH_OPERATOR, each, strict=True)) for each in (found, wanted)), rtol=1e-4, atol=1e-4)
+    assert_derivatives(composition, x)
+
+
+@pytest.fixture
+def fuser_on_the_cpu():
+    """It is on for GPUs. On the CPU a build without LLVM has it off, but can interpret its kernels."""
+    was_on, needed_llvm = torch._C._jit_can_fuse_on_cpu(), torch._C._jit_get_te_must_use_llvm_cpu()
+    torch._C._jit_override_can_fuse_on_cpu(True)
+    torch._C._jit_set_te_must_use_llvm_cpu(False)
+    yield
+    torch._C._jit_override_can_fuse_on_cpu(was_on)
+    torch._C._jit_set_te_must_use_llvm_cpu(needed_llvm)
+
+
+@pytest.mark.only("torch")
+@pytest.mark.skipif("jit.trace" not in MODES, reason="torch has no jit.trace")
+@pytest.mark.parametrize("transform", ["forward", "jacfwd"])
+def test_transforms_around_jit_trace_are_right_where_torch_could_fuse(kind, fuser_on_the_cpu, transform):
+    x = (distinct(kind, 3, 8) - 11.25) / 4
+
+    def sines(x):
+        return x.sum() + (x.sin() * x).sum()
+
+    # The fault is torch's: with none of our operators, all that it fuses loses its tangent.
+    assert_close(forward(torch.jit.trace(sines, x))(x), x.cos().sum())
+    assert_derivatives(f"{transform} around jit.trace", x)
 
 
 @pytest.mark.parametrize(
@@ -619,6 +652,59 @@ def test_the_derivatives_of_a_view(kind, transform):
     assert_close(found, squares(torch.topk)(x))
 
 
+# Rows with a stride, and rows with gaps between them.
+NOT_FLAT = {"first dimension": lambda f, x: f(x, 2, 0), "slice": lambda f, x: f(x[:, :3], 2)}
+
+
+@pytest.mark.parametrize("strategy", ["forward-mode", "reverse-mode"])
+@pytest.mark.parametrize("name", NOT_FLAT)
+def test_a_vectorized_hessian_of_a_view(kind, name, strategy):
+    def hessian(function):
+        return torch.autograd.functional.hessian(
+            lambda x: NOT_FLAT[name](function, x).values.square().sum(),
+            distinct(kind, 3, 4),
+            vectorize=True,
+            outer_jacobian_strategy=strategy,
+        )
+
+    assert_close(hessian(topk), hessian(torch.topk))
+
+
+@pytest.mark.parametrize("mode", ["eager", "func.grad", "make_fx"])
+@pytest.mark.parametrize("name", NOT_FLAT)
+def test_the_backward_pass_of_a_view_scatters(kind, name, mode):
+    """`index_put` takes a CPU several times as long, and a GPU sorts for it."""
+    x = distinct(kind, 3, 4)
+    ours = MODES[mode](lambda x: NOT_FLAT[name](topk, x).values, x.clone().requires_grad_())
+    with torch.autograd.profiler.profile() as profile:
+        found = gradient(mode, ours, x)
+    assert_close(found, gradient("eager", lambda x: NOT_FLAT[name](torch.topk, x).values, x))
+    names = " ".join(event.name for event in profile.function_events)
+    assert "scatter_add" in names
+    assert "index_put" not in names
+
+
+@pytest.mark.parametrize("name", NOT_FLAT)
+def test_the_backward_pass_keeps_no_view_alive(kind, name):
+    logits = distinct(kind, 3, 4).requires_grad_() * 2
+    memory = StorageWeakRef(logits.untyped_storage())
+    values = NOT_FLAT[name](topk, logits).values
+    del logits
+    assert values.requires_grad
+    assert memory.expired()
+
+
+def test_a_view_may_be_written_within_a_transform(kind):
+    def loss(function, x):
+        logits = x * 2
+        values = function(logits[..., :5], 2).values
+        logits.zero_()
+        return values.square().sum()
+
+    x = distinct(kind, 2, 3, 6)
+    assert_close(*(torch.func.grad(partial(loss, function))(x) for function in (topk, torch.topk)))
+
+
 def test_a_view_may_be_written_before_the_backward_pass(kind):
     def found(function):
         x = distinct(kind, 2, 3, 6).requires_grad_()
@@ -647,6 +733,9 @@ def compiled_as_eager(call, *arguments, backend="aot_eager"):
     return program
 
 
+TORCH_READS_UINT64 = np.lib.NumpyVersion(np.__version__) >= "2.6.0"
+
+
 def test_compiled_sampling_takes_numbers_of_numpy(kind):
     def call(x, seed, position, temperature, share):
         filters = {"temperature": temperature, "min_p": share / 4, "top_p": share}
@@ -658,8 +747,7 @@ def test_compiled_sampling_takes_numbers_of_numpy(kind):
         )
 
     x = distinct(kind, 2, 40) / 16
-    # The compiler of torch 2.5 takes no uint64.
-    seeds = np.uint64([2**63 + 5, 4]) if torch.__version__ >= "2.11" else np.int64([-5, 4])
+    seeds = np.uint64([2**63 + 5, 4]) if TORCH_READS_UINT64 else np.int64([-5, 4])
     first = x, seeds[0], np.int32(1), np.float32(3), np.float64(0.9)
     second = x, seeds[1], np.int32(2), np.float32(0.5), np.float64(0.7)
     program = compiled_as_eager(call, first, second)
@@ -667,6 +755,27 @@ def test_compiled_sampling_takes_numbers_of_numpy(kind):
         program(*second[:3], np.float32(-1), second[4])
     with pytest.raises(ValueError if kind.device == "cuda" else TypeError, match="seed"):
         sample(x.requires_grad_(), seed=torch.tensor(1.0), position=0)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda x, number: sample(x, seed=number, position=0).tokens,
+        lambda x, number: sample(x, seed=1, position=[number, 7]).tokens,
+    ],
+)
+def test_a_compiled_uint64_works_or_names_the_numpy_that_it_needs(kind, call):
+    x = distinct(kind, 2, 40) / 16
+    if TORCH_READS_UINT64:
+        compiled_as_eager(call, (x, np.uint64(4)))
+    else:
+        with pytest.raises(RuntimeError, match=f"needs numpy 2.6 or newer: this is {np.__version__}"):
+            compiled_as_eager(call, (x, np.uint64(4)))
+
+
+@pytest.mark.skipif(torch.__version__ < "2.11", reason="its compiler makes no uint64")
+def test_compiled_code_may_make_a_uint64_with_any_numpy(kind):
+    compiled_as_eager(lambda x: sample(x, seed=np.uint64(3), position=0).tokens, (distinct(kind, 2, 40) / 16,))
 
 
 needs_integers_of_data = pytest.mark.skipif(torch.__version__ < "2.11", reason="fullgraph=True does not trace them")

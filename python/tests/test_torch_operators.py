@@ -8,6 +8,7 @@ import test_filter
 import test_misreadings
 import test_slices
 import torch
+from process import run
 from test_errors import CASES, assert_refused
 from test_jobs import LOGITS, wrong_calls
 from test_torch import Subclass, assert_equal, distinct
@@ -280,3 +281,17 @@ def test_the_operators_take_the_numbers_that_a_direct_call_takes(kind):
         return *found, tokens, *route(x, 2, activation="sigmoid", weight_sum=np.float32(2))
 
     assert_equal(calls(distinct(kind, 2, 9).requires_grad_()), calls(distinct(kind, 2, 9)))
+
+
+@pytest.mark.only("torch")
+def test_the_package_may_be_imported_again():
+    program = """
+import sys, torch, cluster_topk as first, cluster_topk.ops
+for name in [name for name in sys.modules if name.startswith("cluster_topk")]:
+    del sys.modules[name]
+import cluster_topk as second, cluster_topk.ops
+for package in (first, second):
+    best = torch.vmap(lambda row: package.select(row, 1).values)
+    print(torch.func.grad(lambda x: best(x).square().sum())(torch.tensor([[1.0, 3], [5, 2]])).tolist())
+"""
+    assert run(program) == "[[0.0, 6.0], [10.0, 0.0]]\n" * 2

@@ -3,6 +3,8 @@
 import sys
 from typing import Any
 
+from .._versions import is_before
+
 
 def is_compiling() -> bool:
     """Whether `torch.compile` traces this call."""
@@ -15,7 +17,28 @@ def is_traced_numpy_number(value: Any) -> bool:
     """The compiler shows a number of NumPy as an array without dimensions, and allows little but `torch.as_tensor`."""
     if not is_compiling() or "numpy" not in sys.modules:
         return False
-    return isinstance(value, sys.modules["numpy"].ndarray) and value.ndim == 0
+    if not isinstance(value, sys.modules["numpy"].ndarray) or value.ndim != 0:
+        return False
+    if "torch._dynamo.comptime" in sys.modules:
+        sys.modules["torch._dynamo.comptime"].comptime(_refuse_unreadable_number)
+    return True
+
+
+def _refuse_unreadable_number(compiler: Any) -> None:
+    """Runs within the compiler, and looks at the `value` of its caller.
+
+    Before NumPy 2.6 `torch.as_tensor` fails for a `uint64`, and with it the guard of compiled code that is given one,
+    by an error that names no cause. One that the code makes itself works, and only the compiler can tell them apart.
+    """
+    numpy = sys.modules["numpy"]
+    if not is_before(numpy, (2, 6)):
+        return
+    number = compiler.get_local("value")
+    if number.as_proxy().node.op == "placeholder" and number.as_fake().dtype == sys.modules["torch"].uint64:
+        raise RuntimeError(
+            f"a numpy.uint64 that is given to compiled code needs numpy 2.6 or newer: this is {numpy.__version__}. "
+            "Pass its int(), or a tensor"
+        )
 
 
 def holds(condition: Any) -> bool:

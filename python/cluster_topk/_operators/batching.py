@@ -11,10 +11,9 @@ from .._frameworks.torch import TORCH
 from .._versions import is_before
 
 InDims = Sequence[int | None]
-_LIBRARY = torch.library.Library("cluster_topk", "IMPL")
 
 
-def register_rule(name: str, rule: Callable[..., Any]) -> None:
+def register_rule(library: torch.library.Library, name: str, rule: Callable[..., Any]) -> None:
     """`torch.library.register_vmap` for one of the package's operators."""
     if not is_before(torch, (2, 6)):
         torch.library.register_vmap(f"cluster_topk::{name}", rule)
@@ -51,7 +50,7 @@ def register_rule(name: str, rule: Callable[..., Any]) -> None:
         ]
         return type(results)(wrapped)
 
-    _LIBRARY.impl(name, kernel, "FuncTorchBatched")
+    library.impl(name, kernel, "FuncTorchBatched")
 
 
 def batch_first(size: int, in_dims: InDims, arguments: Sequence[Any]) -> list[Any]:

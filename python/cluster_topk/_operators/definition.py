@@ -32,6 +32,10 @@ def define(
         differentiable: The form with derivatives, which `gradients.py` describes.
         check_tangents: Refuses a tangent of another argument than the first.
     """
-    torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema).register_fake(fake)
-    register_rule(name, batched)
-    register_gradient(name, differentiable, check_tangents)
+    definition = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
+    definition.register_fake(fake)
+    # torch removes the kernels of this library when a second import of the package defines the operator anew. Those of
+    # any other would stay, and older versions refuse to replace them.
+    library = definition._lib
+    register_rule(library, name, batched)
+    register_gradient(library, name, differentiable, check_tangents)

@@ -17,9 +17,9 @@ from torch._C import _are_functorch_transforms_active, _AutoDispatchBelowAutogra
 from torch.autograd import forward_ad
 from torch.fx.experimental.symbolic_shapes import statically_known_true
 
+from .._frameworks import is_compiling
 from .._frameworks.conversions import leaves_of
-
-_LIBRARY = torch.library.Library("cluster_topk", "IMPL")
+from .._frameworks.torch import TORCH
 
 
 def _needs_backward(x: Tensor) -> Any:
@@ -40,7 +40,9 @@ def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) ->
         return operator(x, *arguments, **options)
 
 
-def register_gradient(name: str, differentiable: Callable[..., Any], check: Callable[..., None] | None) -> None:
+def register_gradient(
+    library: torch.library.Library, name: str, differentiable: Callable[..., Any], check: Callable[..., None] | None
+) -> None:
     """Has an operator call `differentiable` if its first argument has a derivative.
 
     The first argument of `differentiable` is the operator without any derivative, and the operator's own follow.
@@ -59,7 +61,7 @@ def register_gradient(name: str, differentiable: Callable[..., Any], check: Call
 
     # These go before the kernel that `custom_op` has registered for all devices.
     for key in ("AutogradCPU", "AutogradCUDA", "AutogradMeta"):
-        _LIBRARY.impl(name, torch.compiler.disable(kernel), key)
+        library.impl(name, torch.compiler.disable(kernel), key)
 
 
 def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
@@ -69,13 +71,13 @@ def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
     neither.
     """
     rows = x.movedim(dim, -1)
-    places = places.movedim(dim, -1).long()
+    places = places.long()
     may_be_empty = not statically_known_true(rows.shape[-1] > 0)
     if may_be_empty or _flattens_in_place(rows):
-        items = _from_flattened(rows, places, may_be_empty=may_be_empty)
-    else:
-        items = _from_strided(rows, places)
-    return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
+        items = _from_flattened(rows, places.movedim(dim, -1), may_be_empty=may_be_empty)
+        return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
+    # Autograd keeps the places, and the caller may write its indices before the backward pass.
+    return _from_strided(x, dim, places.clone()).contiguous()
 
 
 def _flattens_in_place(rows: Tensor) -> bool:
@@ -96,14 +98,29 @@ def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tens
     return elements.index_select(0, places.reshape(-1)).view(places.shape)
 
 
-def _from_strided(rows: Tensor, places: Tensor) -> Tensor:
-    """Reads any view in place. On a GPU its backward pass sorts the places, which that of `index_select` need not."""
-    row_indices = []
-    for dim, count in enumerate(rows.shape[:-1]):
-        later_dims = [1] * (rows.dim() - 1 - dim)
-        row_indices.append(torch.arange(count, device=rows.device).view(count, *later_dims))
-    # Autograd keeps the places, and the caller may write its indices before the backward pass.
-    return rows[(*row_indices, places.clone())]
+def _from_strided(x: Tensor, dim: int, places: Tensor) -> Tensor:
+    """Reads any view in place. So would `x[...]`, but its backward pass is several times as slow as a scatter."""
+    if not is_compiling() and not TORCH.needs_operator(x.detach(), None):
+        return _Gather.apply(x, dim, places)
+    # Traces and transforms need torch's own functions. This alias has a version of its own, so `x` may be written.
+    return torch.ops.aten._unsafe_view(x, x.shape).gather(dim, places)
+
+
+class _Gather(torch.autograd.Function):  # type: ignore[misc]
+    """`gather`, which keeps only the shape of `x`."""
+
+    @staticmethod
+    def forward(ctx: Any, x: Tensor, dim: int, places: Tensor) -> Tensor:
+        ctx.shape = x.shape
+        ctx.dim = dim
+        ctx.save_for_backward(places)
+        return x.gather(dim, places)
+
+    @staticmethod
+    def backward(ctx: Any, of_items: Tensor) -> tuple[Tensor, None, None]:
+        (places,) = ctx.saved_tensors
+        zero = of_items.new_zeros(())
+        return zero.expand(ctx.shape).scatter_add(ctx.dim, places, of_items), None, None
 
 
 def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
