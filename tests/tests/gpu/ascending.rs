@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
-use super::kernels::calls;
+use super::kernels::{calls, divided};
 use super::work::indexer::Indexer;
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::plan::BlockSize::{T256, T1024};
@@ -102,18 +102,21 @@ fn short_lengths(rows: usize) -> Vec<usize> {
     Vec::from_iter((0..rows).map(|row| 6 * 2048 - row * 2731 % (4 * 2048)))
 }
 
-/// The busiest block in the planner's launch, on normally distributed scores.
+/// The busiest block on normally distributed scores, in the planner's launch unless one is forced.
 fn instructions() {
+    let two_large_blocks = Variant::of(Family::ServingCluster(T1024)).next();
     // The most instructions, and the most barriers of the block and of the cluster.
-    for (lengths, pitch, k, most, barriers) in [
-        (vec![4096], 4096, 512, 10_000.0, [7, 0]),
-        (vec![131_072], 131_072, 2048, 15_600.0, [8, 3]),
-        (short_lengths(32), 131_072, 2048, 27_800.0, [7, 0]),
-        (vec![32_768; 128], 32_768, 2048, 53_000.0, [9, 0]),
-        // A divided launch.
-        (vec![1 << 20], 1 << 20, 2048, 54_000.0, [18, 0]),
+    for (lengths, pitch, k, forced, most, barriers) in [
+        (vec![4096], 4096, 512, None, 10_000.0, [7, 0]),
+        (vec![131_072], 131_072, 2048, None, 15_600.0, [8, 3]),
+        (short_lengths(32), 131_072, 2048, None, 19_000.0, [7, 3]),
+        // The first block of each cluster has its row alone.
+        (short_lengths(32), 131_072, 2048, two_large_blocks, 27_800.0, [7, 0]),
+        (vec![32_768; 128], 32_768, 2048, None, 53_000.0, [9, 0]),
+        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 54_000.0, [18, 0]),
     ] {
-        let call = Indexer { ordering: OutputOrdering::SortedByIndex, ..Indexer::of(&lengths, pitch, k) };
+        let call =
+            Indexer { ordering: OutputOrdering::SortedByIndex, forced, ..Indexer::of(&lengths, pitch, k) };
         let work = call.work(|_, score| score);
         let has_few_barriers = work.path[0] <= barriers[0] && work.path[1] <= barriers[1];
         assert!(
@@ -127,7 +130,6 @@ fn instructions() {
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
 fn instructions_of_other_keys() {
     let one_block = Variant::of(Family::Serving(T1024)).next();
-    // The planner would divide the longest row, and all the blocks of that launch are slow to emulate.
     let widest_cluster = Variant::of(Family::ServingCluster(T1024)).find(|variant| variant.width == 16);
     assert!(one_block.is_some() && widest_cluster.is_some());
     for (len, pitch, k, forced) in [

@@ -17,7 +17,7 @@ pub(super) fn no_keys_are_slow() {
     let general = |call| Call { mode: ServingMode::General, ..call };
     for (call, most, most_on_plateaus) in [
         (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
-        (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
+        (Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 1 << 20, 1024) }, 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
         (general(of_batch(Family::ServingCluster(T512), 1, 132)), 1.65, 2.0),
         (of_batch(Family::ServingCluster(T512), 1, 132), 1.6, 2.0),

@@ -13,7 +13,7 @@ use rand::RngExt;
 /// One row in ten is full, and the others have 1,024 to 8,192 keys. Each multiprocessor runs one block.
 pub(super) fn multiprocessors_read_alike() {
     let stream = &stream();
-    // For the first two the planner takes clusters, which were faster in a prototype.
+    // For the first two the planner takes clusters.
     for (rows, pitch, is_pinned) in [(1, 1 << 20, true), (64, 1 << 17, true), (256, 1 << 18, false)] {
         let length = |row: usize| if row % 10 == 3 || rows == 1 { pitch } else { 1024 + row * 2731 % 7168 };
         let (rng, mut keys) = (&mut rng(3), vec![0f32; rows * pitch]);

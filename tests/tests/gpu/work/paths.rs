@@ -45,6 +45,9 @@ pub(super) fn plain_calls_take_the_usual_path() {
         assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving")), "{work:?}");
         assert_eq!(work.path[2], 1, "{rows} x {pitch}: {work:?}");
     }
+    let work = Call::plain(1, 1 << 20, 1024).of_normal_keys(stream);
+    assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving_cluster")), "{work:?}");
+    assert!(work.stages.contains("long") && !work.stages.contains("general"), "{work:?}");
     // A row of whole vectors, whose indices have 64 bits; one that ends within a vector; one of integers.
     let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
     let floats = logits(stream, 32_768);
