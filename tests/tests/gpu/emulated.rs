@@ -1,5 +1,6 @@
 //! Without a GPU the small tests run on the emulated driver.
 
+use super::sanitizers::FOR_RACECHECK;
 use cluster_topk::{Error, Gpu};
 use emulated_driver::{library, place};
 use std::path::Path;
@@ -19,10 +20,11 @@ const SMALL: &[&str] = &[
     "host_memory::",
     "lifetimes::",
     "order::what_a_plan_says",
-    "sanitized::all_candidates_are_ties",
+    "sanitized::a_round_of_ties",
     "sanitized::dependent_launches",
     "sanitized::dependent_long_rows",
     "sanitized::graph",
+    "sanitized::long_rows_of_servers",
     "sanitized::the_worked_example",
     "routing::captured_and_refused",
     "routing::few_tokens",
@@ -50,6 +52,7 @@ const LONG: &[&str] = &[
     "graphs::prepare_all",
     "hard_keys::",
     "hostile::",
+    "sanitized::long_rows_of_servers",
     "small::draws_without_a_sort",
     "small::many_filters",
     "small::many_short_segments",
@@ -68,10 +71,10 @@ const SAMPLES_OF_LONG: &[&str] = &[
     "work::the_usual_path",
 ];
 
-/// The entries of these lists with which none of `tests` begins.
+/// The entries of these lists, and of racecheck's, with which none of `tests` begins.
 pub(crate) fn unknown_names(tests: &[&str]) -> Vec<&'static str> {
     let is_unknown = |begin: &&str| !tests.iter().any(|name| name.starts_with(begin));
-    [SMALL, LONG, SAMPLES_OF_LONG].concat().into_iter().filter(is_unknown).collect()
+    [SMALL, LONG, SAMPLES_OF_LONG, FOR_RACECHECK].concat().into_iter().filter(is_unknown).collect()
 }
 
 /// Whether a test takes long on the emulated driver.

@@ -4,7 +4,8 @@
 //! ```text
 //! gpu                              all tests, one after the other
 //! gpu small::                      those that are made for the emulated driver, and run on a GPU, too
-//! gpu sanitized::                  those that a sanitizer gets through in minutes; most need a GPU
+//! gpu sanitized::                  those that a sanitizer gets through in two minutes; most need a GPU
+//! gpu --for-racecheck              the part of these that racecheck does
 //! gpu --ignored                    the long ones of the emulated driver
 //! gpu --require-gpu                a test that finds no GPU fails
 //! gpu --emulated                   the emulated driver, even if there is a GPU
@@ -47,6 +48,7 @@ mod options;
 mod order;
 mod prefilter;
 mod routing;
+mod sanitizers;
 mod serving;
 mod sets;
 mod sharded;
@@ -77,10 +79,15 @@ fn main() -> ExitCode {
         arguments.len() < before
     };
     let (require_gpu, forced) = (take("--require-gpu"), take("--emulated"));
+    if take("--for-racecheck") {
+        arguments.push("--exact".into());
+        arguments.extend(sanitizers::FOR_RACECHECK.iter().map(|&name| name.into()));
+    }
     if !require_gpu && emulated::is_wanted(forced) {
         return emulated::run(&arguments).expect("the program can be run again");
     }
     let mut tests = Tests::new(require_gpu);
+    sanitizers::add(&mut tests);
     matrix::add(&mut tests);
     every_kernel::add(&mut tests);
     contracts::add(&mut tests);

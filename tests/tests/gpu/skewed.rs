@@ -1,7 +1,6 @@
 //! Keys that mislead a kernel's estimate of the k-th, on every backend.
 
 use super::device::Device;
-use super::emulated;
 use super::harness::Tests;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{log_uniform, rng, skewed, some};
@@ -14,6 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// From one of the overlapping rows to the next.
 const PITCH: usize = 37;
+/// How often the ties are tried on a GPU.
+const ROUNDS: usize = 20;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
@@ -27,16 +28,21 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::a_run_of_ties_at_many_positions", |device| {
         moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
     });
-    // In row 5 all candidates are ties. An abandoned convergence barrier can leave slots of such a row
-    // unwritten, in most rounds but not in all. So can a race: racecheck, which runs this test, names its
-    // addresses.
+    // An abandoned convergence barrier can leave slots of such a row unwritten, in most rounds but not in
+    // all.
     tests.add("sanitized::all_candidates_are_ties", |device| {
-        let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::SampledCooperative));
-        let round = || moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
-        let rounds = if emulated::is_used() { 1 } else { 20 };
-        let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
-        assert_eq!(failed, 0, "of {rounds} rounds");
+        let round = || all_candidates_are_ties(device);
+        let failed = (0..ROUNDS).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
+        assert_eq!(failed, 0, "of {ROUNDS} rounds");
     });
+    // So can a race, which racecheck and the emulated driver find in one.
+    tests.add("sanitized::a_round_of_ties", all_candidates_are_ties);
+}
+
+/// They are in row 5.
+fn all_candidates_are_ties(device: &Device) {
+    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::SampledCooperative));
+    moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
 }
 
 fn every_width(device: &Device, seeds: Range<u64>, max_len: usize) {

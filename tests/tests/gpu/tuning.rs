@@ -50,7 +50,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
         every_variant_is_right(&gpu());
     });
-    tests.add("sanitized::the_tuner_finds_every_variant_right", |device: &'static Device| {
+    tests.add("tuning::on_a_gpu_every_variant_is_right", |device: &'static Device| {
         every_variant_is_right(device.runner.gpu());
     });
     tests.add("small::no_tuning_during_a_capture", not_during_a_capture);

@@ -71,7 +71,9 @@ sanitize() { # sanitize TOOL CANARY
     begin=$SECONDS
     log=$logs/$tool.log
     printf '\n=== %s: the reduced set\n' "$tool"
-    "$sanitizer" --tool "$tool" --error-exitcode 9 ./gpu-tests --require-gpu sanitized:: 2>&1 | tee "$log" | tail -n 40
+    local set=sanitized::
+    [[ $tool != racecheck ]] || set=--for-racecheck
+    "$sanitizer" --tool "$tool" --error-exitcode 9 ./gpu-tests --require-gpu "$set" 2>&1 | tee "$log" | tail -n 40
     local status=${PIPESTATUS[0]}
     found=$(errors "$log")
     [[ $status == 0 && ${found:-none} == 0 ]]

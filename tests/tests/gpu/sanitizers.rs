@@ -1,0 +1,110 @@
+//! What the tools of compute-sanitizer run: the group `sanitized`, or for racecheck a part of it.
+//!
+//! Each tool is to end within two minutes. So no test of the group times anything or runs the tuner, whose
+//! hundreds of launches a tool slows beyond any limit.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::{Outcome, Tests};
+use super::kernels::divided;
+use cluster_topk::Gpu;
+use cluster_topk::gpu::Forced;
+use cluster_topk_abi::plan::BlockSize::{self, T256, T512, T1024};
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Order, Pages, Pair, Requirement, StartsForm};
+use half::bf16;
+
+/// The tests for racecheck, which is many times as slow as the other tools.
+pub(crate) const FOR_RACECHECK: &[&str] = &[
+    "sanitized::a_round_of_ties",
+    "sanitized::every_kernel",
+    "sanitized::long_rows_of_servers",
+    "sanitized::skewed_segments",
+    "sanitized::the_worked_example",
+];
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add_skippable("sanitized::long_rows_of_servers", long_rows_of_servers);
+}
+
+/// The lengths of an indexer's rows.
+#[derive(Clone, Copy)]
+enum Lengths {
+    Full,
+    /// Behind starts: a tenth of the rows are full, and the others have up to four times `k` keys.
+    Mixed,
+    /// Behind starts: from a few keys to all, in equal steps.
+    Uniform,
+}
+
+/// The adapters' calls, with pages and under dependent launch, in the launches that an H200 has for them.
+fn long_rows_of_servers(device: &'static Device) -> Outcome {
+    use Lengths::{Full, Mixed, Uniform};
+    use Order::{SortedByIndex, Unsorted};
+
+    device.has_clusters()?;
+    let gpu = device.runner.gpu().clone().with_dependent_launches();
+    let blocks = |size: BlockSize| gpu.clone().with_variant(Family::Serving(size));
+    let dividing = |size: BlockSize| blocks(size).with_variant(divided(Family::Serving(size)));
+    let clusters = |size: BlockSize, width: u32| {
+        gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width))
+    };
+    let launched = [
+        indexer::<f32>(&clusters(T256, 16), [4, 40_000, 2048], Full, SortedByIndex),
+        indexer::<f32>(&dividing(T1024), [1, 1 << 20, 2048], Full, SortedByIndex),
+        indexer::<f32>(&clusters(T512, 16), [3, 1 << 18, 1024], Full, SortedByIndex),
+        indexer::<f32>(&clusters(T512, 8), [24, 1 << 16, 512], Mixed, Unsorted),
+        indexer::<bf16>(&clusters(T1024, 4), [16, 1 << 18, 512], Mixed, Unsorted),
+        indexer::<f32>(&blocks(T512), [140, 20_000, 1024], Uniform, SortedByIndex),
+    ];
+    let expected = [
+        "serving_cluster_ascending_32_t256",
+        "serving_ascending_32_t1024",
+        "serving_cluster_ascending_32_t512",
+        "serving_cluster_32_t512",
+        "serving_cluster_16_t1024",
+        "serving_ascending_32_t512",
+    ];
+    // A slice of a GPU may have no room for the widest clusters.
+    if device.multiprocessors() > 100 {
+        assert_eq!(launched, expected);
+    }
+    Ok(())
+}
+
+/// Selects from normal keys, and returns the kernel.
+fn indexer<K: TestKey>(
+    gpu: &Gpu,
+    [segments, row, k]: [usize; 3],
+    lengths: Lengths,
+    order: Order,
+) -> &'static str {
+    const PAGE: usize = 64;
+    let shape = Shape { segments, row, k };
+    let mut case = Case::<K>::of_full_rows(0, shape).with_narrow_indices();
+    case.keys = normal(0, segments * row).into_iter().map(of_score).collect();
+    let pages = row.div_ceil(PAGE);
+    let mut table = Pages::descending(segments * pages, pages, PAGE);
+
+    let start = |segment: usize| segment % 7;
+    let length = |segment: usize| match lengths {
+        Lengths::Full => row,
+        Lengths::Mixed if segment.is_multiple_of(10) => row - start(segment),
+        Lengths::Mixed => k / 2 + segment * 997 % (7 * k / 2),
+        Lengths::Uniform => (segment + 1) * row / segments - start(segment),
+    };
+    case.set_sizes(deferred_sizes(&Vec::from_iter((0..segments).map(length)), row));
+    let request = &mut case.request;
+    if !matches!(lengths, Lengths::Full) {
+        request.row_starts = Some((0..segments).map(|segment| start(segment) as i64).collect());
+        request.starts_form = StartsForm::Narrow;
+        table.row_map = Some((0..segments).map(|segment| (segment / 2) as i16).collect());
+    }
+    request.index_map.pages = Some(table);
+    request.index_map.offset = None;
+    request.options.by_magnitude = false;
+    request.requirement = Requirement::of(Pair::Smaller, order);
+    run_case(gpu, &case)
+}
