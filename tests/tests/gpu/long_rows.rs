@@ -2,15 +2,15 @@
 
 use super::device::Device;
 use super::eligible::run_case;
-use super::harness::{Outcome, Tests};
+use super::harness::{Outcome, Tests, quietly};
 use super::kernels::divided;
-use cluster_topk::Gpu;
 use cluster_topk::gpu::Forced;
+use cluster_topk::{Gpu, NanOrder};
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::generators::{Case, Shape, normal, of_score};
+use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Order};
+use cluster_topk_tests::request::{Direction, Order, Pair, Requirement};
 use half::{bf16, f16};
 use std::ops::Range;
 
@@ -19,6 +19,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("sanitized::long_rows", |device| in_every_launch(device.runner.gpu(), 0..2));
     tests.add("serving::long_rows", |device| in_every_launch(device.runner.gpu(), 2..6 * KINDS));
     tests.add_skippable("serving::long_rows_under_dependent_launch", under_dependent_launch);
+    tests.add("small::a_nan_with_its_sign_behind_the_sample", nan_behind_the_sample);
+    tests.add("small::a_nan_with_its_sign_is_lost_if_fma_keeps_it", nan_with_another_fma);
 }
 
 /// The kinds of keys of a [`case`].
@@ -63,12 +65,16 @@ fn of_any_key(gpu: &Gpu, seed: u64, shape: Shape) {
 }
 
 /// A block, a cluster and a divided launch.
-fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
+fn small_launches(gpu: &Gpu) -> [Gpu; 3] {
     let gpu = gpu.clone().with_max_multiprocessors(2).unwrap();
     let blocks = gpu.clone().with_variant(Family::Serving(T256));
     let clusters = gpu.with_variant(Family::ServingCluster(T256)).with_variant(Forced::Width(2));
     let dividing = blocks.clone().with_variant(divided(Family::Serving(T256)));
-    for (first, gpu) in (0..).step_by(1001).zip([blocks, clusters, dividing]) {
+    [blocks, clusters, dividing]
+}
+
+fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
+    for (first, gpu) in (0..).step_by(1001).zip(small_launches(gpu)) {
         for seed in seeds.clone() {
             of_any_key(&gpu, first + seed, Shape { segments: 1, row: 12_000, k: 600 });
         }
@@ -95,4 +101,63 @@ fn under_dependent_launch(device: &'static Device) -> Outcome {
     device.has_clusters()?;
     in_every_launch(&device.runner.gpu().clone().with_dependent_launches(), 0..2 * KINDS);
     Ok(())
+}
+
+/// A row whose only NaN has its sign set, and is the best key. It is the last one, behind the last four
+/// aligned keys, where no sample reaches. So only the filter can find it.
+fn case_with_nan<K: TestKey>(direction: Direction, order: Order) -> Case<K> {
+    const LEN: usize = 12_003;
+    let row = LEN.next_multiple_of(8);
+    let mut case = Case::<K>::of_full_rows(0, Shape { segments: 1, row, k: 600 }).with_narrow_indices();
+    case.set_sizes(deferred_sizes(&[LEN], row));
+    case.keys = normal(0, row).into_iter().map(of_score).collect();
+    case.keys[LEN - 1] = K::from_bits64(u64::MAX);
+    let request = &mut case.request;
+    request.direction = direction;
+    request.requirement = Requirement::of(Pair::Smaller, order);
+    request.options.by_magnitude = false;
+    request.options.nans = match direction {
+        Direction::Largest => NanOrder::Largest,
+        Direction::Smallest => NanOrder::Smallest,
+    };
+    case
+}
+
+/// The filter reads the sign of an `fma`, and a NaN passes only if that clears it. PTX does not promise so.
+fn nan_behind_the_sample(device: &Device) {
+    for gpu in small_launches(device.runner.gpu()) {
+        for order in [Order::Unsorted, Order::SortedByIndex] {
+            for direction in [Direction::Largest, Direction::Smallest] {
+                assert!(run_case(&gpu, &case_with_nan::<f32>(direction, order)).starts_with("serving"));
+                assert!(run_case(&gpu, &case_with_nan::<bf16>(direction, order)).starts_with("serving"));
+                assert!(run_case(&gpu, &case_with_nan::<f16>(direction, order)).starts_with("serving"));
+            }
+        }
+    }
+}
+
+/// Shows that the test above would fail on a GPU whose `fma` hands a NaN on as it is.
+fn nan_with_another_fma(device: &Device) {
+    // SAFETY: only the value of a NaN changes, and the kernels stay within their buffers for any keys.
+    let edited = unsafe { device.runner.gpu().clone().with_edited_ptx(keeping_nans) };
+    for gpu in small_launches(&edited) {
+        let mut case = case_with_nan::<f32>(Direction::Largest, Order::Unsorted);
+        assert!(quietly(|| run_case(&gpu, &case)).is_err(), "the NaN was found without the filter");
+        case.keys.iter_mut().filter(|key| key.is_nan()).for_each(|key| *key = key.abs());
+        run_case(&gpu, &case);
+    }
+}
+
+/// The same module, in which each `fma` returns its first factor if that is a NaN.
+fn keeping_nans(module: &str) -> String {
+    let edit = |line: &str| {
+        let Some(operands) = line.trim().strip_prefix("fma.rn.f32") else { return line.to_owned() };
+        let mut names = operands.split(',').map(str::trim);
+        let (result, factor) = (names.next().unwrap(), names.next().unwrap());
+        format!(
+            "{{\n.reg .pred is_nan;\nsetp.nan.f32 is_nan, {factor}, {factor};\n\
+             @is_nan mov.b32 {result}, {factor};\n@!is_nan fma.rn.f32 {operands}\n}}"
+        )
+    };
+    Vec::from_iter(module.lines().map(edit)).join("\n")
 }
