@@ -8,6 +8,7 @@ mod notices;
 mod paths;
 mod python;
 mod readme;
+mod standard_library;
 mod tools;
 
 use crate::scratch::Scratch;

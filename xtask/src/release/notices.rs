@@ -1,7 +1,7 @@
 //! The notices of the crates in a wheel, and the licence that its metadata states.
 
-use super::files_under;
 use super::tools::Tools;
+use super::{files_under, standard_library};
 use crate::{package, process, workspace};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeSet;
@@ -12,6 +12,34 @@ use std::path::Path;
 const FILE: &str = "LICENSE-THIRD-PARTY";
 const CARGO_ABOUT: &str = "cargo-about@0.9.3";
 const OWN_LICENCE: &str = "(MIT OR Apache-2.0)";
+/// What begins each notice in `python/about.hbs`.
+const RULE: &str = "\n================================================================================\n";
+/// What cargo-about leaves in the text for a crate without a licence file.
+const PLACEHOLDER: &str = "<copyright holders>";
+/// Such crates, each with one from the same repository whose file is for both.
+const SHARED_FILES: &[(&str, &str)] = &[("mini-internal", "miniserde")];
+
+/// The text of a licence, and the crates that have it.
+pub(super) struct Notice {
+    /// Its SPDX identifier.
+    pub(super) licence: String,
+    /// Such as `half 2.7.1, rayon 1.12.0`.
+    pub(super) crates: String,
+    pub(super) text: String,
+}
+
+impl Notice {
+    /// From what follows a [`RULE`].
+    fn parse(section: &str) -> Option<Self> {
+        let (licence, rest) = section.strip_prefix("Licence: ")?.split_once("\nCrates: ")?;
+        let (crates, text) = rest.split_once("\n\n")?;
+        Some(Self { licence: licence.into(), crates: crates.into(), text: text.into() })
+    }
+
+    fn is_for(&self, name: &str) -> bool {
+        self.crates.split(", ").any(|each| each.split(' ').next() == Some(name))
+    }
+}
 
 /// Gives the notices of today's dependencies. If the file in git has others, it renews that and fails.
 pub(super) fn current(tools: &Tools) -> Result<String> {
@@ -24,11 +52,37 @@ pub(super) fn current(tools: &Tools) -> Result<String> {
     let mut about = tools.command("cargo-about")?;
     let notices =
         process::stdout(about.current_dir(&python).args(["generate", "--locked", "--fail", "about.hbs"]))?;
+    let of_rust = standard_library::notices(&tools.toolchain, &tools.work.join("standard-library"))?;
+    let notices = completed(&notices, of_rust)?;
     if !fs::read_to_string(python.join(FILE)).is_ok_and(|kept| kept == notices) {
         fs::write(python.join(FILE), notices)?;
         bail!("python/{FILE} was stale, and has been renewed: read its diff, and commit it");
     }
     Ok(notices)
+}
+
+/// The heading and the notices of such a file.
+fn parsed(file: &str) -> Result<(&str, Vec<Notice>)> {
+    let mut sections = file.split(RULE);
+    let heading = sections.next().unwrap_or_default();
+    let notices: Option<Vec<Notice>> = sections.map(Notice::parse).collect();
+    Ok((heading, notices.context("a notice is not laid out as in python/about.hbs")?))
+}
+
+/// What cargo-about has `generated`, without its placeholders, and with `further` notices.
+fn completed(generated: &str, further: Vec<Notice>) -> Result<String> {
+    let (heading, mut notices) = parsed(generated)?;
+    notices.extend(further);
+    let mut file = heading.to_owned();
+    for notice in &notices {
+        let Notice { licence, crates, text } = notice;
+        let shared = SHARED_FILES.iter().find(|(name, _)| text.contains(PLACEHOLDER) && notice.is_for(name));
+        let of_other = shared.and_then(|(_, other)| notices.iter().find(|notice| notice.is_for(other)));
+        let text = of_other.map_or(text, |other| &other.text);
+        ensure!(!text.contains(PLACEHOLDER), "no licence file was found for {crates}");
+        file += &format!("{RULE}Licence: {licence}\nCrates: {crates}\n\n{}\n", text.trim_end());
+    }
+    Ok(file)
 }
 
 /// Fails unless an unpacked wheel or source package has the `notices`, and states all their licences.
@@ -56,9 +110,44 @@ fn expression(notices: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILE, check, expression};
-    use crate::workspace;
+    use super::{FILE, Notice, PLACEHOLDER, RULE, check, completed, expression, parsed, standard_library};
+    use crate::{process, workspace};
     use std::fs;
+    use std::path::Path;
+    use std::process::Command;
+
+    #[test]
+    fn the_notices_name_the_standard_library_and_every_version_and_holder() {
+        let file = fs::read_to_string(workspace::root().join("python").join(FILE)).unwrap();
+        assert!(!file.contains(PLACEHOLDER));
+        let (_, notices) = parsed(&file).unwrap();
+        let name_and_version = regex_lite::Regex::new(r"^[\w-]+ \d+\.\d+\.\d+").unwrap();
+        for each in notices.iter().flat_map(|notice| notice.crates.split(", ")) {
+            assert!(name_and_version.is_match(each), "{each}");
+        }
+        let sysroot = process::stdout(Command::new("rustc").args(["--print", "sysroot"])).unwrap();
+        let linked = standard_library::linked_crates(Path::new(sysroot.trim())).unwrap();
+        assert!(linked.contains_key("hashbrown"), "{linked:?}");
+        for name in linked.keys().map(String::as_str).chain(["std"]) {
+            assert!(notices.iter().any(|notice| notice.is_for(name)), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_placeholder_gets_the_file_of_the_same_repository_or_fails() {
+        let notice = |crates: &str, text: &str| format!("{RULE}Licence: MIT\nCrates: {crates}\n\n{text}\n");
+        let generated =
+            |name: &str| notice(name, PLACEHOLDER) + &notice("a 1.0.0, miniserde 0.1.0", "theirs");
+        let further = Notice { licence: "MIT".into(), crates: "std 1.0.0".into(), text: "Rust's\n\n".into() };
+        let expected = [
+            notice("mini-internal 0.1.0", "theirs"),
+            notice("a 1.0.0, miniserde 0.1.0", "theirs"),
+            notice("std 1.0.0", "Rust's"),
+        ];
+        assert_eq!(completed(&generated("mini-internal 0.1.0"), vec![further]).unwrap(), expected.concat());
+        let error = completed(&generated("other 2.0.0"), Vec::new()).unwrap_err();
+        assert_eq!(error.to_string(), "no licence file was found for other 2.0.0");
+    }
 
     #[test]
     fn a_wheel_needs_the_notices_and_all_their_licences() {
