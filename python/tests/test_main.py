@@ -66,6 +66,24 @@ def test_a_slot_that_is_not_written_gives_status_1(small, monkeypatch, capsys):
     assert capsys.readouterr().out.count("WRONG") == 1
 
 
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("is_right", [True, False])
+def test_a_family_that_cannot_sort_is_checked_in_any_order(monkeypatch, is_right):
+    def unsorted_only(case, ordinal, family, trial=_native.trial):
+        if ordinal is not None and case.is_sorted:
+            return None
+        kernel, values, indices = trial(case, ordinal, family)
+        if ordinal is not None:
+            # Two items change places, with or without their values.
+            indices[:2] = indices[1::-1]
+            values = values[4:8] + values[:4] + values[8:] if is_right else values
+        return kernel, values, indices
+
+    monkeypatch.setattr(_native, "trial", unsorted_only)
+    what, verdict = check.Check("warp", "float32", [(5, 200, 8)], has_ties=False, has_options=False).run(0)
+    assert (what.endswith("in any order"), verdict) == (True, is_right)
+
+
 def stages_of_checks(folder, setup, checks):
     """Runs some checks in a process of their own. For each its line, and its last launch's kernel and stages."""
     program = f"""
@@ -179,7 +197,7 @@ main.rounds_of_checks = lambda gpu: [servers.of_indexer("float32")[:12:4]]
 raise SystemExit(main.main(["--no-times"]))
 """
     last = run(program, EMULATED_CAPABILITY="80").splitlines()[-1]
-    assert last == "All answers are right. Left out of 3 checks: 1 that do not run on this GPU."
+    assert last == "All answers are right. Left out of 3 checks: 1 for which this GPU has no kernel."
 
 
 @pytest.mark.only("numpy")

@@ -3,8 +3,9 @@
 import random
 import struct
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
+from itertools import product
 from typing import Protocol
 
 from .. import _native
@@ -86,6 +87,14 @@ def _sorted(case: Case) -> tuple[bytes, list[int]]:
     return values, indices
 
 
+def _by_index(case: Case, values: bytes, indices: list[int]) -> list[tuple[int, int, bytes]]:
+    """The row, the index and the value of each item, in an order that does not depend on theirs."""
+    size = DTYPES[case.dtype]
+    return sorted(
+        (place // case.k, index, values[place * size : (place + 1) * size]) for place, index in enumerate(indices)
+    )
+
+
 @dataclass(frozen=True)
 class Check:
     """A selection by a family of kernels, or with None by the planner's choice, in the first shape that it serves."""
@@ -102,15 +111,18 @@ class Check:
 
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right: a GPU against the CPU engine, and that against a sort."""
-        for shape in self.shapes:
-            case = _case(self.dtype, shape, self.has_ties, self.has_options)
+        # A family that cannot sort is checked in any order.
+        for is_sorted, shape in product((True, False), self.shapes):
+            case = replace(_case(self.dtype, shape, self.has_ties, self.has_options), is_sorted=is_sorted)
             answer = _native.trial(case, gpu, self.family)
             if answer is None:
                 continue
             kernel, values, indices = answer
             answer_of_cpu = None if gpu is None else _native.trial(case, None, None)
             wanted = _sorted(case) if answer_of_cpu is None else answer_of_cpu[1:]
-            return f"{kernel} for {case}", (values, indices) == wanted
+            if is_sorted:
+                return f"{kernel} for {case}", (values, indices) == wanted
+            return f"{kernel} for {case}, in any order", _by_index(case, values, indices) == _by_index(case, *wanted)
         return None
 
 

@@ -33,7 +33,7 @@ class _Tally:
         if without_time:
             reasons.append(f"{without_time} for lack of time (see --seconds)")
         if self.not_for_this_gpu:
-            reasons.append(f"{self.not_for_this_gpu} that do not run on this GPU")
+            reasons.append(f"{self.not_for_this_gpu} for which this GPU has no kernel")
         if not reasons:
             return "No check was left out."
         return f"Left out of {self.total} checks: {' and '.join(reasons)}."
