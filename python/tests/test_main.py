@@ -19,7 +19,7 @@ from cluster_topk._commands import check, servers, timing
 def small(monkeypatch):
     monkeypatch.setattr(check, "SHAPES", check.SHAPES[-2:])
     monkeypatch.setattr(timing, "SHAPES", [(3, 100, 5)])
-    monkeypatch.setattr(servers, "of_indexer", lambda dtype: [])
+    monkeypatch.setattr(servers, "of_indexer", lambda gpu, dtype: [])
     monkeypatch.setattr(servers, "of_sampler_and_router", lambda gpu: [])
 
 
@@ -104,7 +104,7 @@ for check in {checks}:
 @pytest.mark.parametrize("threads", servers.BLOCK_SIZES)
 def test_the_usual_paths_decide_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
     setup = f"servers.BLOCK_SIZES, servers._NAN_WITH_SIGN = ({threads},), bytes(4)"
-    found = stages_of_checks(tmp_path, setup, "[check for check in servers.of_indexer('float32') if check.variant]")
+    found = stages_of_checks(tmp_path, setup, "[check for check in servers.of_indexer(0, 'float32') if check.variant]")
     reached = set()
     for what, kernel, stages in found:
         assert kernel.endswith(f"_32_t{threads}")
@@ -193,7 +193,7 @@ def test_the_last_line_counts_what_a_gpu_without_clusters_cannot_run():
     program = """
 from cluster_topk._commands import main, servers
 servers.BLOCK_SIZES = (256,)
-main.rounds_of_checks = lambda gpu: [servers.of_indexer("float32")[:12:4]]
+main.rounds_of_checks = lambda gpu: [servers.of_indexer(0, "float32")[:12:4]]
 raise SystemExit(main.main(["--no-times"]))
 """
     last = run(program, EMULATED_CAPABILITY="80").splitlines()[-1]

@@ -212,10 +212,10 @@ def rounds_of_checks(gpu: int | None) -> Iterator[Round]:
             is_first_round = has_ties and dtype == RunOfTies.dtype
             if is_first_round:
                 runs = [RunOfTies(family) for family in _native.families()]
-                yield [*servers.of_indexer("float32"), *servers.of_sampler_and_router(gpu), *plain, *runs]
-                yield servers.of_longer_rows()
+                yield [*servers.of_indexer(gpu, "float32"), *servers.of_sampler_and_router(gpu), *plain, *runs]
+                yield servers.of_longer_rows(gpu)
                 yield runs * (_ROUNDS_OF_RUNS - 1)
-                yield servers.of_indexer("bfloat16")
+                yield servers.of_indexer(gpu, "bfloat16")
             else:
                 yield plain
             yield _as_planned(dtype, shapes, has_ties)

@@ -13,9 +13,9 @@ from .. import _native
 BLOCK_SIZES = (256, 512, 1024)
 _KEYS_OF_THREAD = 16
 _PAGE_SIZE = 64
-# Rows, width and k. The planner has other kernels from 512 rows on.
-PREFILL = 512, 1024, 256
-_LONG_PREFILL = 512, 20_000, 2048
+_ROWS_OF_REQUEST = 256
+# A prefill has so many rows for each multiprocessor, and at least 512. The planner takes fewer for a decoding step.
+_ROWS_OF_MULTIPROCESSOR = 8
 # Long enough for several blocks to share a row.
 VOCABULARY = 32_003
 _NAN_WITH_SIGN = struct.pack("=I", 0xFFC0_0000)
@@ -88,21 +88,21 @@ def few_rows(dtype: str, threads: int, blocks: int, k: int, has_starts: bool, is
     )
 
 
-def prefill(dtype: str, shape: tuple[int, int, int], is_ascending: bool) -> IndexerCase:
-    """Two requests side by side. Each row has one key more than the row before, as a causal mask leaves them."""
-    rows, width, k = shape
-    rows_of_request = rows // 2
-    # The first begins with rows of fewer than `k` keys. The second has a prefix, and begins within a vector.
-    first_length = rows_of_request + k // 4 + 1
+def prefill(dtype: str, requests: int, width: int, k: int, is_ascending: bool) -> IndexerCase:
+    """Each row of a request has one key more than the row before, as a causal mask leaves them."""
+    # Every other request has rows of fewer than `k` keys. The others lie behind these, from within a vector on.
+    short = _ROWS_OF_REQUEST + k // 4 + 1
     lengths: list[int] = []
     starts = []
     page_rows = []
-    for request, (start, length) in enumerate([(0, first_length), (first_length, width - first_length)]):
-        lengths += range(length - rows_of_request + 1, length + 1)
-        starts += [start] * rows_of_request
-        page_rows += [request] * rows_of_request
-    keys = _as_dtype(_normal(rows * width), dtype)
-    return IndexerCase(dtype, width, k, keys, lengths, starts, _page_table(2, max(lengths)), page_rows, is_ascending)
+    for request in range(requests):
+        start, length = (0, short) if request % 2 == 0 else (short, width - short)
+        lengths += range(length - _ROWS_OF_REQUEST + 1, length + 1)
+        starts += [start] * _ROWS_OF_REQUEST
+        page_rows += [request] * _ROWS_OF_REQUEST
+    keys = _as_dtype(_normal(len(lengths) * width), dtype)
+    table = _page_table(requests, max(lengths))
+    return IndexerCase(dtype, width, k, keys, lengths, starts, table, page_rows, is_ascending)
 
 
 @dataclass(frozen=True)
@@ -198,23 +198,27 @@ def _of_variant(variant: str, dtype: str, threads: int, blocks: int, k: int) -> 
     ]
 
 
-def _of_prefill(dtype: str, shape: tuple[int, int, int]) -> list[IndexerCheck]:
-    return [IndexerCheck(None, dtype, partial(prefill, dtype, shape, is_ascending)) for is_ascending in (True, False)]
+def _of_prefill(gpu: int, dtype: str, width: int, k: int) -> list[IndexerCheck]:
+    requests = max(2, _native.multiprocessors(gpu) * _ROWS_OF_MULTIPROCESSOR // _ROWS_OF_REQUEST)
+    return [
+        IndexerCheck(None, dtype, partial(prefill, dtype, requests, width, k, is_ascending))
+        for is_ascending in (True, False)
+    ]
 
 
-def of_indexer(dtype: str) -> list[IndexerCheck]:
+def of_indexer(gpu: int, dtype: str) -> list[IndexerCheck]:
     """Each size of block alone, in a cluster and in a divided launch, whatever the planner prefers; and a prefill."""
     checks = []
     for threads in BLOCK_SIZES:
         checks += _of_variant(f"serving-t{threads}", dtype, threads, blocks=1, k=512)
         checks += _of_variant(f"serving-cluster-t{threads}-w2", dtype, threads, blocks=2, k=512)
         checks += _of_variant(f"serving-t{threads}-divided", dtype, threads, blocks=1, k=512)
-    return checks + _of_prefill(dtype, PREFILL)
+    return checks + _of_prefill(gpu, dtype, width=1024, k=256)
 
 
-def of_longer_rows() -> list[IndexerCheck]:
+def of_longer_rows(gpu: int) -> list[IndexerCheck]:
     """Wider clusters and a larger k."""
-    checks = _of_prefill("float32", _LONG_PREFILL)
+    checks = _of_prefill(gpu, "float32", width=8192, k=2048)
     for threads in BLOCK_SIZES:
         checks += _of_variant(f"serving-t{threads}-divided", "float32", threads, blocks=16, k=2048)
         for blocks in (4, 8, 16):
