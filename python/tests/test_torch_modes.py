@@ -15,6 +15,8 @@ from torch.fx.experimental.proxy_tensor import make_fx
 from torch.multiprocessing.reductions import StorageWeakRef
 from torch.nn.functional import normalize
 from torch.testing import assert_close
+from torch.utils.checkpoint import checkpoint
+from torch.utils.flop_counter import FlopCounterMode
 
 import cluster_topk.ops  # noqa: F401
 from cluster_topk import (
@@ -692,6 +694,24 @@ def test_the_backward_pass_keeps_no_view_alive(kind, name):
     del logits
     assert values.requires_grad
     assert memory.expired()
+
+
+AROUND_ONE_PASS = {"a dispatch mode": partial(FlopCounterMode, display=False), "forward mode": forward_ad.dual_level}
+
+
+@pytest.mark.parametrize("in_mode", ["first pass", "second pass"])
+@pytest.mark.parametrize("mode", AROUND_ONE_PASS)
+def test_the_passes_of_a_checkpoint_may_differ_in_their_mode(kind, mode, in_mode):
+    def loss(function, of_each_operator, x):
+        views = [NOT_FLAT[name](function, x * 2).values.square().sum() for name in NOT_FLAT]
+        return sum(views) + of_each_operator(x).sum() + of_each_operator(x.T.contiguous().T).sum()
+
+    x = ((distinct(kind, 3, 8) - 11.25) / 4).requires_grad_()
+    with AROUND_ONE_PASS[mode]() if in_mode == "first pass" else nullcontext():
+        ours = checkpoint(partial(loss, topk, OUR_LOSSES), x, use_reentrant=False)
+    with AROUND_ONE_PASS[mode]() if in_mode == "second pass" else nullcontext():
+        ours.backward()
+    assert_close(x.grad, *torch.autograd.grad(loss(torch.topk, THEIR_LOSSES, x), x), rtol=1e-4, atol=1e-4)
 
 
 def test_a_view_may_be_written_within_a_transform(kind):

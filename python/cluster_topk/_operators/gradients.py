@@ -19,7 +19,6 @@ from torch.fx.experimental.symbolic_shapes import statically_known_true
 
 from .._frameworks import is_compiling
 from .._frameworks.conversions import leaves_of
-from .._frameworks.torch import TORCH
 
 
 def _needs_backward(x: Tensor) -> Any:
@@ -100,9 +99,15 @@ def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tens
 
 def _from_strided(x: Tensor, dim: int, places: Tensor) -> Tensor:
     """Reads any view in place. So would `x[...]`, but its backward pass is several times as slow as a scatter."""
-    if not is_compiling() and not TORCH.needs_operator(x.detach(), None):
-        return _Gather.apply(x, dim, places)
-    # Traces and transforms need torch's own functions. This alias has a version of its own, so `x` may be written.
+    # These two need torch's own functions. No other mode may decide here: the branches save different tensors, and
+    # `torch.utils.checkpoint` needs the same ones from its second pass, which runs in the modes of `backward`.
+    if is_compiling() or _are_functorch_transforms_active():
+        return _gather_from_alias(x, dim, places)
+    return _Gather.apply(x, dim, places)
+
+
+def _gather_from_alias(x: Tensor, dim: int, places: Tensor) -> Tensor:
+    """The alias has a version of its own, so `x` may be written, also in a program that a tracer makes of this."""
     return torch.ops.aten._unsafe_view(x, x.shape).gather(dim, places)
 
 
@@ -114,7 +119,13 @@ class _Gather(torch.autograd.Function):  # type: ignore[misc]
         ctx.shape = x.shape
         ctx.dim = dim
         ctx.save_for_backward(places)
-        return x.gather(dim, places)
+        ctx.save_for_forward(places)
+        return _gather_from_alias(x, dim, places)
+
+    @staticmethod
+    def jvp(ctx: Any, tangent: Tensor, *_: None) -> Tensor:
+        (places,) = ctx.saved_tensors
+        return _gather_from_alias(tangent, ctx.dim, places)
 
     @staticmethod
     def backward(ctx: Any, of_items: Tensor) -> tuple[Tensor, None, None]:
