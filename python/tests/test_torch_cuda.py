@@ -190,6 +190,15 @@ def test_both_passes_sort_by_value_where_ascending_indices_take_more_launches(ki
     assert_equal([first, second], [x.topk(k).indices] * 2)
 
 
+@pytest.mark.parametrize("k", [None, "3", 2.0])
+@pytest.mark.parametrize("options", [{}, {"lengths": [8, 5]}, {"starts": [0, 1], "ends": [8, 5]}, {"offsets": [0, 5]}])
+@pytest.mark.parametrize("function", [topk, select, plan])
+def test_a_call_that_repeats_names_a_k_that_is_no_integer(kind, function, options, k):
+    x = distinct(kind, 8) if "offsets" in options else distinct(kind, 2, 8)
+    with pytest.raises(TypeError, match=r"^k is .*integer"):
+        function(x.requires_grad_(), k, sorted=False, **options)
+
+
 def test_the_plan_is_that_of_the_call_that_repeats(kind):
     def planned(x, **options):
         return plan(x, 64, file=io.StringIO(), **options)
