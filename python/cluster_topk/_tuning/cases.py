@@ -26,7 +26,8 @@ _MOST_DECODED_ROWS = 1024
 _MOST_ROWS = 16_384
 # DeepSeek-V4 and Qwen3.8-Flash-Next have one score for so many tokens.
 _COMPRESSION = 4
-# A row of SGLang's prefill has the scores of all sequences in the batch side by side.
+# A row of SGLang's prefill has the scores of all sequences in the batch side by side. That width is the bound of a call
+# that is captured or compiled, or whose caller does not tell the longest request.
 _MOST_CONTEXTS_SIDE_BY_SIDE = 8
 # vLLM cuts a prefill into calls of 512 MiB. The largest call of a class has four times the keys of the smallest.
 _MOST_KEYS_OF_VLLM = 4 * 2**27
@@ -115,7 +116,7 @@ def _by_frequency(k: int, context: int, batches: Sequence[int]) -> Iterator[tupl
     for bound, rows in itertools.product(_contexts(k, context), captured):
         yield "paged", rows, min(bound + PAGE_SIZE, _LONGEST_ROW)
         yield "plain", rows, bound
-    # Any other call is bound by the longest sequence of its batch: first those that decode, and then prefills.
+    # Most other calls are bound by the longest sequence of their batch: first those that decode, and then prefills.
     yield from cheapest_first(["plain", "paged"], [rows for rows in batches if rows <= _MOST_DECODED_ROWS])
     yield from cheapest_first(["plain", "paged", "starts"], batches)
     yield from cheapest_first(["raw"], batches)

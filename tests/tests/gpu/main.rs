@@ -4,7 +4,7 @@
 //! ```text
 //! gpu                              all tests, one after the other
 //! gpu small::                      those that are made for the emulated driver, and run on a GPU, too
-//! gpu sanitized::                  those that a sanitizer gets through in two minutes; most need a GPU
+//! gpu sanitized::                  those for the sanitizers (the aim: two minutes each); most need a GPU
 //! gpu --for-racecheck              the part of these that racecheck does
 //! gpu --ignored                    the long ones of the emulated driver
 //! gpu --require-gpu                a test that finds no GPU fails
