@@ -182,9 +182,9 @@ test_library() { # test_library OPTION...
 }
 
 # The library's tests again, since here they meet other code: with the emulated driver `best_available` is the GPU, and the workspace has
-# neither of these features. Without `forced-level` they leave out `instruction_sets`, which would run the same code again.
+# neither ndarray nor serde. `forced-level` adds `instruction_sets`, since users compile the vector code with stable.
 on_stable() {
-    LD_LIBRARY_PATH="$PWD/target/tmp/emulated-driver" test_library --package cluster-topk --features ndarray,serde
+    LD_LIBRARY_PATH="$PWD/target/tmp/emulated-driver" test_library --package cluster-topk --features forced-level,ndarray,serde
 }
 
 # And again, since without rayon the CPU engine is other code, and the examples in the documentation must do without a GPU.
