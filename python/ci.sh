@@ -9,7 +9,8 @@
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
 #   --all            the first tests, --oldest, --newest, --adapters and --server, with one build
-# EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built.
+# EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built. If another process is still building it,
+# EMULATED_DRIVER_AFTER names a file that appears once that has ended.
 set -euo pipefail
 arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' with_server='' adapters=()
 all_adapters=(transformers sglang vllm tuned_servers)
@@ -46,6 +47,7 @@ install() { # install ENVIRONMENT ARGUMENT...
 # The workspace's profile for tests optimises the emulator and little else. In a folder of its own it does not wait for the workspace's build.
 driver() {
     cd ..
+    while [[ -n ${EMULATED_DRIVER_AFTER-} && ! -e $EMULATED_DRIVER_AFTER ]]; do sleep 1; done
     [[ -e ${EMULATED_DRIVER-} ]] || {
         cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver --target-dir target/driver
         EMULATED_DRIVER=target/driver/debug/libemulated_driver.so
@@ -61,7 +63,6 @@ beside() {
     step "ruff check" ruff check --no-cache
     step "ruff format" ruff format --no-cache --check
     step "mypy" mypy --cache-dir /dev/null
-    step "the emulated driver" driver
 }
 
 environment() { # environment NAME PACKAGE...
@@ -135,6 +136,7 @@ test_wheel() {
         [[ -z $with_oldest ]] || step "the oldest torch" oldest
     } &
     on_torch=$!
+    wait "$on_driver"
     if [[ -n $arrays ]]; then
         step "the arrays $arrays" env LD_LIBRARY_PATH="$work/driver" EMULATED_DEVICES=2 \
             pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
@@ -149,18 +151,19 @@ python3 -m venv "$work/env"
 pip install --quiet --disable-pip-version-check --no-compile maturin 'uv==0.14.*'
 beside &
 others=$!
+step "the emulated driver" driver &
+on_driver=$!
 environments &
 environments=$!
 # Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
 step "the wheel" maturin build --quiet --profile dev --out "$work/wheel"
 # After the build, whose macros and build scripts it uses.
 step "clippy" cargo clippy --quiet --locked --all-targets -- --deny warnings &
-lints=$!
 wait "$others"
 wait "$environments"
 
 if has_passed "the wheel"; then
     test_wheel
 fi
-wait "$lints"
+wait
 close_logs

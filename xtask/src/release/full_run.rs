@@ -6,19 +6,24 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Holds the last commit that has passed `.ci/run --full`.
-const RECORD: &str = "ci/last-full-run.txt";
+/// The table of CI's steps, with the commit at which each last passed.
+const RECORD: &str = "ci/second-level.txt";
+/// Its row for `.ci/run --full`.
+const ROW: &str = "the full run";
 
-/// Fails if anything but the record itself has changed since that commit.
+/// Fails if anything but the record itself has changed since the commit in that row.
 pub(super) fn check(checkout: &Path) -> Result<()> {
-    let commit =
-        fs::read_to_string(checkout.join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
+    let table = fs::read_to_string(checkout.join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
+    let commit = table
+        .lines()
+        .find_map(|line| line.strip_prefix(ROW)?.split('|').nth(1))
+        .with_context(|| format!("{RECORD} has no commit for `{ROW}`"))?;
     let mut git = Command::new("git");
     git.current_dir(checkout).args(["diff", "--name-only", commit.trim(), "HEAD", "--"]);
     let changed = process::stdout(git.arg(format!(":(exclude){RECORD}")))?;
     ensure!(
         changed.is_empty(),
-        "run `.ci/run --full` first: these files have changed since the commit in {RECORD}:\n{}",
+        "run `.ci/run --full` first: these files have changed since `{ROW}` of {RECORD}:\n{}",
         changed.trim_end()
     );
     Ok(())
@@ -26,7 +31,7 @@ pub(super) fn check(checkout: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{RECORD, check};
+    use super::{RECORD, ROW, check};
     use crate::process;
     use std::fs;
     use std::process::Command;
@@ -48,12 +53,19 @@ mod tests {
         };
         git("init");
         let without_record = commit("file", "tested");
-        let recorded = commit(RECORD, &git("rev-parse HEAD"));
+        let head = || git("rev-parse --short=8 HEAD").trim().to_owned();
+        let record =
+            |full_run: &str| commit(RECORD, &format!("a step | {} | file\n{ROW}  | {full_run} |\n", head()));
+        let tested = head();
+        let recorded = record(&tested);
         let changed = commit("file", "untested");
-        let unknown_commit = commit(RECORD, &"1".repeat(40));
+        let only_a_step_renewed = record(&tested);
+        let unknown_commit = record("11111111");
+        let without_row = commit(RECORD, &format!("a step | {} | file\n", head()));
         fs::remove_dir_all(&checkout).unwrap();
         assert_eq!(recorded, Ok(()));
         assert!(changed.unwrap_err().ends_with(":\nfile"));
-        assert!(without_record.is_err() && unknown_commit.is_err());
+        assert!(only_a_step_renewed.unwrap_err().ends_with(":\nfile"));
+        assert!(without_record.is_err() && unknown_commit.is_err() && without_row.is_err());
     }
 }
