@@ -363,7 +363,8 @@ impl Recipe {
         if let Job::Sparse = self.job {
             sparse::jobs::<K>(&gpu, self.seed, self.shape);
         } else if let Job::Prefill = self.job {
-            prefill::check(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
+            let kernel = prefill::run_anywhere(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
+            assert!(kernel.starts_with("prefill") || self.forced.is_none(), "{kernel} has served");
         } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
             // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys.

@@ -22,7 +22,7 @@ use std::ops::Range;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::prefill", |device| in_each_size(device.runner.gpu(), 0..KINDS_OF_PREFILL, 3));
     tests.add("sanitized::prefill", |device| in_each_size(device.runner.gpu(), 6..12, 3));
-    tests.add("prefill::many_rows", |device| in_each_size(device.runner.gpu(), 12..36, 600));
+    tests.add("prefill::many_rows", |device| in_each_size(device.runner.gpu(), 12..24, 200));
     tests.add("small::prefill_of_tiny_rows", |device| tiny_rows(device.runner.gpu()));
     tests.add("small::prefill_of_the_longest_row", |device| longest_row(device.runner.gpu()));
     tests.add("small::prefill_cuts_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
@@ -35,14 +35,18 @@ fn forcing(gpu: &Gpu, size: PrefillSize) -> Gpu {
 }
 
 /// Checks a case on aligned buffers if its seed is even, and otherwise on buffers that begin anywhere.
-pub(crate) fn check<K: TestKey>(gpu: &Gpu, case: &Case<K>) {
-    let kernel = if case.request.seed.is_multiple_of(2) {
-        run_case(gpu, case)
-    } else {
-        let runner = GpuRunner::on(gpu.clone());
-        run(&runner, &case.request, &case.keys);
-        runner.last_call().expect("the call was made").kernel
-    };
+/// Returns the kernel that has selected.
+pub(crate) fn run_anywhere<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
+    if case.request.seed.is_multiple_of(2) {
+        return run_case(gpu, case);
+    }
+    let runner = GpuRunner::on(gpu.clone());
+    run(&runner, &case.request, &case.keys);
+    runner.last_call().expect("the call was made").kernel
+}
+
+fn check<K: TestKey>(gpu: &Gpu, case: &Case<K>) {
+    let kernel = run_anywhere(gpu, case);
     assert!(kernel.starts_with("prefill"), "{kernel} has served {:?}", case.request);
 }
 

@@ -44,11 +44,12 @@ pub(super) unsafe fn until_decided<K: Key, const THREADS: u32>(
         splitter = Splitter::find(row);
         passes += 1;
 
-        // If keys have changed, the two ranges may have nothing in common. That ends the loop, too.
         let keys = code.keys_of(splitter.code);
         known = KeyRange { least: known.least.max(keys.least), greatest: known.greatest.min(keys.greatest) };
+        let are_ties = keys.least == keys.greatest;
+        let have_keys_changed = known.least > known.greatest;
         // One exit, so that the assembler abandons no convergence barrier.
-        if !splitter.is_crowded(THREADS) | (known.least >= known.greatest) {
+        if !splitter.is_crowded(THREADS) | are_ties | have_keys_changed {
             return splitter;
         }
     }

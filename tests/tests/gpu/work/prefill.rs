@@ -50,3 +50,15 @@ pub(super) fn a_prefill_ends_although_its_samples_mislead() {
     let work = work(&|i, z| misleading_key(i, z.to_bits() as u8));
     assert!((4..=8).contains(&passes(&work)) && work.stages.contains("ties"), "{work:?}");
 }
+
+/// The first sample sees only keys 127 steps behind the k-th, and the second only keys 128 steps before it.
+/// Their outer buckets then have only the k-th key in common, but the latter also holds worse ones.
+pub(super) fn a_prefill_takes_no_wide_bucket_for_ties() {
+    let kth = 1f32.to_bits();
+    let work = work(&|i, _| match i % 32 {
+        31 => f32::from_bits(kth - 127),
+        30 => f32::from_bits(kth + 128),
+        _ => misleading_key(i, 0),
+    });
+    assert_eq!(passes(&work), 4, "{work:?}");
+}
