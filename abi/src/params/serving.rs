@@ -83,10 +83,13 @@ pub struct ServingPlan {
     pub alone_len: u32,
     /// A block holds up to this many adjacent keys, and streams more.
     pub held: u32,
-    /// The words of each half of the slots, a multiple of 4: one for keys, one for their preferences. Held
-    /// keys take both.
+    /// The slots of eight bytes, a multiple of 4. The general path has their keys in the first half of that
+    /// memory and their preferences in the second; held keys take both. The usual path for long rows has a
+    /// key and its index in each.
     pub capacity: u32,
-    /// The warps that stream. Each takes a turn from the end of both halves.
+    /// The warps that stream. The ring of each takes [`RING_BYTES`](Self::RING_BYTES) of the slots: on the
+    /// general path a turn from the end of each half, and on the usual path both turns behind the
+    /// candidates.
     pub readers: u32,
     /// The candidates of a split row that the workspace has room for: a multiple of 4, and at most the
     /// capacity.

@@ -67,7 +67,8 @@ pub(super) unsafe fn count(bucket: u32, is_there: bool) {
 #[inline(always)]
 pub(super) unsafe fn reserve(counter: u32, want: u32) -> u32 {
     let through = warp_inclusive_sum(want);
-    // The distance from the last lane, which is 0, keeps the assembler from adding up the lanes once more.
+    // Only the last lane adds, and its distance is 0. The assembler still makes a second scan for the case
+    // that all lanes come here, and a vote that skips it.
     let from_last = opaque(WARP - 1 - lane());
     let first = if from_last == 0 { counters().fetch_add(counter + opaque(from_last), through) } else { 0 };
     warp::shuffle(warp::ALL, first, WARP - 1) + through - want

@@ -65,7 +65,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// All lanes of the warp call it together.
     #[inline(always)]
     unsafe fn turns(&self) -> Turns {
-        // The shuffle tells the assembler that the lanes do not part in the loop over the turns.
+        // The shuffle gives all lanes one number. The assembler still branches on whether they have parted,
+        // before the votes in the loop over the turns.
         let warp = warp::shuffle(warp::ALL, thread_index() / WARP, 0);
         let readers = self.row.rows.long.readers;
         let (rank, size) = (self.reader.rank, self.reader.size);
@@ -142,8 +143,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     }
 
     /// A bit for each key of a lane's vectors that passes the filter. That is the sign of a difference, and
-    /// takes two instructions. NaNs pass: a GPU's arithmetic makes 0x7fffffff of any, as the CUDA Programming
-    /// Guide says among its deviations from IEEE 754.
+    /// takes two instructions.
+    ///
+    /// A NaN passes only if `fma` clears its sign. PTX promises a NaN, but leaves its bits unspecified; an
+    /// H200 gives 0x7fffffff. On a GPU that keeps the sign, the test `a_nan_with_its_sign_behind_the_sample`
+    /// fails, and so does `python -m cluster_topk`.
     #[inline(always)]
     fn marks(&self, batch: [Vec16; BATCH], filter: Filter) -> u32 {
         let marks_of = |number_of: &dyn Fn(u32) -> f32| {
@@ -188,7 +192,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let room = self.row.rows.long.room;
         let mut slot = reserve(Memory::KEPT, marks.count_ones());
         loop {
-            // No branch, or the lanes would part and meet again for each key.
+            // A lane without a mark takes the same steps. Whether it branches is up to the assembler.
             let is_there = marks != 0;
             let bit = highest_bit(marks);
             marks &= !1u32.wrapping_shl(bit);
