@@ -129,6 +129,36 @@ def assert_path(monkeypatch, path, call, expected):
     assert as_sets(found) == as_sets(torch.tensor(expected))
 
 
+class Prefill(NamedTuple):
+    """The scores of 1,024 rows, of two requests of up to 1,024 keys, and each row's 256 best places."""
+
+    x: torch.Tensor
+    starts: torch.Tensor
+    lengths: torch.Tensor
+    requests: torch.Tensor
+    best: torch.Tensor
+
+    @classmethod
+    def of(cls, second_start):
+        rows = torch.arange(1024).int()
+        requests, lengths = rows // 512, 2 * (rows % 512) + 2
+        own = scores(1024, 1024)
+        x = torch.zeros(1024, -(-(second_start + 1024) // 4) * 4)
+        x[:512, :1024], x[512:, second_start : second_start + 1024] = own[:512], own[512:]
+        return cls(x, requests * second_start, lengths, requests, torch.tensor(ascending(own, lengths.tolist(), 256)))
+
+
+def assert_prefill_kernel(monkeypatch, call, expected):
+    """A call makes one launch, of the kernel for prefills, and returns the expected indices."""
+    monkeypatch.setattr(_order, "_chosen", "ascending")
+    # Loading the kernels of all shapes takes the emulated GPU long.
+    monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
+    with on_emulated_gpu(monkeypatch) as launches:
+        found = call()
+    assert found.tolist() == expected.tolist()
+    assert [launch.kernel for launch in launches] == ["prefill"]
+
+
 @contextmanager
 def on_emulated_gpu(monkeypatch):
     """Moves the indexer's arrays, with all their gaps, to the emulated GPU. Yields what that has run.

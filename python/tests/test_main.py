@@ -118,6 +118,13 @@ def test_the_usual_paths_decide_the_rows_in_a_block_a_cluster_and_a_divided_laun
 
 
 @pytest.mark.only("emulated")
+def test_the_check_of_a_prefill_takes_the_kernel_for_prefills(tmp_path, monkeypatch):
+    monkeypatch.setenv("EMULATED_GPU", "H200")
+    checks = "[check for check in servers.of_indexer(0, 'float32') if check.name == 'prefill']"
+    assert [kernel.split("_")[:2] for _, kernel, _ in stages_of_checks(tmp_path, "", checks)] == [["prefill", "32"]] * 2
+
+
+@pytest.mark.only("emulated")
 @pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
 def test_the_nan_lies_behind_every_sample_and_is_selected(dtype):
     for has_starts in (False, True):

@@ -20,10 +20,12 @@ import transformers
 from adapters import (
     MAY_NOT_REPEAT,
     USUAL_PATHS,
+    Prefill,
     as_sets,
     ascending,
     ask_for_order,
     assert_path,
+    assert_prefill_kernel,
     by_expert,
     calls_in,
     complaints,
@@ -373,6 +375,32 @@ def test_a_captured_prefill_is_not_bounded_by_the_requests_of_its_step(monkeypat
     deepseek_prefill("PAGED", x, starts, lengths, 16, 130, torch.zeros(2, 4).int(), ints(0, 1))
     qwen_prefill(monkeypatch, x, starts, lengths, 16, 130)
     assert bounds == [256] * 3
+
+
+@pytest.mark.parametrize("hook", ["ragged", "packed", "paged", "qwen"])
+def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
+    # Side by side the requests are wider than any row of that kernel, so only their bound leads to it.
+    x, starts, lengths, requests, best = Prefill.of(second_start=0 if hook == "paged" else 65_001)
+    table = torch.randperm(2 * 1100).int().view(2, -1)
+    slots = torch.tensor(paged(best.tolist(), table[requests], 64))
+
+    def of_deepseek_v4():
+        out = torch.empty(1024, 256).int()
+        indexer.topk_transform_paged_v2(x, lengths, table[requests], out, 64, None)
+        return out
+
+    call, expected = {
+        "ragged": (
+            lambda: deepseek_prefill("RAGGED", x, starts, lengths, 256, 1024),
+            best.where(best < 0, best + starts[:, None]),
+        ),
+        "packed": (lambda: deepseek_prefill("PAGED", x, starts, lengths, 256, 1024, table, requests), slots),
+        "paged": (of_deepseek_v4, slots),
+        "qwen": (lambda: qwen_prefill(monkeypatch, x, starts, lengths, 256, 1024), best),
+    }[hook]
+    # Or their indexer would cut the rows into chunks.
+    monkeypatch.setattr(qsa_indexer, "_qsa_prefill_row_chunk_size", lambda rows, *_: rows)
+    assert_prefill_kernel(monkeypatch, call, expected)
 
 
 LOGITS, BIAS = scores(5, 64), scores(1, 64, seed=1)[0] / 10

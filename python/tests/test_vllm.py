@@ -17,10 +17,12 @@ import vllm
 from adapters import (
     MAY_NOT_REPEAT,
     USUAL_PATHS,
+    Prefill,
     as_sets,
     ascending,
     ask_for_order,
     assert_path,
+    assert_prefill_kernel,
     by_expert,
     calls_in,
     complaints,
@@ -331,6 +333,22 @@ def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, order, pa
     check(selector, (x, lengths, 1, out, 512, width), whole)
     check(selector.forward_prefill, (x, starts, starts + lengths, out, 512), windows)
     check(qsa_indexer._topk, (x, lengths, 2048, 4, out, None, "auto", False), whole)
+
+
+@pytest.mark.parametrize("hook", ["without starts", "with starts", "qwen"])
+def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
+    x, starts, lengths, _, best = Prefill.of(second_start=1025 if hook == "with starts" else 0)
+    out = torch.full((1024, 256), -7).int()
+
+    def call():
+        if hook == "qwen":
+            qsa_indexer._topk(x, lengths, 1024, 4, out, None, "auto", prefill=True)
+        else:
+            given = starts if hook == "with starts" else None
+            get_indexer_topk("auto").forward_prefill(x, given, starts + lengths, out, 256)
+        return out
+
+    assert_prefill_kernel(monkeypatch, call, best)
 
 
 @pytest.mark.parametrize("options", [{}, {"next_n": 2}, {"order": "sorted_by_index"}])
