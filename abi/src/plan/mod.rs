@@ -125,7 +125,7 @@ mod variant;
 
 pub use choice::Choice;
 use cost::GUESSED;
-pub use cost::{CostModel, PathCosts, ReadCosts, ServingCosts, Time};
+pub use cost::{CostModel, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time};
 pub use demand::{Around, Demand, Loads};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use family::{

@@ -81,6 +81,7 @@ impl Case {
             by_index: options.has(Extra::ByIndex),
             has_absent_keys: options.has(Extra::Mask),
             has_usual_rows: is_float && !takes_general_path,
+            has_prefill_rows: is_float && !takes_general_path,
             ..Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64)
         };
         Some(Self { demand, options, lengths, measured: vec![(variant, row.microseconds)] })
@@ -107,8 +108,11 @@ impl Case {
     /// A plain call as it is for keys that the usual paths do not take. None for any other.
     #[must_use]
     pub fn without_serving(&self) -> Option<Self> {
-        let mut case = Self { demand: Demand { has_usual_rows: false, ..self.demand }, ..self.clone() };
-        case.measured.retain(|(variant, _)| !variant.family.is_serving());
+        let mut case = Self {
+            demand: Demand { has_usual_rows: false, has_prefill_rows: false, ..self.demand },
+            ..self.clone()
+        };
+        case.measured.retain(|(variant, _)| !variant.family.is_serving() && !variant.family.is_prefill());
         (self.kind() == Kind::Plain && !case.measured.is_empty()).then_some(case)
     }
 

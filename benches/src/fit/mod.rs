@@ -46,11 +46,11 @@ pub fn shapes() -> Vec<Shape> {
 
 /// The model that is to replace the `present` one.
 ///
-/// The serving kernel's costs depend on the cases alone. Those of the plain families also decide for key
-/// types and orders that no case has, so they stay unless new ones choose better.
+/// The costs of the serving and the prefill kernel depend on the cases alone. Those of the plain families
+/// also decide for key types and orders that no case has, so they stay unless new ones choose better.
 #[must_use]
 pub fn fit(cases: &[Case], present: CostModel) -> CostModel {
-    let kept = Part::Serving.fitted(cases, Part::Serving.blank(present));
+    let kept = from_scratch([Part::Serving, Part::Prefill], cases, present);
     let renewed = Part::Plain.fitted(cases, kept);
     let plain = Vec::from_iter(cases.iter().filter_map(Case::without_serving));
     let slowdown = |costs| mean_slowdown(plain.iter().map(|case| case.slowdown(costs)));
@@ -59,6 +59,10 @@ pub fn fit(cases: &[Case], present: CostModel) -> CostModel {
 
 /// A model in which no fitted number owes anything to other measurements than the cases.
 fn fit_from_scratch(cases: &[Case]) -> CostModel {
-    let parts = [Part::Serving, Part::Plain];
-    parts.into_iter().fold(CostModel::H200, |model, part| part.fitted(cases, part.blank(model)))
+    from_scratch([Part::Serving, Part::Prefill, Part::Plain], cases, CostModel::H200)
+}
+
+/// The model with each of these parts in turn blanked and fitted.
+fn from_scratch(parts: impl IntoIterator<Item = Part>, cases: &[Case], model: CostModel) -> CostModel {
+    parts.into_iter().fold(model, |model, part| part.fitted(cases, part.blank(model)))
 }

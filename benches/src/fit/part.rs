@@ -1,8 +1,8 @@
-//! The two parts of the model, and the errors that the fit of each makes small.
+//! The three parts of the model, and the errors that the fit of each makes small.
 
 use super::least_squares::minimise;
 use super::{Case, Kind};
-use cluster_topk_abi::plan::{CostModel, PathCosts, ReadCosts, ServingCosts, Time, Variant};
+use cluster_topk_abi::plan::{CostModel, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time, Variant};
 use cluster_topk_abi::selector::Backend;
 use std::iter::zip;
 
@@ -13,6 +13,9 @@ const LEAST_WEIGHT: f64 = 0.06;
 /// An error that all launches of a call share changes no choice among them, so only this much of it counts.
 const OF_SHARED_ERROR: f64 = 0.3;
 
+/// The planner takes the prefill kernel for no fewer rows.
+const LEAST_PREFILL_ROWS: u64 = 512;
+
 /// Numbers that are fitted together.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
@@ -20,6 +23,8 @@ pub(super) enum Part {
     Serving,
     /// Those of the other families for long rows.
     Plain,
+    /// Those of the prefill kernel.
+    Prefill,
 }
 
 impl Part {
@@ -53,6 +58,13 @@ impl Part {
             Self::Plain => {
                 !family.is_serving() && family.backend() != Backend::Baseline && case.kind() == Kind::Plain
             }
+            // Its rival's timings count, too: what both estimates miss changes no choice between them.
+            Self::Prefill => {
+                let is_timed = case.measured.iter().any(|(variant, _)| variant.family.is_prefill());
+                is_timed
+                    && case.demand.num_segments >= LEAST_PREFILL_ROWS
+                    && (family.is_prefill() || family.is_serving())
+            }
         };
         let mut case = case.clone();
         case.measured.retain(|&(variant, _)| is_fitted(variant));
@@ -70,7 +82,7 @@ impl Part {
     /// What the error of a launch weighs that has this `speed` beside the call's fastest.
     fn weight(self, speed: f64) -> f64 {
         match self {
-            Self::Serving => speed * speed * speed,
+            Self::Serving | Self::Prefill => speed * speed * speed,
             // Only slow launches show what it costs if candidates overflow.
             Self::Plain => speed,
         }
@@ -93,6 +105,7 @@ impl Part {
         match self {
             Self::Serving => numbers_of_serving(&mut model.serving),
             Self::Plain => numbers_of_plain_families(model),
+            Self::Prefill => numbers_of_prefill(&mut model.prefill),
         }
     }
 }
@@ -163,6 +176,37 @@ fn numbers_of_serving(costs: &mut ServingCosts) -> Vec<&mut u64> {
     numbers
 }
 
+fn numbers_of_prefill(costs: &mut PrefillCosts) -> Vec<&mut u64> {
+    let PrefillCosts {
+        launch,
+        warp,
+        kilo_key,
+        mebibyte,
+        mebi_item,
+        mebi_written_key,
+        row,
+        key_in_flight,
+        key,
+        item,
+        written_key,
+        tail_percent,
+    } = costs;
+    vec![
+        launch,
+        warp,
+        kilo_key,
+        mebibyte,
+        mebi_item,
+        mebi_written_key,
+        row,
+        key_in_flight,
+        key,
+        item,
+        written_key,
+        tail_percent,
+    ]
+}
+
 fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
     let CostModel {
         wave,
@@ -181,6 +225,7 @@ fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
         unlisted_kilo_item,
         overflow_kib,
         serving: _,
+        prefill: _,
     } = model;
     let mut numbers = vec![held_workspace, unlisted_kilo_item, overflow_kib];
     let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave];

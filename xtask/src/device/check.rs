@@ -21,8 +21,8 @@ pub(crate) struct Check {
     #[arg(long)]
     bless: bool,
     /// Judge the spills of every kernel on every architecture, and check every kernel in its form for
-    /// dependent launches. Otherwise the first holds for the serving kernels and the plain ones for
-    /// 32-bit keys, and for the others on sm_90; the second for the serving kernels.
+    /// dependent launches. Otherwise the first holds for the serving and prefill kernels and the plain ones
+    /// for 32-bit keys, and for the others on sm_90; the second for the serving and prefill kernels.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.

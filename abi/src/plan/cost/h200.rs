@@ -1,7 +1,7 @@
 //! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit`
 //! writes this file.
 
-use super::{CostModel, PathCosts, ReadCosts, ServingCosts, Time};
+use super::{CostModel, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time};
 
 pub(super) const MODEL: CostModel = CostModel {
     wave: Time { alone: 107, sharing: 112 },
@@ -105,5 +105,19 @@ pub(super) const MODEL: CostModel = CostModel {
             further_wave: 303,
             hidden_percent: 28,
         },
+    },
+    prefill: PrefillCosts {
+        launch: 2660,
+        warp: 132,
+        kilo_key: 0,
+        mebibyte: 339,
+        mebi_item: 1356,
+        mebi_written_key: 0,
+        row: 636,
+        key_in_flight: 79,
+        key: 32,
+        item: 103,
+        written_key: 0,
+        tail_percent: 59,
     },
 };

@@ -2,8 +2,7 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`]: long segments, the serving kernel's usual paths | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | `prefill.rs`: the prefill kernel | estimated from a prototype |
+//! | [`CostModel`]: long segments, the serving kernel's usual paths, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
 //! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;
@@ -11,7 +10,7 @@ mod h200;
 mod prefill;
 
 pub(super) use guessed::{GUESSED, GeneralCosts, WaveCosts};
-pub(super) use prefill::PREFILL;
+pub use prefill::PrefillCosts;
 
 use super::{Demand, DeviceLimits};
 use crate::policy::GridPolicy;
@@ -58,6 +57,8 @@ pub struct CostModel {
     pub overflow_kib: u64,
     /// The serving kernel's usual paths.
     pub serving: ServingCosts,
+    /// The prefill kernel.
+    pub prefill: PrefillCosts,
 }
 
 /// How long parts of a launch of the serving kernel take if its rows take the usual paths, in nanoseconds.

@@ -1,13 +1,20 @@
-//! The costs of the prefill kernel. They are estimates: they were fitted to 104 timings on an H200 of a
-//! prototype in CUDA that takes the same steps, which they miss by 9 % (root mean square).
+//! The costs of the prefill kernel.
 
-/// Times are in nanoseconds.
-pub(in crate::plan) struct PrefillCosts {
+/// How long parts of its launch take, in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PrefillCosts {
+    /// Any launch.
     pub launch: u64,
     /// A multiprocessor's time for what each warp of a row executes, whatever the row's length.
     pub warp: u64,
-    /// The memory's time for a MiB of keys and indices.
+    /// Its time for 1,024 keys.
+    pub kilo_key: u64,
+    /// The memory's time for a MiB of keys.
     pub mebibyte: u64,
+    /// That for 1,048,576 selected items.
+    pub mebi_item: u64,
+    /// What writing their keys adds.
+    pub mebi_written_key: u64,
     /// What a block takes for any row.
     pub row: u64,
     /// What each key of a thread adds to that, over the vectors that the thread has in flight.
@@ -16,20 +23,8 @@ pub(in crate::plan) struct PrefillCosts {
     pub key: u64,
     /// What each item of a thread adds.
     pub item: u64,
+    /// What writing its key adds.
+    pub written_key: u64,
     /// The percent of a full row's time for which the last blocks run alone.
     pub tail_percent: u64,
-    /// The kernel beside the prototype, which serves fewer calls.
-    pub margin_percent: u64,
 }
-
-pub(in crate::plan) const PREFILL: PrefillCosts = PrefillCosts {
-    launch: 2315,
-    warp: 115,
-    mebibyte: 295,
-    row: 553,
-    key_in_flight: 69,
-    key: 28,
-    item: 90,
-    tail_percent: 59,
-    margin_percent: 115,
-};

@@ -2,7 +2,6 @@
 
 use super::{Demand, DeviceLimits, Family, KernelName, Launch, LaunchShape, Planner, warp};
 use crate::params::LaunchParams;
-use crate::plan::cost::PREFILL;
 use crate::plan::offer::percent_of;
 use crate::policy::{ClusterPolicy, PrefillMemory};
 
@@ -123,14 +122,14 @@ struct Estimate<'a> {
     limits: &'a DeviceLimits,
 }
 
-/// What one row takes of each, in picoseconds.
+/// What one row takes of each on its multiprocessor, in picoseconds.
 #[derive(Clone, Copy)]
 struct RowTimes {
-    /// Of its multiprocessor, for the instructions that every warp executes.
+    /// Of the units that issue instructions.
     issue: u64,
-    /// Of the memory, which all share.
+    /// Of the multiprocessor's share of the memory, which is taken to be as on an H200.
     memory: u64,
-    /// Of its block's place on the multiprocessor.
+    /// Of its block's place there.
     latency: u64,
 }
 
@@ -157,28 +156,36 @@ impl<'a> Estimate<'a> {
     }
 
     fn of_row(&self, len: u32) -> RowTimes {
+        let costs = &self.limits.costs.prefill;
         let (threads, vectors) = (u64::from(self.block.threads), u64::from(self.block.vectors));
         let items = u64::from(self.demand.items());
+        // The planner does not know the outputs. A call mostly wants keys, too, unless it is an indexer's.
+        let written_keys = if self.demand.is_known { items } else { 0 };
         // A row of no more than `k` keys is not read.
         let keys = if u64::from(len) > items { len.into() } else { 0 };
-        let bytes = keys * u64::from(self.demand.key_width.bytes()) + 4 * items;
-        let of_thread = PREFILL.key_in_flight * keys / vectors + PREFILL.key * keys + PREFILL.item * items;
+
+        let for_warps = if keys == 0 { 0 } else { costs.warp * threads / 32 };
+        let bytes = keys * u64::from(self.demand.key_width.bytes());
+        let of_memory =
+            costs.mebibyte * bytes + costs.mebi_item * items + costs.mebi_written_key * written_keys;
+        let for_keys = costs.key_in_flight * keys / vectors + costs.key * keys;
+        let for_items = costs.item * items + costs.written_key * written_keys;
         RowTimes {
-            issue: if keys == 0 { 0 } else { 1000 * PREFILL.warp * threads / 32 },
-            memory: (1000 * PREFILL.mebibyte * bytes) >> 20,
-            latency: 1000 * PREFILL.row + 1000 * of_thread / threads,
+            issue: 1000 * for_warps + 1000 * costs.kilo_key * keys / 1024,
+            memory: (1000 * of_memory * u64::from(DeviceLimits::H200.multiprocessors)) >> 20,
+            latency: 1000 * costs.row + 1000 * (for_keys + for_items) / threads,
         }
     }
 
     /// In nanoseconds, for rows that take these times in the mean.
     fn of_launch(&self, mean: RowTimes) -> u64 {
-        let multiprocessors = u64::from(self.limits.multiprocessors);
-        let parts =
-            [mean.issue / multiprocessors, mean.memory, mean.latency / (self.resident * multiprocessors)];
+        let costs = &self.limits.costs.prefill;
         // None hides the others wholly.
-        let of_row = parts.iter().map(|part| part * part).sum::<u64>().isqrt();
-        let tail = percent_of(self.of_row(self.demand.len()).latency, PREFILL.tail_percent);
-        let time = PREFILL.launch + (of_row * self.demand.num_segments + tail) / 1000;
-        percent_of(time, PREFILL.margin_percent)
+        let parts = [mean.issue, mean.memory, mean.latency / self.resident];
+        let of_row = parts.iter().map(|&part| u128::from(part).pow(2)).sum::<u128>().isqrt() as u64;
+        let of_rows =
+            of_row.saturating_mul(self.demand.num_segments) / u64::from(self.limits.multiprocessors);
+        let tail = percent_of(self.of_row(self.demand.len()).latency, costs.tail_percent);
+        costs.launch + of_rows.saturating_add(tail) / 1000
     }
 }
