@@ -145,7 +145,7 @@ pub struct KernelParams {
     pub value_kind: ValueKind,
     /// How segments are laid out.
     pub segment_form: SegmentForm,
-    /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for the host.
+    /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordOrder`].
     pub key_type: KeyType,
     /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key
     /// more than the one before. At least 1. Plain selecting kernels ignore it.

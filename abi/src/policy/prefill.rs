@@ -30,7 +30,7 @@ impl PrefillMemory {
 
     /// The histogram.
     pub const COUNTS: u32 = 0;
-    /// A word that counts the splitter's keys while they are collected.
+    /// A word that counts the splitter's keys while they are collected or sampled.
     pub const COLLECTED: u32 = Self::COUNTS + 4 * Self::BUCKETS;
     /// A word that counts the threads which have seen a NaN.
     pub const NANS: u32 = Self::COLLECTED + 4;

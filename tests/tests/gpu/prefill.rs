@@ -24,6 +24,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("sanitized::prefill", |device| in_each_size(device.runner.gpu(), 6..12, 3));
     tests.add("prefill::many_rows", |device| in_each_size(device.runner.gpu(), 12..24, 200));
     tests.add("small::prefill_of_tiny_rows", |device| tiny_rows(device.runner.gpu()));
+    tests.add("small::prefill_of_sorted_rows", |device| sorted_rows(device.runner.gpu()));
     tests.add("small::prefill_of_the_longest_row", |device| longest_row(device.runner.gpu()));
     tests.add("small::prefill_cuts_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
     tests.add_skippable("small::prefill_in_a_graph", in_a_graph);
@@ -72,6 +73,19 @@ fn tiny_rows(gpu: &Gpu) {
         let shape = Shape { segments: 8, row, k: row.div_ceil(3) };
         check(gpu, &Case::<f32>::of_prefill(seed, shape));
         check(gpu, &Case::<bf16>::of_prefill(seed + 1, shape));
+    }
+}
+
+/// Whole chunks are selected, which the kernel lists in a way of their own.
+fn sorted_rows(gpu: &Gpu) {
+    fn of<K: TestKey>(gpu: &Gpu, seed: u64) {
+        let mut case = Case::<K>::of_full_rows(seed, Shape { segments: 2, row: 1500, k: 700 });
+        case.keys.sort_by(|one, other| one.order(*other));
+        check(gpu, &case);
+    }
+    for (seed, size) in (0..).zip(PrefillSize::ALL) {
+        of::<f32>(&forcing(gpu, size), seed);
+        of::<bf16>(&forcing(gpu, size), seed + 1);
     }
 }
 

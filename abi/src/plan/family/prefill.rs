@@ -1,6 +1,7 @@
 //! The prefill kernel: a small block for each of many rows, of which a large share is selected.
 
 use super::{Demand, DeviceLimits, Family, KernelName, Launch, LaunchShape, Planner, warp};
+use crate::key_order::KeyWidth;
 use crate::params::LaunchParams;
 use crate::plan::offer::percent_of;
 use crate::policy::{ClusterPolicy, PrefillMemory};
@@ -38,11 +39,13 @@ impl PrefillSize {
     /// All of them.
     pub const ALL: [Self; 4] = [Self::T32, Self::T64, Self::T128, Self::T256];
 
-    const fn block(self) -> Block {
+    const fn block(self, width: KeyWidth) -> Block {
+        // A vector of narrow keys takes more registers to unpack.
+        let is_narrow = matches!(width, KeyWidth::W16);
         match self {
             Self::T32 => Block { threads: 32, vectors: 8, by_registers: 32 },
-            Self::T64 => Block { threads: 64, vectors: 4, by_registers: 20 },
-            Self::T128 => Block { threads: 128, vectors: 4, by_registers: 10 },
+            Self::T64 => Block { threads: 64, vectors: 4, by_registers: if is_narrow { 18 } else { 20 } },
+            Self::T128 => Block { threads: 128, vectors: 4, by_registers: if is_narrow { 9 } else { 10 } },
             Self::T256 => Block { threads: 256, vectors: 8, by_registers: 4 },
         }
     }
@@ -61,7 +64,7 @@ pub(super) fn launch(size: PrefillSize, planner: &Planner, demand: &Demand) -> O
     if !can_serve(demand) {
         return None;
     }
-    let block = size.block();
+    let block = size.block(demand.key_width);
     let memory = PrefillMemory::of(block.threads, demand.len(), demand.items());
     if memory.bytes > planner.limits.smem_per_block_optin_bytes {
         return None;

@@ -3,7 +3,7 @@
 //! little for each key.
 //!
 //! A small block takes a [`row`]. It holds no keys, but a byte for each: its [`code`], which is the number of
-//! its bucket. So its work follows the row's length, and ten or more blocks share a multiprocessor.
+//! its bucket. So its work follows the row's length, and many blocks share a multiprocessor.
 //!
 //! | step | module |
 //! | --- | --- |

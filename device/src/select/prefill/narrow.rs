@@ -18,8 +18,8 @@ use cluster_topk_abi::policy::PrefillMemory;
 /// The passes that follow a sample.
 const SAMPLED_PASSES: u32 = 2;
 
-/// The vectors of a thread that are in flight together.
-const AT_ONCE: usize = 4;
+/// The vectors of a thread that are in flight together. With four, these passes would spill registers.
+const AT_ONCE: usize = 3;
 
 /// Returns a splitter that is not crowded, or whose keys are equal.
 ///
@@ -61,16 +61,17 @@ pub(super) unsafe fn until_decided<K: Key, const THREADS: u32>(
 fn take_sample<K: Key, const THREADS: u32>(row: &Row<K, THREADS>, splitter: Splitter) -> u32 {
     begin_stage!("sample again");
     let memory = row.memory();
-    // No chunk has two multiples of this step.
-    let step = splitter.count.div_ceil(PrefillMemory::SAMPLED).next_power_of_two().max(PrefillMemory::CHUNK);
+    let step = splitter.count.div_ceil(PrefillMemory::SAMPLED).next_power_of_two();
     let multiples_below = |number: u32| (number + step - 1) >> highest_bit(step);
     for chunk in strided(thread::index(), row.chunks(), THREADS) {
-        let within = chunk::compare(row, chunk, splitter.code).within;
+        let mut within = chunk::compare(row, chunk, splitter.code).within;
         let first = memory.collected.fetch_add(0, within.count_ones());
-        let place = multiples_below(first);
-        if place < multiples_below(first + within.count_ones()) {
-            let key = row.load(PrefillMemory::CHUNK * chunk + highest_bit(within));
+        // The chunk has no more multiples than keys, so any of these can stand for each.
+        for place in multiples_below(first)..multiples_below(first + within.count_ones()) {
+            let bit = highest_bit(within);
+            let key = row.load(PrefillMemory::CHUNK * chunk + bit);
             memory.sample.store(place, ordered::<K>(&row.params().order, key));
+            within ^= 1u32.unbounded_shl(bit);
         }
     }
     multiples_below(splitter.count)

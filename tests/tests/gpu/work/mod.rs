@@ -42,6 +42,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(prefill::a_prefill_reads_its_rows_once_or_twice, "8");
     add!(prefill::a_prefill_ends_although_its_samples_mislead, "8");
     add!(prefill::a_prefill_takes_no_wide_bucket_for_ties, "8");
+    add!(prefill::a_nan_costs_a_prefill_one_more_pass, "8");
     add!(lengths::multiprocessors_read_alike, "132");
     add!(options::the_order_of_nans_is_free, "132");
     add!(jobs::a_router_reads_once, "132");

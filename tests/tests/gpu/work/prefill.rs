@@ -62,3 +62,13 @@ pub(super) fn a_prefill_takes_no_wide_bucket_for_ties() {
     });
     assert_eq!(passes(&work), 4, "{work:?}");
 }
+
+/// The second pass finds the k-th key near the first one's splitter, although that has only a few keys.
+pub(super) fn a_nan_costs_a_prefill_one_more_pass() {
+    const LEN: usize = 1024;
+    let forced = Variant::of(Family::Prefill(PrefillSize::T32)).next();
+    let call = Indexer { forced, ..Indexer::of(&[LEN; 20], LEN, 256) };
+    let work = call.work(|i, z| if i == 77 { f32::NAN } else { z });
+    // The samples and the splitter's keys add about a sixth of a pass.
+    assert!(work.read < 20 * 4 * LEN * 5 / 2, "{work:?}");
+}
