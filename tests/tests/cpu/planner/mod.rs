@@ -2,6 +2,7 @@
 
 mod forms;
 mod long;
+mod prefill;
 mod short;
 mod sort;
 
@@ -57,6 +58,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                         has_options,
                         by_index: has_options && !sorts,
                         has_usual_rows: has_options && !sorts,
+                        has_prefill_rows: has_options && !sorts,
                         ..Demand::rows(width, segments, size, k)
                     };
                     let forced =
@@ -159,6 +161,13 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             let rings = [0, plan.capacity].map(|half| plan.memory.slots + 4 * (half + plan.candidates()));
             holds(rings.iter().all(|ring| ring.is_multiple_of(128)));
             holds(kernel.is_ascending == demand.by_index);
+        }
+        Family::Prefill(_) => {
+            let memory = launch.prefill.unwrap();
+            holds(covers && has_groups && memory.bytes == shape.shared_bytes);
+            // Seven keys may lie in front of a row.
+            holds(u64::from(memory.bitmap - memory.codes) >= demand.max_segment_size + 7);
+            holds(memory.bytes - memory.list >= 2 * demand.items());
         }
         Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
     }

@@ -33,7 +33,7 @@ pub(super) fn a_prefill_reads_its_rows_once_or_twice() {
         ("a few masked keys", 1, &|i, z| if i % 5 == 0 { -1e9 } else { z }),
         ("equal keys", 2, &|_, _| 1.0),
         ("a few values", 2, &|_, z| z.round()),
-        ("a plateau", 2, &|_, z| (z - 3.0).max(0.0)),
+        ("a plateau", 2, &|_, z| if z > 3.0 { z } else { 0.0 }),
         ("padding", 2, &|i, z| if i < 64 { z } else { f32::NEG_INFINITY }),
         ("heavy tails", 2, &|_, z| (6.0 * z).exp()),
     ];
