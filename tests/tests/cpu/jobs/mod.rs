@@ -7,6 +7,7 @@ mod routing;
 mod sampling;
 mod short_way;
 mod sparse;
+mod stored_draws;
 
 use cluster_topk::{ArgumentName, BufferName, Error};
 

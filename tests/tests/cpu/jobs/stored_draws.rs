@@ -1,0 +1,21 @@
+//! A seed gives the token that it has always given, and a filter the same row.
+
+use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
+use cluster_topk_tests::with_logit_type;
+
+#[test]
+fn draws_and_filters_give_the_stored_results() {
+    let rules = Vec::from_iter(0..RULES.len());
+    for length in LENGTHS {
+        for kind in Kind::ALL {
+            let batch = Batch { kind, length, rules: &rules };
+            let case = batch.case();
+            with_logit_type!(kind, convert => {
+                batch.check_drawn(&case.on_cpu(convert));
+                for keeps_ties in [false, true] {
+                    batch.check_filtered(&case.filtered_on_cpu(convert, keeps_ties), keeps_ties);
+                }
+            });
+        }
+    }
+}
