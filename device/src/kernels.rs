@@ -200,7 +200,8 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
-    any "draw" "_mask", 1024: draw::filter::mask::<K>[FilterParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "join_lists" "_mark", 256: join_lists::mark[MarkParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_scatter", 256: place::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;

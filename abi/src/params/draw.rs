@@ -1,4 +1,5 @@
 use super::{ScalarSource, TableRows};
+use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::logits::{descending, exp, is_possible, ln, number_of};
 
 /// What decides which of a row's candidates survive, and how likely each is.
@@ -84,8 +85,28 @@ impl DrawRule {
     #[must_use]
     #[inline(always)]
     pub const fn admitted_units(self, logit: f32) -> u64 {
-        let weight = self.weight(logit);
-        if weight < self.min_p { 0 } else { fixed(weight) }
+        fixed(self.admitted(self.weight(logit)))
+    }
+
+    /// A weight that min-p leaves, and else 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn admitted(self, weight: f32) -> f32 {
+        if weight < self.min_p { 0.0 } else { weight }
+    }
+
+    /// The [units](Self::units) of a weight.
+    #[must_use]
+    #[inline(always)]
+    pub const fn units_of(weight: f32) -> u64 {
+        fixed(weight)
+    }
+
+    /// Whether these are more than 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn has_units(weight: f32) -> bool {
+        weight >= 1.0 / (1u64 << 63) as f32
     }
 
     /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets
@@ -257,6 +278,13 @@ impl Sums {
         if matches!(measure, Measure::Tokens) { Mass::of(self.tokens as u64) } else { self.units }
     }
 
+    /// Whether the token that has `target` before it is among the `next` tokens, which follow these.
+    #[must_use]
+    #[inline(always)]
+    pub const fn next_hold(self, next: Self, measure: Measure, target: Mass) -> bool {
+        self.and(next).by(measure).exceeds(target) & !self.by(measure).exceeds(target)
+    }
+
     /// Those of these tokens and others.
     #[must_use]
     #[inline(always)]
@@ -303,7 +331,7 @@ pub struct Vocabulary {
     pub pitch: u64,
     /// Elements from a logit to the next.
     pub stride: u64,
-    /// The logit with which each row begins.
+    /// The logit with which each row begins: 0, or a number of each row in device memory.
     pub starts: ScalarSource,
     /// Device address of the mask, whose rows cover the logits; 0 without one.
     pub mask: u64,
@@ -317,7 +345,8 @@ pub struct Vocabulary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct DrawParams {
-    /// Device address of the candidates' logits: `pitch` for each row, the largest first.
+    /// Device address of the candidates' logits: `pitch` for each row, the largest first. A draw from
+    /// unsorted tokens has none.
     pub logits: u64,
     /// Device address of their tokens, as many `i32`.
     pub candidates: u64,
@@ -346,9 +375,9 @@ pub struct DrawParams {
     pub top_p: RowParameter,
     /// The upper bound of `k`.
     pub max_k: u32,
-    /// That bound, or 1 for a draw from unsorted tokens.
+    /// The distance between the rows of the candidates and of the survivors.
     pub pitch: u32,
-    /// Threads of a block, which serves a row: a multiple of 32.
+    /// Threads of a block: a multiple of 32.
     pub threads: u32,
     /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
     pub is_bf16: u32,
@@ -359,13 +388,64 @@ impl DrawParams {
     pub const THREADS: u32 = DrawRule::BUCKETS;
     /// Dynamic shared memory at the front: for each of four reductions three `u64` of each warp.
     pub const REDUCTION_BYTES: u32 = 4 * 24 * 32;
-    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and six
-    /// `u64` for a target and its bucket.
-    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 16 * DrawRule::BUCKETS + 6 * 8;
 }
+
+/// The dynamic shared memory of the kernels that search whole rows, in bytes from its front.
+///
+/// They are launched with [`BYTES`](Self::BYTES) of it, and a block of [`DrawParams::THREADS`] threads for
+/// each row. Those of the modules `draw_cluster_*` may have a cluster of any width instead.
+#[derive(Clone, Copy, Debug)]
+pub struct SearchMemory;
+
+impl SearchMemory {
+    /// The most [places](DrawRule::place) that a list holds. A bucket of 150,000 normal logits has up to
+    /// half of that.
+    pub const PLACES: u32 = 3072;
+    /// The most tokens that are compared with each other.
+    pub const MOST_FINALISTS: u32 = 32;
+    /// Ten `u64`: a target, and what has been found.
+    pub const TARGET_BYTES: u32 = 10 * 8;
+    /// Two `u64` of each block.
+    pub const EXCHANGE_BYTES: u32 = 16 * MAX_CLUSTER_WIDTH;
+    /// Four words for each bucket, and for each run of 32 buckets.
+    pub const HISTOGRAM_BYTES: u32 = 16 * (DrawRule::BUCKETS + DrawRule::BUCKETS / 32);
+
+    /// Two exchanges between the blocks of a cluster.
+    pub const EXCHANGES: u32 = DrawParams::REDUCTION_BYTES;
+    /// Two histograms.
+    pub const HISTOGRAMS: u32 = Self::EXCHANGES + 2 * Self::EXCHANGE_BYTES;
+    /// Two lists.
+    pub const LISTS: u32 = Self::HISTOGRAMS + 2 * Self::HISTOGRAM_BYTES;
+    /// Two `u64` for each finalist.
+    pub const FINALISTS: u32 = Self::LISTS + 2 * 8 * Self::PLACES;
+    /// Two targets.
+    pub const TARGETS: u32 = Self::FINALISTS + 16 * Self::MOST_FINALISTS;
+    /// The units of the tokens that are left, two `u64`.
+    pub const TOTAL: u32 = Self::TARGETS + 2 * Self::TARGET_BYTES;
+    /// The random number, a `u64`.
+    pub const RANDOM: u32 = Self::TOTAL + 2 * 8;
+    /// For each block the length of its part of each list, a `u32`.
+    pub const LIST_COUNTS: u32 = Self::RANDOM + 8;
+    /// The number of finalists, a `u32`.
+    pub const FINALIST_COUNT: u32 = Self::LIST_COUNTS + 2 * 4 * MAX_CLUSTER_WIDTH;
+    /// The end.
+    pub const BYTES: u32 = Self::FINALIST_COUNT + 4;
+}
+
+// No GPU from sm_80 on allows a block less.
+const _: () = assert!(SearchMemory::BYTES <= 99 << 10);
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_lightest_weight_with_units_has_one() {
+        use super::DrawRule;
+        let lightest = 1.0 / (1u64 << 63) as f32;
+        for (weight, units) in [(lightest, 1), (lightest.next_down(), 0), (0.0, 0)] {
+            assert_eq!((DrawRule::units_of(weight), DrawRule::has_units(weight)), (units, units > 0));
+        }
+    }
+
     /// The known answers that the authors publish with their library, Random123.
     #[test]
     fn the_generator_is_philox() {

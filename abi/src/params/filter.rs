@@ -88,8 +88,7 @@ impl FilterRule {
     }
 }
 
-/// Parameters of the kernel that filters logits. A block of [`THREADS`](super::DrawParams::THREADS) threads
-/// and [`SHARED_BYTES`](super::DrawParams::SHARED_BYTES) serves a row.
+/// Parameters of the kernels that filter logits. [`SearchMemory`](super::SearchMemory) has their launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FilterParams {

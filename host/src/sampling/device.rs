@@ -1,21 +1,24 @@
-//! Sampling from logits in device memory: a selection into the workspace, and a kernel that draws.
+//! Sampling from logits in device memory: a selection into the workspace and a kernel that draws, or one
+//! kernel that searches whole rows.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::parameter::Place;
 use super::{Candidates, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
 use crate::call::{Call, Form};
-use crate::composite::{Outline, composite};
+use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch};
-use crate::key::KeyType;
+use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch, Search};
+use crate::job::job;
+use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
 use crate::memory::Memory;
-use crate::requirement::Contract;
+use crate::plan::{EnginePlan, GpuPlan, Plan};
+use crate::rows::{Rows, mask_covers};
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSource, TableRows, Vocabulary};
-use cluster_topk_abi::plan::KernelName;
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     /// The selection into parts of the workspace, and the addresses of its logits and tokens.
@@ -25,13 +28,10 @@ impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
         shape: Shape,
         scratch: &mut Scratch,
     ) -> Result<(Call<'i, 'static, K, DeviceMemory>, [u64; 2]), Error> {
-        let all = shape.rows.saturating_mul(shape.selected());
+        let all = shape.rows.saturating_mul(shape.max_k);
         let (logits, tokens) = (scratch.take(all), scratch.take(all));
-        let call = scratch.serve(
-            gpu,
-            self.selection(shape.selected(), logits.view_mut(), tokens.view_mut()),
-            &SPEC,
-        )?;
+        let call =
+            scratch.serve(gpu, self.selection(shape.max_k, logits.view_mut(), tokens.view_mut()), &SPEC)?;
         Ok((call, [logits.address, tokens.address]))
     }
 }
@@ -64,49 +64,135 @@ pub(super) fn vocabulary<'s, K: Logit>(
     })
 }
 
-/// The same rows under a mask. One without a row is not read: the selection or the filter leaves no token
-/// where a map names one.
+/// The same rows under a mask. One without a row is not read: no token is left where a map names one.
 pub(super) const fn masked(vocabulary: Vocabulary, eligible: Eligibility) -> Vocabulary {
     let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
     Vocabulary { mask, mask_rows: eligible.rows, ..vocabulary }
 }
 
-composite!([K: Logit] Sampling<'_, '_, K, DeviceMemory>; ['o, K: Logit] Sampling<'_, 'o, K, DeviceMemory>: 'o);
+/// The plan of a job that searches whole rows, with the bound of `k` and the pitch of its output.
+pub(super) fn plan_of_search<K: Logit>(
+    of_gpu: GpuPlan,
+    [rows, length, max_k, pitch]: [usize; 4],
+    reason: &'static str,
+) -> Plan {
+    Plan {
+        contract: SPEC.contract,
+        direction: Direction::Largest,
+        key_type: K::TYPE,
+        num_segments: rows as u64,
+        max_segment_size: length as u64,
+        max_length_assumed: false,
+        max_k: max_k as u64,
+        output_pitch: pitch as u64,
+        engine: EnginePlan::Gpu(of_gpu),
+        reason: reason.into(),
+    }
+}
 
+/// What a search asks for, although it uses none. Programs allocate the answer, and cudarc refuses 0 bytes.
+const UNUSED_WORKSPACE_BYTES: usize = 1;
+
+job!(
+    ['o, K: Logit, R, A, D, B] Sampling<'_, 'o, K, DeviceMemory>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>,
+    workspace_bytes, prepare, capture
+);
+
+#[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
+    const SORTED: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
     const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");
 
-    const fn kernel(shape: Shape) -> KernelName {
-        match shape.is_sorted {
-            true => kernel_for!(K::TYPE.width(), "draw", "_sorted"),
-            false => kernel_for!(K::TYPE.width(), "draw", "_unsorted"),
+    /// [`Job::plan`](crate::Job::plan).
+    pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
+        let (gpu, shape) = (&env.engine, self.checked()?);
+        let Some(search) = self.search(gpu, shape)? else { return self.outline(gpu, shape)?.plan(gpu) };
+        let mut of_gpu = search.describe(gpu);
+        of_gpu.further_kernels.extend(self.log_softmax().map(|kernel| kernel.entry));
+        of_gpu.workspace_bytes = UNUSED_WORKSPACE_BYTES as u64;
+        let reason = "tokens are drawn where their buffers are";
+        Ok(plan_of_search::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
+    }
+
+    /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): the sorted candidates, and what their selection
+    /// needs. A call that sorts nothing runs without a workspace, and answers 1.
+    pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
+        let (gpu, shape) = (&env.engine, self.checked()?);
+        match self.search(gpu, shape)? {
+            Some(_) => Ok(UNUSED_WORKSPACE_BYTES),
+            None => Ok(self.outline(gpu, shape)?.workspace_bytes),
         }
     }
 
-    fn outline(&self, gpu: &Gpu, _: Contract) -> Result<Outline<'i, K>, Error> {
-        let (shape, mut scratch) = (self.checked()?, Scratch::NONE);
-        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
+    /// [`Job::prepare`](crate::Job::prepare).
+    pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+        let (gpu, shape) = (&env.engine, self.checked()?);
+        let Some(search) = self.search(gpu, shape)? else { return self.outline(gpu, shape)?.prepare(gpu) };
+        search.prepare(gpu)?;
+        self.log_softmax().map_or(Ok(()), |kernel| gpu.prepare_kernel(kernel))
+    }
+
+    /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It returns the same errors as
+    /// a job in host memory, as far as the host can detect them, and then writes no output.
+    pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+        // SAFETY: nothing is captured.
+        unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
+    }
+
+    /// [`Job::capture`](crate::Job::capture).
+    ///
+    /// # Safety
+    ///
+    /// That of [`Request::capture`](crate::Request::capture).
+    pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+        // SAFETY: the caller's promise.
+        unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }
+    }
+
+    fn log_softmax(&self) -> Option<KernelName> {
+        self.wants_log_softmax().then_some(Self::LOG_SOFTMAX)
+    }
+
+    /// The search of whole rows, unless the candidates are sorted. It checks what their selection would.
+    fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
+        if shape.is_sorted {
+            return Ok(None);
+        }
+        let dimensions = Rows::Apart(self.candidates.logits).dimensions()?;
+        mask_covers(self.candidates.mask, dimensions)?;
+        let width = K::TYPE.width();
         let kernels =
-            [Some(Self::kernel(shape)), self.wants_log_softmax().then_some(Self::LOG_SOFTMAX), None];
+            [kernel_for!(width, "draw", "_unsorted"), kernel_for!(width, "draw_cluster", "_unsorted")];
+        Ok(Some(gpu.search(kernels, dimensions)))
+    }
+
+    /// The parts of a call that sorts its candidates.
+    fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
+        let mut scratch = Scratch::NONE;
+        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
+        let kernels = [Some(Self::SORTED), self.log_softmax(), None];
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
+    unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: Lifetimes) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         if rows == 0 {
             return gpu.check_capture(lifetimes);
         }
         let (whole_rows, wants_log_softmax) = (self.candidates.logits.lower(), self.wants_log_softmax());
-        let mut launch = gpu.beside(Self::kernel(shape), lifetimes)?;
+        let search = self.search(gpu, shape)?;
+        let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
         if wants_log_softmax {
             // A kernel that cannot be loaded must fail the call before anything is written.
             gpu.prepare_kernel(Self::LOG_SOFTMAX)?;
         }
         let mut scratch = launch.scratch(&mut self.workspace)?;
-        let (selection, [logits, candidates]) = self.candidates.planned(gpu, shape, &mut scratch)?;
+        let selection =
+            shape.is_sorted.then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
+        let [logits, candidates] = selection.as_ref().map_or([0; 2], |&(_, addresses)| addresses);
         let [survivors, probabilities] = match &mut self.survivors {
             Some(Survivors { tokens, probabilities }) => [
                 launch.write(BufferName::Survivors, tokens, rows * max_k)?.address,
@@ -134,21 +220,23 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             min_p,
             top_p,
             max_k: max_k as u32,
-            pitch: shape.selected() as u32,
+            pitch: max_k as u32,
             threads: (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS),
             is_bf16: (K::TYPE == KeyType::BF16).into(),
         };
         launch.begin(&scratch)?;
-        // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
-        unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
-        let shared = if shape.is_sorted { DrawParams::REDUCTION_BYTES } else { DrawParams::SHARED_BYTES };
-        // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found all
-        // buffers long enough.
-        unsafe { launch.launch(rows as u32, [params.threads, shared], &params) }?;
+        if let Some((selection, _)) = selection {
+            // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
+            unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
+        }
+        let of_sorted = LaunchShape::of(rows as u32, params.threads, DrawParams::REDUCTION_BYTES);
+        // SAFETY: the launch that a search asks for, or a block for each row behind the selection of its
+        // candidates. `checked` has found all buffers long enough, and `search` or the selection the mask.
+        unsafe { launch.launch_as(search.map_or(of_sorted, |search| search.shape), &params) }?;
         if wants_log_softmax {
             launch.turn_to(Self::LOG_SOFTMAX)?;
             let params = DrawParams { threads: DrawParams::THREADS, ..params };
-            // SAFETY: as above, behind the draw.
+            // SAFETY: as above, with a block for each row behind the draw.
             unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?;
         }
         Ok(())

@@ -35,7 +35,7 @@
 //!
 //! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
 //! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. The GPU
-//! engine always needs a [`workspace`](Sampling::workspace).
+//! engine needs a [`workspace`](Sampling::workspace) to sort, and ignores it otherwise.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -60,7 +60,6 @@ use crate::rows::dimensions;
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
 use crate::validate::long_enough;
-use cluster_topk_abi::params::DrawRule;
 use rule::Rule;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
@@ -69,8 +68,6 @@ const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride:
 
 /// The most candidates that are sorted without need. One block sorts so many.
 const MOST_SORTED: usize = 4096;
-// With more, the kernel has a thread for each bucket.
-const _: () = assert!(MOST_SORTED >= DrawRule::BUCKETS as usize);
 
 /// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or
 /// [deferred](IntoParameter).
@@ -163,8 +160,9 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 /// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
 ///
 /// The requirement, target architectures and backend of the environment are ignored. The plan is that of the
-/// selection of the candidates, or of the best one where they are not sorted. To get other tokens from each
-/// launch of a CUDA graph, keep the positions in a buffer, and advance them.
+/// selection of the candidates. Where they are not sorted, it is that of the search on a GPU, and of the
+/// selection of the best one in host memory. To get other tokens from each launch of a CUDA graph, keep the
+/// positions in a buffer, and advance them.
 ///
 /// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a
 /// negative or NaN temperature counts as 0, a NaN for min-p or top-p removes nothing, a min-p above 1 leaves
@@ -187,7 +185,8 @@ struct Shape {
     rows: usize,
     length: usize,
     max_k: usize,
-    /// Whether the candidates are selected. Otherwise only the best of each row is.
+    /// Whether the candidates are selected. Otherwise the row is searched, in host memory behind a selection
+    /// of its best token.
     is_sorted: bool,
 }
 

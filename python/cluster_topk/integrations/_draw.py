@@ -20,12 +20,13 @@ def prepare_draw(like: Any) -> None:
         framework = looked_up("like", like)
         logits = framework.allocate(like, (1, 2**13), "float32", 0)
         shapes = [(rows, length) for rows in steps(2**13) for length in steps(2**19) if length > 30_000]
-        # `sample` begins with this selection: of the candidates, or without a bound of the best token.
+        # Without a bound one kernel serves all shapes. With one, `sample` begins with this selection.
+        sample(logits, None, seed=0, position=0)
         options: Any = {"nans": "last"}
-        for k in (*_BOUNDS, None):
+        for k in _BOUNDS:
             sample(logits, k, seed=0, position=0)
-            wanted = True, framework.allocate(like, (1, k or 1), "int32", None), False, False, False, False, False
-            _native.prepare_select(framework, (logits, k or 1, -1, True, True, options), wanted, shapes)
+            wanted = True, framework.allocate(like, (1, k), "int32", None), False, False, False, False, False
+            _native.prepare_select(framework, (logits, k, -1, True, True, options), wanted, shapes)
 
     compile_once(("the draw",), like, prepare)
 

@@ -33,6 +33,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("hostile::keys_change_in_each_family", &[(CHANGING, "1")], || {
         select::<f32>(Device::get().unwrap().runner.gpu(), 0..1);
     });
+    tests.add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
+        jobs::reach_every_step(Device::get().unwrap().runner.gpu());
+    });
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
@@ -65,6 +68,9 @@ fn barriers(file: &str) {
         if is_chosen(call.entry) && MUTATIONS.split_whitespace().any(|word| word == call.entry) {
             (0..12).for_each(|seed| _ = run_case(&call.gpu, &call.case::<f32>(seed)));
         }
+    }
+    if MUTATIONS.lines().any(|line| line.starts_with("draw") && is_chosen(line)) {
+        jobs::reach_every_step(gpu);
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
     sparse::of_two_tiles(gpu);

@@ -44,7 +44,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
 /// spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The
 /// kernels with options spill where they rewrite keys, too. The serving kernels spill a few words on sm_120,
-/// and their ascending clusters two on sm_90. Look again before raising a limit.
+/// and their ascending clusters two on sm_90. The searches of the draw and the filter spill a few words, and
+/// only on sm_120 within a pass over the row. Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -78,6 +79,10 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("serving_ascending_32", "sm_120", 24),
     ("serving_cluster_", "sm_120", 64),
     ("serving_cluster_ascending_", "sm_90", 12),
+    ("draw_16_unsorted", "sm_", 64),
+    ("draw_32_unsorted", "sm_", 64),
+    ("draw_cluster_", "sm_", 48),
+    ("draw_cluster_", "sm_120", 128),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),

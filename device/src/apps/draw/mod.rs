@@ -1,13 +1,15 @@
-//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block
-//! serves a row. [`filter`] stops before the draw, and needs no selection.
+//! Draws a token for each row: [`sorted`] behind a selection of its candidates, with a block of
+//! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw.
+//! The latter two may share a row among the blocks of a cluster.
 //!
-//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and
-//! [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Each thread reads the row's parameters
-//! for itself, so nobody may write them meanwhile.
+//! Every kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Each thread reads the
+//! row's parameters for itself, so nobody may write them meanwhile.
 
 pub mod filter;
+mod group;
 mod search;
 pub mod sorted;
+mod tile;
 pub mod unsorted;
 pub mod vocabulary;
 
@@ -16,8 +18,6 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block, opaque};
-use crate::primitives::segment::read;
-use crate::primitives::warp_reduce;
 use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
 use core::array::from_fn;
@@ -25,56 +25,20 @@ use core::array::from_fn;
 /// The bits of the token −1.
 const NO_TOKEN: u32 = u32::MAX;
 
-/// This block's row.
-struct Row<'p, K> {
-    params: &'p DrawParams,
-    number: u64,
-    /// The logits of its candidates.
-    logits: Global<K>,
-    rule: DrawRule,
-    /// How many candidates count.
-    k: u32,
-    random: u64,
-}
+/// The threads of a block that reads a whole row.
+const THREADS: u32 = DrawParams::THREADS;
 
-impl<'p, K: Scalar> Row<'p, K> {
-    /// # Safety
-    ///
-    /// `params` describes live device memory.
-    #[inline(always)]
-    unsafe fn of(params: &'p DrawParams) -> Self {
-        let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
-        let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
-        let (seed, position, k) = (own(&params.seed), own(&params.position), read(&params.k, number));
-        let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
-        let rule = rule_of(best, [&params.temperature, &params.min_p, &params.top_p]);
-        Self {
-            params,
-            number,
-            logits,
-            rule,
-            k: rule.candidates(k, params.max_k),
-            random: DrawRule::random(seed, position),
-        }
-    }
-
-    /// The row's part of a buffer with a word for each candidate. One thread writes each.
-    #[inline(always)]
-    fn words(&self, address: u64) -> Global<u32> {
-        let pitch = u64::from(self.params.pitch);
-        // SAFETY: the promise made with the row.
-        unsafe { Global::new(address + self.number * pitch * 4, pitch) }
-    }
-
-    /// Writes the drawn token. One thread.
-    #[inline(always)]
-    fn write(&self, (token, log_probability): (u32, f32)) {
-        // SAFETY: the promise made with the row.
-        let of_row = |address: u64| unsafe { Global::<u32>::new(address + self.number * 4, 1) };
-        of_row(self.params.tokens).store(0, token);
-        if self.params.log_probabilities != 0 {
-            of_row(self.params.log_probabilities).store(0, log_probability.to_bits());
-        }
+/// Writes the token that this block's row has drawn. One thread.
+///
+/// # Safety
+///
+/// `params` describes live device memory.
+#[inline(always)]
+unsafe fn write(params: &DrawParams, (token, log_probability): (u32, f32)) {
+    let of_row = |address: u64| Global::<u32>::new(address + u64::from(group::row()) * 4, 1);
+    of_row(params.tokens).store(0, token);
+    if params.log_probabilities != 0 {
+        of_row(params.log_probabilities).store(0, log_probability.to_bits());
     }
 }
 
@@ -85,7 +49,7 @@ impl<'p, K: Scalar> Row<'p, K> {
 /// It describes live device memory, and is of this size.
 #[inline(always)]
 unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
-    let address = of.address + u64::from(thread::block_index()) * of.step;
+    let address = of.address + u64::from(group::row()) * of.step;
     if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
 }
 
@@ -98,6 +62,33 @@ unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
 unsafe fn rule_of(best: f32, floats: [&RowParameter; 3]) -> DrawRule {
     let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
     DrawRule { best, temperature, min_p, top_p }
+}
+
+/// An array in shared memory. The compiler does not compute its addresses ahead of a loop, where each would
+/// take a register.
+///
+/// # Safety
+///
+/// That of [`Shared::carve`].
+#[inline(always)]
+unsafe fn carve<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
+    Shared::carve(opaque(offset), len)
+}
+
+/// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take
+/// registers.
+#[inline(always)]
+fn anew(DrawRule { best, temperature, min_p, top_p }: DrawRule) -> DrawRule {
+    let [best, temperature, min_p, top_p] =
+        [best, temperature, min_p, top_p].map(|number| f32::from_bits(opaque(number.to_bits())));
+    DrawRule { best, temperature, min_p, top_p }
+}
+
+/// The same condition, for a branch that only some threads reach. The compiler would otherwise carry what it
+/// learns there into code behind it, and no longer see that all threads take the same way.
+#[inline(always)]
+fn apart(condition: bool) -> bool {
+    opaque(condition.into()) != 0
 }
 
 /// The thread's index. The compiler does not compute what follows from it ahead of the passes over a row,
@@ -121,7 +112,7 @@ fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
 /// barrier has followed the last call with that number.
 #[inline(always)]
 unsafe fn of_warps<const N: usize>(threads: u32, number: u32, values: [u64; N], neutral: u64) -> [u64; N] {
-    let (all, index) = (Shared::<u64>::carve(24 * WARP * number, 3 * WARP), own_index());
+    let (all, index) = (carve::<u64>(24 * WARP * number, 3 * WARP), own_index());
     let lane = index % WARP;
     if lane == WARP - 1 {
         (0..N).for_each(|nth| all.store(nth as u32 * WARP + index / WARP, values[nth]));
@@ -157,14 +148,4 @@ unsafe fn prefix_sums<const N: usize>(threads: u32, number: u32, values: [u64; N
         all[nth] = warp::shuffle(ALL, through[nth], WARP - 1);
     }
     [before, all]
-}
-
-/// The least of all threads' values.
-///
-/// # Safety
-///
-/// As for [`of_warps`].
-#[inline(always)]
-unsafe fn least(threads: u32, number: u32, value: u64) -> u64 {
-    warp_reduce(of_warps(threads, number, [warp_reduce(value, u64::min)], u64::MAX)[0], u64::min)
 }

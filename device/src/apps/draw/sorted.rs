@@ -5,11 +5,55 @@
 //! 2. A prefix sum of their weights tells where top-p ends them.
 //! 3. One unit of the survivors' weights is drawn. The thread that has it writes the token.
 
-use super::{NO_TOKEN, Row, of_warps, prefix_sums};
+use super::{NO_TOKEN, logit, of_warps, own, prefix_sums, rule_of, write};
+use crate::arch::global::Global;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, thread};
+use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{DrawParams, Mass};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Mass};
+
+/// This block's row.
+struct Row<'p, K> {
+    params: &'p DrawParams,
+    number: u64,
+    /// The logits of its candidates.
+    logits: Global<K>,
+    rule: DrawRule,
+    /// How many candidates count.
+    k: u32,
+    random: u64,
+}
+
+impl<'p, K: Scalar> Row<'p, K> {
+    /// # Safety
+    ///
+    /// `params` describes live device memory.
+    #[inline(always)]
+    unsafe fn of(params: &'p DrawParams) -> Self {
+        let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
+        let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
+        let (seed, position, k) = (own(&params.seed), own(&params.position), read(&params.k, number));
+        let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
+        let rule = rule_of(best, [&params.temperature, &params.min_p, &params.top_p]);
+        Self {
+            params,
+            number,
+            logits,
+            rule,
+            k: rule.candidates(k, params.max_k),
+            random: DrawRule::random(seed, position),
+        }
+    }
+
+    /// The row's part of a buffer with a word for each candidate. One thread writes each.
+    #[inline(always)]
+    fn words(&self, address: u64) -> Global<u32> {
+        let pitch = u64::from(self.params.pitch);
+        // SAFETY: the promise made with the row.
+        unsafe { Global::new(address + self.number * pitch * 4, pitch) }
+    }
+}
 
 /// # Safety
 ///
@@ -58,10 +102,10 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
             }
             rank += 1;
         }
-        row.write((candidates.load(rank.into()), rule.log_probability(logit(rank), total)));
+        write(params, (candidates.load(rank.into()), rule.log_probability(logit(rank), total)));
     }
     if !total.exceeds(Mass::default()) && thread::index() == 0 {
-        row.write((NO_TOKEN, f32::NEG_INFINITY));
+        write(params, (NO_TOKEN, f32::NEG_INFINITY));
     }
     if params.survivors != 0 {
         for rank in first..surviving {

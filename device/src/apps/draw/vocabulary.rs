@@ -1,19 +1,19 @@
-//! Passes over all logits of a row, by [`DrawParams::THREADS`] threads.
+//! Passes over all logits of a row, by the blocks that share it.
+//!
+//! Their warps take turns, so all blocks get their share of every part of the vocabulary.
 
-use super::{least, logit, own_index, prefix_sums};
+use super::tile::{Marks, TILE, Tile, for_marked, largest, marks_of};
+use super::{THREADS, group, logit, own_index, prefix_sums};
 use crate::arch::global::Global;
-use crate::arch::{Scalar, thread};
+use crate::arch::thread::{self, WARP};
+use crate::arch::{Scalar, opaque};
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
 use cluster_topk_abi::logits::{descending, number_of, widened};
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Vocabulary};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, ScalarForm, Vocabulary};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
-
-pub(super) const THREADS: u32 = DrawParams::THREADS;
-/// The loads that a thread has in flight: a *tile* of its logits.
-const TILE: u32 = 8;
 
 /// A bit for each of a thread's tiles; beyond 32 tiles they share the bits.
 pub(super) type Tiles = u32;
@@ -23,7 +23,8 @@ pub(super) struct Logits<'p, K> {
     all: &'p Vocabulary,
     is_bf16: bool,
     elements: Global<K>,
-    length: u32,
+    /// The logits that are there to be read.
+    readable: u32,
     mask: Option<Global<u32>>,
 }
 
@@ -33,137 +34,200 @@ impl<'p, K: Scalar> Logits<'p, K> {
     /// `all` describes live device memory.
     #[inline(always)]
     pub(super) unsafe fn of(all: &'p Vocabulary, is_bf16: u32) -> Self {
-        let row = u64::from(thread::block_index());
-        // A start in device memory may be any number.
-        let first = (read(&all.starts, row).max(0) as u64).saturating_mul(all.stride);
-        let first = first.saturating_add(row.saturating_mul(all.pitch)).min(all.elements);
-        let length = keys_from(all.elements, first, all.stride).min(all.length) as u32;
-        let elements = Global::new(all.logits, all.elements).slice(first, all.elements - first);
+        let row = u64::from(group::row());
         let (word, has_none) = table_row(&all.mask_rows, row);
+        // As in a selection, a row map that names a row of a mask without any leaves no token.
+        let length = if has_none || all.mask_rows.count > 0 { all.length } else { 0 };
+        let (first, readable) = if all.starts.form == ScalarForm::Immediate {
+            // The host has checked such rows.
+            ((row * all.pitch).min(all.elements), length as u32)
+        } else {
+            // A start in device memory may be any number.
+            let first = (read(&all.starts, row).max(0) as u64).saturating_mul(all.stride);
+            let first = first.saturating_add(row.saturating_mul(all.pitch)).min(all.elements);
+            (first, keys_from(all.elements, first, all.stride).min(length) as u32)
+        };
+        let elements = Global::new(all.logits, all.elements).slice(first, all.elements - first);
         let mask = (all.mask != 0 && !has_none)
-            .then(|| Global::new(all.mask + 4 * word, length.div_ceil(32).into()));
-        Self { all, is_bf16: is_bf16 != 0, elements, length, mask }
+            .then(|| Global::new(all.mask + 4 * word, readable.div_ceil(32).into()));
+        Self { all, is_bf16: is_bf16 != 0, elements, readable, mask }
     }
 
-    /// The same without a mask, and without the code for one.
-    ///
-    /// # Safety
-    ///
-    /// As for [`of`](Self::of).
+    /// The tokens of a row.
     #[inline(always)]
-    pub(super) unsafe fn unmasked(all: &'p Vocabulary, is_bf16: u32) -> Self {
-        Self { mask: None, ..Self::of(all, is_bf16) }
+    pub(super) fn length(&self) -> u32 {
+        self.all.length as u32
     }
 
-    /// Calls `each` with the logit and the token of each in this thread's `tiles`: with a NaN for those that
-    /// the mask excludes or that lie behind the row. Returns the tiles in which it has answered `true`,
-    /// so that the next pass can skip the others.
+    /// Calls `each` with each of this thread's tiles. They have NaNs for the logits that the mask excludes or
+    /// that lie behind the row.
     #[inline(always)]
-    pub(super) fn visit(&self, mut tiles: Tiles, mut each: impl FnMut(f32, u32) -> bool) -> Tiles {
+    pub(super) fn visit_all(&self, mut each: impl FnMut(Tile)) {
+        for first in strided(first_token(), self.readable, tile_step()) {
+            each(self.widened(self.tile(first)));
+        }
+    }
+
+    /// Calls `each` with each logit of this thread's `tiles` that `is_marked`, and its token. Returns the
+    /// tiles in which it has answered `true`, so that the next pass can skip the others.
+    #[inline(always)]
+    pub(super) fn visit(
+        &self,
+        tiles: Tiles,
+        is_marked: impl Fn(f32) -> bool,
+        mut each: impl FnMut(f32, u32) -> bool,
+    ) -> Tiles {
         let mut wanted = 0;
-        while tiles != 0 {
-            let tile = tiles.trailing_zeros();
-            tiles &= tiles - 1;
-            for first in
-                strided(tile * TILE * THREADS + own_index(), self.length, Tiles::BITS * TILE * THREADS)
-            {
-                for (item, &logit) in (0..).zip(&self.widened(self.tile(first))) {
-                    if each(logit, first + item * THREADS) {
-                        wanted |= 1 << tile;
-                    }
-                }
+        let mut bit: Tiles = 1;
+        for first in strided(first_token(), if tiles == 0 { 0 } else { self.readable }, tile_step()) {
+            if tiles & bit != 0 {
+                let tile = self.widened(self.tile(first));
+                for_marked(tile, marks_of(tile, |logit| is_marked(logit).into()), |logit, item| {
+                    wanted |= if each(logit, first + item * WARP) { bit } else { 0 };
+                });
             }
-            // Short rows have few tiles.
-            if (tile + 1) * TILE * THREADS >= self.length {
-                break;
-            }
+            bit = bit.rotate_left(1);
         }
         wanted
     }
 
-    /// The largest of this thread's logits that is no NaN, or −∞.
+    /// Calls `each` with the logits of this thread's `tiles` that have `marks`, and their tokens, until soon
+    /// after it has answered `false`. The next tile loads meanwhile, which takes registers that other
+    /// passes lack.
     #[inline(always)]
-    pub(super) fn own_best(&self) -> f32 {
-        let mut best = f32::NEG_INFINITY;
-        self.visit(Tiles::MAX, |logit, _| {
-            best = if logit > best { logit } else { best };
-            true
-        });
-        best
+    pub(super) fn stream(
+        &self,
+        mut tiles: Tiles,
+        marks: impl Fn(Tile) -> Marks,
+        mut each: impl FnMut(f32, u32) -> bool,
+    ) {
+        let step = tile_step();
+        let mut loaded = None;
+        for next in strided(first_token(), self.readable + step, step) {
+            let before = loaded;
+            loaded = (next < self.readable && tiles & 1 != 0).then(|| self.tile(next));
+            tiles = tiles.rotate_right(1);
+            if let Some(bits) = before {
+                let tile = self.widened(bits);
+                for_marked(tile, marks(tile), |logit, item| {
+                    tiles = if each(logit, next - step + item * WARP) { tiles } else { 0 };
+                });
+            }
+        }
+    }
+
+    /// The [`largest`] of this thread's logits, and of the row's.
+    ///
+    /// # Safety
+    ///
+    /// The whole group calls it together, before any other exchange.
+    #[allow(clippy::disallowed_methods, reason = "none of these is a NaN")]
+    #[inline(always)]
+    pub(super) unsafe fn bests(&self) -> (f32, f32) {
+        // A block must have started before another writes to it.
+        group::arrive_relaxed();
+        let mut own = f32::NEG_INFINITY;
+        // This pass waits for memory, so it has two tiles in flight.
+        for first in strided(first_token(), self.readable, 2 * tile_step()) {
+            let (one, second) = (self.tile(first), first + tile_step());
+            let other =
+                if second < self.readable { self.tile(second) } else { [Self::absent(); TILE as usize] };
+            own = own.max(largest(self.widened(one))).max(largest(self.widened(other)));
+        }
+        group::wait();
+        (own, number_of(group::least(0, descending(own))))
     }
 
     /// Writes this thread's logits to `out`, with `otherwise` for those that it is not to `keep`. No other
     /// thread has read them.
     #[inline(always)]
     pub(super) fn copy(&self, out: Global<K>, otherwise: K, keep: impl Fn(f32, u32) -> bool) {
-        let length = self.all.length as u32;
-        for first in strided(own_index(), length, TILE * THREADS) {
+        for first in strided(first_token(), self.length(), tile_step()) {
             let bits = self.tile(first);
             for (item, (&bits, &logit)) in (0..).zip(bits.iter().zip(&self.widened(bits))) {
-                let token = first + item * THREADS;
-                if token < length {
-                    out.store(token.into(), if keep(logit, token) { bits } else { otherwise });
+                let token = first + item * WARP;
+                let kept = if keep(logit, token) { bits } else { otherwise };
+                if token < self.length() {
+                    out.store(u64::from(first) + u64::from(item * WARP), kept);
                 }
             }
         }
     }
 
+    /// In each type of logits these are the bits of a NaN.
+    #[inline(always)]
+    fn absent() -> K {
+        K::truncate(u64::MAX)
+    }
+
     /// The bits of the tile that begins with the token `first`.
     #[inline(always)]
-    fn tile(&self, first: u32) -> [K; TILE as usize] {
-        let (token, stride) = (|item: usize| first + item as u32 * THREADS, self.all.stride);
-        // In each type of logits these are the bits of a NaN.
-        let absent = K::truncate(u64::MAX);
-        let mut bits: [K; TILE as usize] = if stride == 1 && first + (TILE - 1) * THREADS < self.length {
-            from_fn(|item| self.elements.load_once(u64::from(first) + item as u64 * u64::from(THREADS)))
+    fn tile(&self, first: u32) -> Tile<K> {
+        let (stride, absent) = (self.all.stride, Self::absent());
+        let left = self.readable.saturating_sub(first);
+        // The mask comes first: beside the logits its words would have no registers.
+        let allowed = self.mask.map(|mask| {
+            let word = |item: usize| {
+                mask.load_once_below(u64::from(first / 32) + item as u64, item as u32 * WARP, left, 0)
+            };
+            marks_of(from_fn(word), |word| word >> (first % 32) & 1)
+        });
+        let bits: Tile<K> = if stride == 1 && (TILE - 1) * WARP < left {
+            from_fn(|item| self.elements.load_once(u64::from(first) + item as u64 * u64::from(WARP)))
         } else {
-            let at = |item| u64::from(token(item)).wrapping_mul(stride);
-            from_fn(|item| self.elements.load_once_below(at(item), token(item), self.length, absent))
+            // Nothing is computed ahead, and each index follows from the one before it: that takes few
+            // registers.
+            let stride = u64::from(opaque((stride >> 32) as u32)) << 32 | u64::from(opaque(stride as u32));
+            let mut at = u64::from(first).wrapping_mul(stride);
+            from_fn(|item| {
+                let bits = self.elements.load_once_below(at, item as u32 * WARP, left, absent);
+                at = at.wrapping_add(stride.wrapping_mul(WARP.into()));
+                bits
+            })
         };
-        if let Some(mask) = self.mask {
-            bits = from_fn(|item| {
-                let word = mask.load_once_below((token(item) / 32).into(), token(item), self.length, 0);
-                if word >> (first % 32) & 1 == 0 { absent } else { bits[item] }
-            });
-        }
-        bits
+        let Some(allowed) = allowed else { return bits };
+        // The compiler must not do this for all rows to save the branch.
+        let allowed = opaque(allowed);
+        from_fn(|item| if allowed >> item & 1 == 0 { absent } else { bits[item] })
     }
 
     #[inline(always)]
-    fn widened(&self, bits: [K; TILE as usize]) -> [f32; TILE as usize] {
+    fn widened(&self, bits: Tile<K>) -> Tile {
         let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
         if self.is_bf16 { widen(true) } else { widen(false) }
     }
 }
 
-/// The largest of all threads' logits, none of which is a NaN.
-///
-/// # Safety
-///
-/// The whole block calls it together, before any other reduction.
+/// The first token of this thread's first tile.
 #[inline(always)]
-pub(super) unsafe fn best_of_all(own: f32) -> f32 {
-    number_of(least(THREADS, 0, descending(own).into()) as u32)
+fn first_token() -> u32 {
+    let (warp, lane) = (own_index() / WARP, own_index() % WARP);
+    (warp * group::width() + group::rank()) * TILE * WARP + lane
+}
+
+/// The tokens from a tile of a thread to its next.
+#[inline(always)]
+fn tile_step() -> u32 {
+    group::width() * THREADS * TILE
 }
 
 /// Replaces the log-probability of each drawn token by that under the softmax of the row as it is.
 ///
 /// # Safety
 ///
-/// Launched as [the module](super) says, behind a draw that has written log-probabilities; `params` describes
-/// live device memory.
+/// Launched with a block of [`DrawParams::THREADS`] for each row, behind a draw that has written
+/// log-probabilities; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
-    let logits = Logits::<K>::unmasked(&params.vocabulary, params.is_bf16);
-    let (rule, mut units) = (DrawRule::plain(best_of_all(logits.own_best())), Mass::default());
-    logits.visit(Tiles::MAX, |logit, _| {
-        units = units.and(Mass::of(rule.units(logit)));
-        true
+    let logits = Logits::<K> { mask: None, ..Logits::of(&params.vocabulary, params.is_bf16) };
+    let (rule, mut units) = (DrawRule::plain(logits.bests().1), Mass::default());
+    logits.visit_all(|tile| {
+        units = tile.iter().fold(units, |units, &logit| units.and(Mass::of(rule.units(logit))));
     });
     let total = Mass(prefix_sums(THREADS, 1, units.0)[1]);
     let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(thread::block_index()), 1);
     let token = of_row(params.tokens).load(0);
-    if thread::index() == 0 && token < logits.length {
+    if thread::index() == 0 && token < logits.readable {
         let logit = logit(params, logits.elements.load(u64::from(token) * params.vocabulary.stride));
         of_row(params.log_probabilities).store(0, rule.log_probability(logit, total).to_bits());
     }

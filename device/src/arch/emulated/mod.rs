@@ -14,6 +14,7 @@ pub(super) mod clock;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod fence;
+pub mod float;
 pub mod global;
 #[cfg(feature = "cluster")]
 pub mod grid;

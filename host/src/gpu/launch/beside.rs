@@ -237,7 +237,16 @@ impl<'s> Beside<'s> {
         [threads, shared_bytes]: [u32; 2],
         params: &P,
     ) -> Result<(), Error> {
-        let shape = LaunchShape { blocks, threads, shared_bytes, cluster_width: 1 };
+        // SAFETY: the caller's promise.
+        unsafe { self.launch_as(LaunchShape::of(blocks, threads, shared_bytes), params) }
+    }
+
+    /// [`launch`](Self::launch) in any shape.
+    ///
+    /// # Safety
+    ///
+    /// As for `launch`.
+    pub(crate) unsafe fn launch_as<P: Copy>(&self, shape: LaunchShape, params: &P) -> Result<(), Error> {
         // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams`
         // keeps their order and lifetimes.
         unsafe { self.function.launch(self.gpu.stream.cu_stream(), (shape, false), params) }

@@ -13,5 +13,6 @@ pub(super) mod params;
 pub(super) mod planned;
 mod route;
 mod run;
+pub(super) mod search;
 pub(super) mod shard_candidates;
 mod steps;

@@ -19,7 +19,7 @@ use crate::validate::{long_enough, pitched_rows};
 ///
 /// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the
 /// temperature counts for min-p and top-p only. NaNs become −∞. No vocabulary is sorted. A GPU takes one
-/// launch, of a block for each row, one more for a mask, and no workspace.
+/// launch, and no workspace.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -93,8 +93,7 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
-    /// Lets only the tokens whose bit is set survive. It applies before all filters, on a GPU by a further
-    /// launch.
+    /// Lets only the tokens whose bit is set survive. It applies before all filters.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*, sampling::filter_logits};

@@ -5,11 +5,13 @@ mod filtering;
 mod merging;
 mod routing;
 mod sampling;
+mod whole_rows;
 
 pub(crate) use filtering::filter;
 pub(crate) use merging::merge_parts;
 pub(crate) use routing::route;
 pub(crate) use sampling::draw;
+pub(crate) use whole_rows::reach_every_step;
 
 use crate::harness::Tests;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
@@ -20,6 +22,7 @@ use cluster_topk::{Error, Gpu, Job, gpu::DeviceMemory};
 pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
     filtering::add(tests);
+    whole_rows::add(tests);
     routing::add(tests);
     merging::add(tests);
     tests.add("small::jobs", |device| {

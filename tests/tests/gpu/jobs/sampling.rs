@@ -132,7 +132,7 @@ fn draws_from_scattered_rows(gpu: &Gpu) {
     assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
 }
 
-fn drawn<K: Logit + DeviceRepr + Default>(
+pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,

@@ -1,0 +1,60 @@
+//! The buckets of a row's histogram: intervals of logits of one length, from the best logit down. They decide
+//! how long a search takes, and not what it finds.
+
+use super::histogram::TAIL;
+use super::span::Span;
+use crate::apps::draw::tile::{Marks, Tile, marks_of};
+use crate::arch::float::multiply_add;
+use crate::arch::opaque;
+use cluster_topk_abi::params::DrawRule;
+
+/// A sum with it has an integer in its low bits.
+const ROUNDS: f32 = (1 << 23) as f32;
+
+#[derive(Clone, Copy)]
+pub(super) struct Buckets {
+    best: f32,
+    per_unit: f32,
+}
+
+impl Buckets {
+    /// They reach down to weights of e^−22, since lighter tokens are seldom drawn. A top-k often ends among
+    /// these if the model is sure of one token, so then they reach at least 64 below the best logit.
+    #[inline(always)]
+    pub(super) fn of(DrawRule { best, temperature, .. }: DrawRule, has_top_k: bool) -> Self {
+        let reach = 22.0 * temperature;
+        Self { best, per_unit: TAIL as f32 / if has_top_k && reach < 64.0 { 64.0 } else { reach } }
+    }
+
+    /// The bucket plus [`ROUNDS`].
+    #[inline(always)]
+    fn raised(self, logit: f32) -> f32 {
+        multiply_add(self.best - logit, self.per_unit, ROUNDS)
+    }
+
+    /// The bucket, or `last` if that is less. NaNs give `last`; if the best logit does, so do all others.
+    #[inline(always)]
+    pub(super) fn up_to(self, logit: f32, last: u32) -> u32 {
+        self.raised(logit).to_bits().wrapping_sub(ROUNDS.to_bits()).min(last)
+    }
+
+    /// About the places of a bucket.
+    #[inline(always)]
+    pub(super) fn span(self, bucket: u32) -> Span {
+        let length = 1.0 / f32::from_bits(opaque(self.per_unit.to_bits()));
+        let largest = self.best - (bucket as f32 - 0.5) * length;
+        Span::of_logits(largest, largest - length)
+    }
+
+    /// The logits of a tile that lie in one of two buckets before the [`TAIL`]. It computes with floats,
+    /// since a GPU compares at half their rate.
+    #[inline(always)]
+    pub(super) fn marks(self, tile: Tile, buckets: [u32; 2]) -> Marks {
+        marks_of(tile, |logit| {
+            let [one, other] =
+                buckets.map(|bucket| self.raised(logit) - f32::from_bits(ROUNDS.to_bits() + bucket));
+            // The square of an integer is below 1 only for 0. The NaN that a GPU computes has no sign.
+            multiply_add(one * other, one * other, -1.0).to_bits() >> 31
+        })
+    }
+}

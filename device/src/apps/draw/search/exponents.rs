@@ -1,0 +1,67 @@
+//! [`DrawRule::exponent`] without a division for each logit, and with the same weights.
+
+use crate::arch::float::multiply_add;
+use cluster_topk_abi::params::DrawRule;
+
+/// Divides by the temperature as Markstein does: with its reciprocal, rounded correctly, one correction
+/// rounds the quotient correctly, too.
+#[derive(Clone, Copy)]
+pub(super) struct Exponents {
+    best: f32,
+    temperature: f32,
+    reciprocal: f32,
+}
+
+impl Exponents {
+    /// `None` for a rule whose numbers are so extreme that a step could leave the range of `f32`. With others
+    /// that happens only to exponents whose weight is 0 or 1 either way.
+    #[inline(always)]
+    pub(super) fn of(DrawRule { best, temperature, .. }: DrawRule) -> Option<Self> {
+        let is_usual = best <= 1e30 && (1e-6..=1e6).contains(&temperature);
+        is_usual.then(|| Self { best, temperature, reciprocal: 1.0 / temperature })
+    }
+
+    #[inline(always)]
+    pub(super) fn of_logit(self, logit: f32) -> f32 {
+        let below = self.best - logit;
+        let quotient = below * self.reciprocal;
+        -multiply_add(multiply_add(-self.temperature, quotient, below), self.reciprocal, quotient)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_topk_abi::logits::exp;
+
+    fn rule(best: f32, temperature: f32) -> DrawRule {
+        DrawRule { temperature, ..DrawRule::plain(best) }
+    }
+
+    /// With divisors whose reciprocals are rounded the most, which end in ones.
+    #[test]
+    fn quotients_are_those_of_a_division() {
+        let hard = (1..40).map(|below| f32::from_bits(2f32.to_bits() - below));
+        for temperature in hard.chain((1..200).map(|step| step as f32 / 100.0)) {
+            let rule = rule(0.0, temperature);
+            let exponents = Exponents::of(rule).expect("it is usual");
+            for bits in (0..1 << 23).step_by(4099).chain((1 << 23) - 200..1 << 23) {
+                let logit = -f32::from_bits(1f32.to_bits() + bits);
+                assert_eq!(exponents.of_logit(logit), logit / temperature, "{logit} / {temperature}");
+            }
+        }
+    }
+
+    #[test]
+    fn extreme_logits_have_the_weights_of_the_rule() {
+        let logits = [1e30, 9.0, 1e-30, 1e-44, 0.0, -0.0, -1e-44, -1e-9, -1e30, f32::MIN];
+        for (nth, &best) in logits.iter().enumerate() {
+            for rule in [1e-6, 0.7, 1e6].map(|temperature| rule(best, temperature)) {
+                let exponents = Exponents::of(rule).expect("it is usual");
+                for &logit in logits[nth..].iter().chain(&[f32::NEG_INFINITY, f32::NAN]) {
+                    assert_eq!(exp(exponents.of_logit(logit)), rule.weight(logit), "{logit} under {rule:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The logits that a thread loads at once, or something about each of them.
+
+use core::hint::select_unpredictable;
+
+/// The items of a tile. Those of a warp's tiles fill a part of the row.
+pub(super) const TILE: u32 = 8;
+
+pub(super) type Tile<T = f32> = [T; TILE as usize];
+
+/// A bit for each item of a tile.
+pub(super) type Marks = u32;
+
+/// The marks of the items for which `bit` gives 1, and not 0.
+#[inline(always)]
+pub(super) fn marks_of<T: Copy>(tile: Tile<T>, bit: impl Fn(T) -> u32) -> Marks {
+    tile.iter().rev().fold(0, |marks, &item| 2 * marks + bit(item))
+}
+
+/// Calls `each` with the marked items and their numbers. If these are few, that is faster than a branch for
+/// each item: the lanes of a warp work on theirs together, wherever they lie in their tiles.
+#[inline(always)]
+pub(super) fn for_marked<T: Copy>(
+    [a, b, c, d, e, f, g, h]: Tile<T>,
+    mut marks: Marks,
+    mut each: impl FnMut(T, u32),
+) {
+    while marks != 0 {
+        let number = marks.trailing_zeros();
+        marks &= marks - 1;
+        // An index would move the tile to local memory.
+        let pick = |bit: u32, low: T, high: T| select_unpredictable(number & bit == 0, low, high);
+        each(pick(4, pick(2, pick(1, a, b), pick(1, c, d)), pick(2, pick(1, e, f), pick(1, g, h))), number);
+    }
+}
+
+/// The largest logit that is no NaN, or −∞.
+#[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
+#[inline(always)]
+pub(super) fn largest(tile: Tile) -> f32 {
+    tile.iter().fold(f32::NEG_INFINITY, |best, &logit| best.max(logit))
+}
