@@ -55,7 +55,11 @@ fn check(gpu: &Gpu, batch: Batch<'_>, calls: &[Call]) {
         match call {
             Call::Draw => batch.check_drawn(&drawn(gpu, &case, convert)),
             Call::Filter => batch.check_filtered(&filtered(gpu, &case, convert, false, false), false),
-            Call::FilterWithTies => batch.check_filtered(&filtered(gpu, &case, convert, true, true), true),
+            Call::FilterWithTies => {
+                // Only logits that are not also the output can be made to change.
+                let is_in_place = !are_changing();
+                batch.check_filtered(&filtered(gpu, &case, convert, true, is_in_place), true);
+            }
         }
     });
 }
@@ -128,7 +132,7 @@ pub(crate) fn reach_every_step(gpu: &Gpu) {
         [&narrow, &blocks].into_iter().flat_map(|engine| rows.map(|row| (engine, row)))
     {
         let case = Batch { kind, length: SHORT, rules: &[rule] };
-        for call in [Call::Draw, if are_changing() { Call::Filter } else { Call::FilterWithTies }] {
+        for call in CALLS.into_iter().filter(|call| are_changing() || !matches!(call, Call::Filter)) {
             let result = quietly(|| check(engine, case, &[call]));
             gpu.stream().synchronize().expect("no kernel faults");
             assert!(are_changing() || result.is_ok(), "{result:?}");
