@@ -23,7 +23,8 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 /// ```
 ///
 /// [`PORTABLE`](Self::PORTABLE) goes further: one launch shape for every GPU with clusters, planned without
-/// calls to the driver.
+/// calls to the driver. The draw from a whole vocabulary and `filter_logits` take only the greatest width
+/// from the caps: they may have any width up to it, and always need about 85 KiB of shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterCaps {
     /// Searches for the best cluster width and shared memory, or takes the portable launch.

@@ -27,6 +27,6 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let bytes = sampling.workspace_bytes(&env).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(bytes).unwrap();
     let work = counted(stream, &logits, || sampling.workspace(&mut workspace).run(&env).unwrap());
-    assert!(bytes < 151_936 && work.read <= 3 * 4 * 151_936, "{bytes} bytes, {work:?}");
+    assert!(bytes == 1 && work.read <= 3 * 4 * 151_936, "{bytes} bytes, {work:?}");
     assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
 }
