@@ -52,6 +52,7 @@ impl FloatCode {
     /// # Safety
     ///
     /// All lanes of a warp call it together.
+    #[allow(clippy::disallowed_methods, reason = "a NaN is not to count for the range")]
     #[inline(always)]
     unsafe fn guess<K: Key, const THREADS: u32>(row: &Row<K, THREADS>) -> Self {
         let params = &row.params();

@@ -18,8 +18,8 @@ use cluster_topk_abi::policy::PrefillMemory;
 /// The passes that follow a sample.
 const SAMPLED_PASSES: u32 = 2;
 
-/// The vectors of a thread that are in flight together. With four, these passes would spill registers.
-const AT_ONCE: usize = 3;
+/// The vectors of a thread that are in flight together. With more, these passes would spill registers.
+const AT_ONCE: usize = 2;
 
 /// Returns a splitter that is not crowded, or whose keys are equal.
 ///

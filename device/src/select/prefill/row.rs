@@ -78,12 +78,14 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
         u32::from(self.head != 0)..self.end / Self::PER_VECTOR
     }
 
+    #[allow(clippy::manual_div_ceil, reason = "the sum cannot overflow, and takes fewer instructions")]
     #[inline(always)]
     pub(super) fn chunks(&self) -> u32 {
         (self.end + PrefillMemory::CHUNK - 1) / PrefillMemory::CHUNK
     }
 
     /// The adjacent chunks that this thread takes where their order matters.
+    #[allow(clippy::manual_div_ceil, reason = "the sum cannot overflow, and takes fewer instructions")]
     #[inline(always)]
     pub(super) fn own_chunks(&self) -> Range<u32> {
         let each = (self.chunks() + THREADS - 1) / THREADS;

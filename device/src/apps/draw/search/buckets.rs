@@ -53,7 +53,8 @@ impl Buckets {
         marks_of(tile, |logit| {
             let [one, other] =
                 buckets.map(|bucket| self.raised(logit) - f32::from_bits(ROUNDS.to_bits() + bucket));
-            // The square of an integer is below 1 only for 0. The NaN that a GPU computes has no sign.
+            // The square of an integer is below 1 only for 0. PTX leaves the sign of a NaN open, but a mark
+            // too many only costs time.
             multiply_add(one * other, one * other, -1.0).to_bits() >> 31
         })
     }

@@ -96,6 +96,7 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
         if aims() {
             Total::new().set(all.units);
         }
+        // Without a top-k the blocks have not added up their tokens, but no part of them exceeds `k`.
         (search, k < all.tokens)
     }
 
