@@ -274,7 +274,7 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
             "peers",
             "--warm",
             share,
-            "f32,1,4096,512",
+            "u64,1,4096,512",
             "f32,1,64,4",
         ]);
         command.env("LD_LIBRARY_PATH", folder.join("driver")).env("EMULATED_JIT_FAILS", broken_kernels);
@@ -284,8 +284,8 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
     let loaded =
         |shape| (true, format!("# lengths full\n# dist normal\n# loaded ours-pairs-nondet {shape}\n"));
     assert_eq!(warm("1/2", ".entry block_"), loaded("f32,1,64,4"));
-    assert_eq!(warm("2/2", ".entry warp_"), loaded("f32,1,4096,512"));
-    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,f32,1,4096,512"));
+    assert_eq!(warm("2/2", ".entry warp_"), loaded("u64,1,4096,512"));
+    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,u64,1,4096,512"));
     for share in ["0/2", "3/2", "2"] {
         assert_eq!(warm(share, ""), (false, String::new()));
     }
