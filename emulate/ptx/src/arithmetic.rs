@@ -133,6 +133,12 @@ pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
     u32::from_le_bytes(chosen).into()
 }
 
+/// `dp4a.u32.u32`.
+pub(crate) fn add_byte_products([a, b, sum]: [u64; 3]) -> u64 {
+    let product = |shift: u32| (a >> shift & 0xff) * (b >> shift & 0xff);
+    sum + product(0) + product(8) + product(16) + product(24)
+}
+
 /// `len` bits from bit `first` on, the missing ones zero, or copies of the sign.
 pub(crate) fn extract_bits(of: Type, a: u64, first: u64, len: u64) -> u64 {
     let (a, first, len) = (a & of.mask(), first & 0xff, len & 0xff);
@@ -184,6 +190,7 @@ mod tests {
             [0x5410, 0x7b0f].map(|digits| permute(0x4433_2211, 0x8877_6655, digits)),
             [0x6655_2211, 0x8800_11ff]
         );
+        assert_eq!(add_byte_products([0xff03_0201, 0xff00_0a64, 7]), 100 + 20 + 255 * 255 + 7);
         assert_eq!(unary(Unary::ReverseBits, of("b32"), 0b1101), 0xb000_0000);
         assert_eq!(unary(Unary::LeadingZeros, of("b32"), 1), 31);
         assert_eq!(unary(Unary::LeadingZeros, of("b64"), 0), 64);

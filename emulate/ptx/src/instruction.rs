@@ -179,6 +179,8 @@ pub(crate) enum Operation {
     /// The answers if the first `u32` is less, equal and greater.
     Compare32([bool; 3], Target, [Source; 2]),
     MultiplyAdd(Target, [Source; 3]),
+    /// The products of the four unsigned bytes of two words, added to the third.
+    AddByteProducts(Target, [Source; 3]),
     /// Of floats, rounded once, and cut to the range from 0 to 1 if that is asked for.
     FusedMultiplyAdd(Target, [Source; 3], bool),
     /// The upper half of two 32-bit words, the second above the first, shifted left by the third modulo 32.

@@ -220,6 +220,7 @@ impl<'t> Names<'t> {
                 [source(1)?, source(2)?, source(3)?],
                 name.contains("sat"),
             ),
+            "dp4a.u32.u32" => Operation::AddByteProducts(target(0)?, [source(1)?, source(2)?, source(3)?]),
             "rcp.approx.ftz.f32" => Operation::Unary(Unary::Reciprocal, of?, target(0)?, source(1)?),
             "cp.async.cg.shared.global" if words.get(2) == Some(&"16") => {
                 Operation::Copy(address(0)?, address(1)?)

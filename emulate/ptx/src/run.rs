@@ -1,6 +1,8 @@
 //! A thread that executes a kernel, instruction by instruction, within a launch of the emulator.
 
-use crate::arithmetic::{binary, compare, convert, extract_bits, fused_multiply_add, permute, unary};
+use crate::arithmetic::{
+    add_byte_products, binary, compare, convert, extract_bits, fused_multiply_add, permute, unary,
+};
 use crate::instruction::{Instruction, Memory, Operation, Shuffle, Source, Special, Target};
 use crate::path::Path;
 use crate::{Kernel, profile};
@@ -156,6 +158,7 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 let [a, b, c] = self.all(sources);
                 self.set(to, a.wrapping_mul(b).wrapping_add(c));
             }
+            Operation::AddByteProducts(to, sources) => self.set(to, add_byte_products(self.all(sources))),
             Operation::FusedMultiplyAdd(to, sources, saturates) => {
                 self.set(to, fused_multiply_add(self.all(sources), saturates));
             }
