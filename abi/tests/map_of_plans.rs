@@ -74,6 +74,7 @@ fn map_of_plans() {
                         lengths_vary: !is_known,
                         has_options,
                         has_usual_rows,
+                        has_prefill_rows: has_usual_rows,
                         ..rows
                     };
                     launch(&planner, &demand)
@@ -95,7 +96,11 @@ fn map_of_plans() {
                     )
                 };
                 let others = [
-                    ("floats", launch(&planner, &Demand { has_usual_rows: true, ..rows }), &plain),
+                    (
+                        "floats",
+                        launch(&planner, &Demand { has_usual_rows: true, has_prefill_rows: true, ..rows }),
+                        &plain,
+                    ),
                     ("sorted", sorted.clone(), &plain),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),

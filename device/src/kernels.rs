@@ -7,9 +7,9 @@ use crate::apps::compact::{collect, kth, write_items};
 use crate::apps::{draw, join_lists, map_indices, place, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
-#[cfg(target_arch = "nvptx64")]
-use crate::select::serving;
 use crate::select::{gather, warp};
+#[cfg(target_arch = "nvptx64")]
+use crate::select::{prefill, serving};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
@@ -35,6 +35,8 @@ pub struct Kernel {
     pub is_serving: bool,
     /// Whether it is the ascending form of one. It is then compiled with the feature `ascending`, too.
     pub is_ascending: bool,
+    /// Whether it is a prefill kernel. It is then compiled with the feature `prefill`.
+    pub is_prefill: bool,
 }
 
 /// Defines entry points, and [`KERNELS`]. A line reads
@@ -74,10 +76,12 @@ macro_rules! kernels {
             has_options: kernels!(@has_options $form),
             is_serving: kernels!(@is_serving $params),
             is_ascending: kernels!(@is_ascending $form),
+            is_prefill: kernels!(@is_prefill $params),
         }
     };
     (@selects_or_sorts KernelParams) => { true };
     (@selects_or_sorts ServingParams) => { true };
+    (@selects_or_sorts PrefillParams) => { true };
     (@selects_or_sorts OrderParams) => { true };
     (@selects_or_sorts GroupOrderParams) => { true };
     (@selects_or_sorts $params:ident) => { false };
@@ -87,9 +91,12 @@ macro_rules! kernels {
     (@is_ascending $form:ident) => { false };
     (@is_serving ServingParams) => { true };
     (@is_serving $params:ident) => { false };
+    (@is_prefill PrefillParams) => { true };
+    (@is_prefill $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
     (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::of_kernel!($name) }};
+    (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
     (@key 16) => { u16 };
@@ -98,7 +105,8 @@ macro_rules! kernels {
     (@form options $($rest:tt)*) => { #[cfg(feature = "options")] kernels! { @entry $($rest)* } };
     (@form ascending $($rest:tt)*) => { #[cfg(feature = "ascending")] kernels! { @entry $($rest)* } };
     (@entry ServingParams $($rest:tt)*) => { #[cfg(feature = "serving")] kernels! { @for $($rest)* } };
-    (@entry $params:ident $($rest:tt)*) => { #[cfg(not(feature = "serving"))] kernels! { @for $($rest)* } };
+    (@entry PrefillParams $($rest:tt)*) => { #[cfg(feature = "prefill")] kernels! { @for $($rest)* } };
+    (@entry $params:ident $($rest:tt)*) => { #[cfg(not(any(feature = "serving", feature = "prefill")))] kernels! { @for $($rest)* } };
     (@for any $($rest:tt)*) => { #[cfg(not(feature = "cluster"))] kernels! { @define $($rest)* } };
     (@for cluster $($rest:tt)*) => { #[cfg(feature = "cluster")] kernels! { @define $($rest)* } };
     (@define $name:expr, $bits:tt, $run:path, $params:ident) => {
@@ -163,6 +171,12 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     cluster "serving_cluster" "_t256", 256: serving::run::<K, 256, true>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
     cluster "serving_cluster" "_t512", 512: serving::run::<K, 512, true>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     cluster "serving_cluster" "_t1024", 1024: serving::run::<K, 1024, true>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
+
+    // The threads of a block, and the vectors that each has in flight.
+    any "prefill" "_t32", 32: prefill::run::<K, 32, 8>[PrefillParams], 16 => 32, 32 => 32;
+    any "prefill" "_t64", 64: prefill::run::<K, 64, 4>[PrefillParams], 16 => 18, 32 => 20;
+    any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
+    any "prefill" "_t256", 256: prefill::run::<K, 256, 8>[PrefillParams], 16 => 4, 32 => 4;
 
     any "sort_block" "", 1024: sort::block::run::<K, 1024, 4>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, GRID_THREADS, 2048>[GroupOrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

@@ -1,15 +1,15 @@
 //! The device code of cluster-topk.
 //!
-//! Start at [`select`], the six algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the
-//! layers.
+//! Start at [`select`], the seven algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes
+//! the layers.
 //!
 //! # How it is compiled
 //!
-//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times. Kernels that need
+//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` several times. Kernels that need
 //! clusters are compiled for sm_90, with the feature `cluster`, and all others for sm_80, which every newer
-//! GPU runs. The serving kernels of each kind and the options forms have builds of their own. For any other
-//! target the crate is an ordinary library without entry points: the build tool reads [`KERNELS`] from it,
-//! and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
+//! GPU runs. The serving kernels of each kind, the prefill kernel and the options forms have builds of their
+//! own. For any other target the crate is an ordinary library without entry points: the build tool reads
+//! [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
 //!
 //! # Rules for code above `arch`
 //!

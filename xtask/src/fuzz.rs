@@ -23,12 +23,15 @@ pub(crate) struct Fuzz {
     /// Only calls for the usual paths of the serving kernel, most of them with long rows or starts.
     #[arg(long, conflicts_with_all = ["indexer", "ascending"])]
     usual: bool,
+    /// Only calls for the prefill kernel.
+    #[arg(long, conflicts_with_all = ["indexer", "ascending", "usual"])]
+    prefill: bool,
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
 const BATCH: u64 = 100;
 
-pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, usual }: &Fuzz) -> Result<()> {
+pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, usual, prefill }: &Fuzz) -> Result<()> {
     let tests = || {
         let mut cargo = process::cargo();
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
@@ -40,6 +43,8 @@ pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, usual }: &Fuzz) -> Re
         "fuzz::ascending_on_"
     } else if usual {
         "fuzz::usual_on_"
+    } else if prefill {
+        "fuzz::prefill_on_"
     } else {
         "fuzz::on_"
     };

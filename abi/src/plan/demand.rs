@@ -67,6 +67,9 @@ pub struct Demand {
     /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things,
     /// float keys, indices of 32 bits, and no `sorts`.
     pub has_usual_rows: bool,
+    /// Whether the prefill kernel can take its rows, options and outputs: among other things, floats at any
+    /// alignment, all of which may be selected.
+    pub has_prefill_rows: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,
 }
@@ -89,6 +92,7 @@ impl Demand {
             has_absent_keys: false,
             by_magnitude: false,
             has_usual_rows: false,
+            has_prefill_rows: false,
             around: Around::Nothing,
         }
     }

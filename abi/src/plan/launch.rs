@@ -2,6 +2,7 @@
 
 use super::{ClusterPlan, Family};
 use crate::params::{LaunchParams, ServingPlan};
+use crate::policy::PrefillMemory;
 
 /// A kernel, by its module and its entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,8 @@ pub struct Launch {
     pub radix: Option<ClusterPlan>,
     /// What the serving kernel is told.
     pub serving: Option<ServingPlan>,
+    /// The shared memory of a block of the prefill kernel.
+    pub prefill: Option<PrefillMemory>,
 }
 
 impl Launch {
@@ -121,6 +124,7 @@ impl Launch {
             has_sound_estimate: true,
             radix: None,
             serving: None,
+            prefill: None,
         }
     }
 

@@ -129,7 +129,8 @@ pub use cost::{CostModel, PathCosts, ReadCosts, ServingCosts, Time};
 pub use demand::{Around, Demand, Loads};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use family::{
-    BlockSize, CLUSTER_WIDTHS, ClusterPlan, Family, FamilyWords, ServingMode, TILES, Tile, plan_cluster,
+    BlockSize, CLUSTER_WIDTHS, ClusterPlan, Family, FamilyWords, PrefillSize, ServingMode, TILES, Tile,
+    plan_cluster,
 };
 pub use launch::{KernelName, Launch, LaunchShape};
 pub use offer::RowLengths;

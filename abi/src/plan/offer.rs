@@ -148,6 +148,6 @@ fn geometric_mean(one: u64, other: u64) -> u64 {
     (u128::from(one) * u128::from(other)).isqrt() as u64
 }
 
-const fn percent_of(time: u64, percent: u64) -> u64 {
+pub(super) const fn percent_of(time: u64, percent: u64) -> u64 {
     time.saturating_mul(percent) / 100
 }

@@ -8,11 +8,12 @@ use crate::selector::Backend;
 pub(super) fn reason(call: &Call, choice: &Choice) -> &'static str {
     let family = choice.variant.family;
     let has_options = choice.demand.has_options;
+    let is_for_servers = family.is_serving() || family.is_prefill();
     if call.is_backend_forced || call.forces(family) {
         "forced"
-    } else if family.is_serving() && choice.demand.is_known && !has_options {
+    } else if is_for_servers && choice.demand.is_known && !has_options {
         "the least time by estimate"
-    } else if family.is_serving() || (has_options && family != Family::Warp) {
+    } else if is_for_servers || (has_options && family != Family::Warp) {
         "the least time by estimate, with options or with lengths on the device"
     } else {
         reason_of_plain_call(call.backend, family.backend())

@@ -5,6 +5,7 @@
 //! kind of call may be far off, so the planner takes it only if no trusted variant serves the call.
 
 use super::call::{Call, CallKind};
+use super::family::prefill;
 use super::{Family, Launch, Variant};
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::params::{Assignment, ServingPlan, Start};
@@ -22,6 +23,19 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
         && (call.has_long_rows || !traits.is_for_long_rows)
         && !has_needless_launches(call, variant)
         && !yields_to_serving(call, variant.family)
+        && !is_barred_by_share(call, variant.family)
+}
+
+/// The prefill kernel competes only for many rows of which many keys are selected. Where these are a large
+/// share, it replaces the families that hold a row in registers.
+fn is_barred_by_share(call: &Call, family: Family) -> bool {
+    match family {
+        Family::Prefill(_) => !prefill::is_for(call.planner, call.demand),
+        Family::Warp | Family::Block | Family::BlockOfMoreThreads => {
+            prefill::beats_registers(call.planner, call.demand)
+        }
+        _ => false,
+    }
 }
 
 /// Whether the serving kernel beat the family on such usual rows when they were measured, although the

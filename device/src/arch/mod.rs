@@ -42,5 +42,5 @@ pub use machine::{block, fence, global, shared, thread, warp};
 #[cfg(feature = "cluster")]
 pub use machine::{bulk, cluster, grid, mbarrier};
 #[cfg(target_arch = "nvptx64")]
-pub use machine::{compare, copy, float, parameter};
+pub use machine::{compare, copy, float, integer, parameter};
 pub use scalar::{Scalar, Vec16};

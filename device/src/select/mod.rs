@@ -1,4 +1,4 @@
-//! The six algorithms that select the k best keys of each segment. Each opens with a page that explains it.
+//! The seven algorithms that select the k best keys of each segment. Each opens with a page that explains it.
 //!
 //! | algorithm | threads on a segment | serves |
 //! | --- | --- | --- |
@@ -8,6 +8,7 @@
 //! | [`gather`] | any number of blocks | longer segments, mostly with k up to 4,096 |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
 //! | `serving` | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
+//! | `prefill` | a small thread block | thousands of rows of up to 65,536 floats, with k up to 4,096 |
 //!
 //! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to
 //! its *output row*. An *item* is a key with its index. An *ordered key* is a key mapped to an unsigned
@@ -18,6 +19,8 @@ pub mod block;
 #[cfg(feature = "cluster")]
 pub mod cluster_radix;
 pub mod gather;
+#[cfg(target_arch = "nvptx64")]
+pub mod prefill;
 #[cfg(target_arch = "nvptx64")]
 pub mod serving;
 pub mod subwarp;

@@ -73,10 +73,11 @@ impl<'a> Job<'a> {
 /// The assemblers and architectures for one form of a module.
 fn cases(module: &Module, target: &Target, form: Form, extent: Extent) -> Vec<(Assembler, &'static str)> {
     let is_all = extent == Extent::All;
-    if form.is_dependent() && !target.serving && !is_all {
+    let is_for_servers = target.serving || target.prefill;
+    if form.is_dependent() && !is_for_servers && !is_all {
         return Vec::new();
     }
-    let is_common = target.serving || module.name.contains("32") && !target.options;
+    let is_common = is_for_servers || module.name.contains("32") && !target.options;
     let has_limits_everywhere = form == Form::Plain && (is_common || is_all);
     let mut cases = Vec::new();
     for &arch in target.assembled_for.iter().filter(|arch| form.exists(module, arch)) {
@@ -109,6 +110,7 @@ mod tests {
         let from_sm_90 = "13.0/sm_90 12.8/sm_90 13.5/sm_90 13.0/sm_100 13.0/sm_120";
         assert_eq!(listed("warp_8", "sm_80", Form::Plain), format!("13.0/sm_80 {from_sm_90}"));
         assert_eq!(listed("serving_16", "sm_80-serving", Form::Dependent), from_sm_90);
+        assert_eq!(listed("prefill_16", "sm_80-prefill", Form::Dependent), from_sm_90);
         assert_eq!(listed("radix_resident_32", "sm_90", Form::Portable), from_sm_90);
         assert_eq!(listed("radix_ring_32", "sm_90", Form::Portable), "");
         assert!(listed("radix_ring_32", "sm_90", Form::Plain).ends_with("13.5/sm_120"));

@@ -1,7 +1,7 @@
 //! What is compiled for.
 
 /// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their
-/// options forms, the serving kernels, or their ascending form.
+/// options forms, the serving kernels, their ascending form, or the prefill kernels.
 #[derive(Debug)]
 pub(crate) struct Target {
     /// The name of its folder.
@@ -18,6 +18,8 @@ pub(crate) struct Target {
     pub(crate) serving: bool,
     /// Whether they are the ascending form of these.
     pub(crate) ascending: bool,
+    /// Whether they are the prefill kernels.
+    pub(crate) prefill: bool,
     /// The architectures that the check assembles the modules for.
     pub(crate) assembled_for: &'static [&'static str],
 }
@@ -30,6 +32,7 @@ impl Target {
             self.options.then_some("options"),
             self.serving.then_some("serving"),
             self.ascending.then_some("ascending"),
+            self.prefill.then_some("prefill"),
         ];
         own.iter().flatten().chain(more).map(|feature| (*feature).to_owned()).collect()
     }
@@ -44,6 +47,7 @@ const ANY: Target = Target {
     options: false,
     serving: false,
     ascending: false,
+    prefill: false,
     assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
 };
 /// PTX 8.0 has bulk copies, and acquire and release on cluster barriers.
@@ -55,6 +59,7 @@ const CLUSTER: Target = Target {
     options: false,
     serving: false,
     ascending: false,
+    prefill: false,
     assembled_for: &["sm_90", "sm_100", "sm_120"],
 };
 
@@ -66,4 +71,5 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "sm_90-serving", serving: true, ..CLUSTER },
     Target { name: "sm_80-ascending", serving: true, ascending: true, ..ANY },
     Target { name: "sm_90-ascending", serving: true, ascending: true, ..CLUSTER },
+    Target { name: "sm_80-prefill", prefill: true, ..ANY },
 ];

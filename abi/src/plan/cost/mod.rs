@@ -3,12 +3,15 @@
 //! | costs | from |
 //! | --- | --- |
 //! | [`CostModel`]: long segments, the serving kernel's usual paths | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | `prefill.rs`: the prefill kernel | estimated from a prototype |
 //! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;
 mod h200;
+mod prefill;
 
 pub(super) use guessed::{GUESSED, GeneralCosts, WaveCosts};
+pub(super) use prefill::PREFILL;
 
 use super::{Demand, DeviceLimits};
 use crate::policy::GridPolicy;

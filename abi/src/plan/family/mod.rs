@@ -6,6 +6,7 @@ mod cluster_radix;
 mod delegates_workspace;
 mod held_cluster;
 mod held_workspace;
+pub(super) mod prefill;
 mod sampled_cluster;
 mod sampled_grid;
 pub(super) mod serving;
@@ -16,6 +17,7 @@ mod warp;
 
 pub(super) use block::sorts_by_network;
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
+pub use prefill::PrefillSize;
 pub use serving::{BlockSize, ServingMode};
 pub use table::FamilyWords;
 pub use tiles::{TILES, Tile};
@@ -53,6 +55,8 @@ pub enum Family {
     Serving(BlockSize),
     /// The serving kernel, with a cluster of such blocks for each segment.
     ServingCluster(BlockSize),
+    /// The prefill kernel, with a block of this size for each segment.
+    Prefill(PrefillSize),
 }
 
 impl Family {
@@ -75,11 +79,20 @@ impl Family {
         Self::ServingCluster(BlockSize::T256),
         Self::ServingCluster(BlockSize::T512),
         Self::ServingCluster(BlockSize::T1024),
+        Self::Prefill(PrefillSize::T32),
+        Self::Prefill(PrefillSize::T64),
+        Self::Prefill(PrefillSize::T128),
+        Self::Prefill(PrefillSize::T256),
     ];
 
     /// Whether it launches the serving kernel.
     pub const fn is_serving(self) -> bool {
         matches!(self, Self::Serving(_) | Self::ServingCluster(_))
+    }
+
+    /// Whether it launches the prefill kernel.
+    pub const fn is_prefill(self) -> bool {
+        matches!(self, Self::Prefill(_))
     }
 
     /// The launch that it would be chosen with, if it can serve the demand.
@@ -108,6 +121,7 @@ impl Variant {
             Family::Serving(size) | Family::ServingCluster(size) => {
                 serving::launch(self, size, planner, demand)
             }
+            Family::Prefill(size) => prefill::launch(size, planner, demand),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The table of families: their names, their variants, and the calls for which their estimates hold.
 
-use super::{BlockSize, CLUSTER_WIDTHS, Family, Form};
+use super::{BlockSize, CLUSTER_WIDTHS, Family, Form, PrefillSize};
 use crate::plan::call::CallKind::{self, Lengths, Options, Plain, UsualRows};
 use crate::selector::Backend;
 
@@ -98,6 +98,11 @@ impl Family {
                 is_for_long_rows: false,
                 ..CLUSTER
             },
+            Self::Prefill(_) => &Traits {
+                has_options_form: true,
+                trusted_for: &[Plain, UsualRows, Options, Lengths],
+                ..BASELINE
+            },
         }
     }
 
@@ -121,6 +126,10 @@ impl Family {
             Self::ServingCluster(BlockSize::T256) => "serving-cluster-t256",
             Self::ServingCluster(BlockSize::T512) => "serving-cluster-t512",
             Self::ServingCluster(BlockSize::T1024) => "serving-cluster-t1024",
+            Self::Prefill(PrefillSize::T32) => "prefill-t32",
+            Self::Prefill(PrefillSize::T64) => "prefill-t64",
+            Self::Prefill(PrefillSize::T128) => "prefill-t128",
+            Self::Prefill(PrefillSize::T256) => "prefill-t256",
         }
     }
 

@@ -1,5 +1,5 @@
-//! Comparisons that give bits of a mask, in fewer instructions than the compiler takes, and the search for
-//! such a bit. Any thread.
+//! Comparisons that give bits of a mask or a count, in fewer instructions than the compiler takes, and the
+//! search for such a bit. Any thread.
 
 use core::arch::asm;
 
@@ -52,6 +52,24 @@ pub fn push_sign(mut marks: u32, value: f32) -> u32 {
         );
     }
     marks
+}
+
+/// `count`, plus one if `a` is less than `b`: PTX `setp.lt.u64` and a predicated `add`.
+#[inline(always)]
+pub fn count_if_less(mut count: u32, a: u64, b: u64) -> u32 {
+    // SAFETY: operations on registers.
+    unsafe {
+        asm!(
+            "{{",
+            ".reg .pred passes;",
+            "setp.lt.u64 passes, {a}, {b};",
+            "@passes add.u32 {count}, {count}, 1;",
+            "}}",
+            a = in(reg64) a, b = in(reg64) b, count = inout(reg32) count,
+            options(pure, nomem, nostack, preserves_flags)
+        );
+    }
+    count
 }
 
 /// The number of the highest bit that is set, or `u32::MAX` if none is: PTX `bfind.u32`.

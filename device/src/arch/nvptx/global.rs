@@ -172,6 +172,26 @@ impl<T: Scalar> Global<T> {
         }
         Vec16([a, b, c, d])
     }
+
+    /// The same, but a `vector` that is not loaded keeps its value. That spares a loop the zeros.
+    #[inline(always)]
+    pub fn reload16_below(self, index: u64, position: u32, end: u32, vector: &mut Vec16) {
+        let [a, b, c, d] = &mut vector.0;
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            asm!(
+                "{{",
+                ".reg .pred below;",
+                "setp.lt.u32 below, {}, {};",
+                "@below ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];",
+                "}}",
+                in(reg32) position, in(reg32) end,
+                inout(reg32) *a, inout(reg32) *b, inout(reg32) *c, inout(reg32) *d,
+                in(reg64) self.address(index),
+                options(readonly, nostack, preserves_flags)
+            );
+        }
+    }
 }
 
 impl Global<u32> {

@@ -166,6 +166,29 @@ impl<T: Scalar> Shared<T> {
     }
 }
 
+impl Shared<u16> {
+    /// Unless `condition` is 0, lets this array begin an element earlier, and sets that to the lower half of
+    /// `value`. Without a branch: PTX `st.shared.u16`. Any thread.
+    #[inline(always)]
+    pub fn prepend_if(&mut self, condition: u32, value: u32) {
+        // SAFETY: the promise made with the handle that this one is a part of.
+        unsafe {
+            asm!(
+                "{{",
+                ".reg .pred wanted;",
+                "setp.ne.u32 wanted, {condition}, 0;",
+                "@wanted sub.u32 {address}, {address}, 2;",
+                "@wanted st.shared.u16 [{address}], {value};",
+                "}}",
+                condition = in(reg32) condition,
+                address = inout(reg32) self.address,
+                value = in(reg32) value,
+                options(nostack, preserves_flags)
+            );
+        }
+    }
+}
+
 /// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the
 /// instruction.
 ///

@@ -8,7 +8,7 @@ use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
 use cluster_topk_abi::params::{
     CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
-    ServingParams, Step, WriteParams,
+    PrefillParams, ServingParams, Step, WriteParams,
 };
 use cluster_topk_abi::plan::{Choice, Launch};
 
@@ -17,6 +17,7 @@ use cluster_topk_abi::plan::{Choice, Launch};
 pub(super) enum Params {
     Select(KernelParams),
     Serving(ServingParams),
+    Prefill(PrefillParams),
     Sort(GroupOrderParams),
     Collect(CollectParams),
     Kth(KthParams),
@@ -65,11 +66,11 @@ impl<'p> LoweredCall<'p> {
         Some(match job {
             Job::Select(part, step) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, &choice.launch, step, address)
+                self.select(call, choice, &choice.launch, step, address)?
             }
             Job::SelectShort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, choice.warps.as_ref()?, Step::Find, address)
+                self.select(call, choice, choice.warps.as_ref()?, Step::Find, address)?
             }
             Job::Sort(part) => {
                 let (Selection { choice, shape }, call) = self.selection(part)?;
@@ -95,7 +96,7 @@ impl<'p> LoweredCall<'p> {
         launch: &Launch,
         step: Step,
         workspace: u64,
-    ) -> Params {
+    ) -> Option<Params> {
         if let Some(sort) = choice.sort {
             // The selection leaves its items to the sort, at the front of their common workspace.
             let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
@@ -104,13 +105,17 @@ impl<'p> LoweredCall<'p> {
         let has_options = choice.demand.has_options;
         if let Some(plan) = launch.serving {
             let handover = self.handover(launch, workspace);
-            return Params::Serving(ServingParams::of(call, plan, has_options, handover));
+            return Some(Params::Serving(ServingParams::of(call, plan, has_options, handover)));
+        }
+        if let Some(memory) = launch.prefill {
+            // The planner offers this kernel only for the rows that it takes.
+            return PrefillParams::of(call, memory, has_options).map(Params::Prefill);
         }
         if has_options {
             call = call.with_options();
         }
         call.launch = LaunchParams { workspace, step, ..launch.params };
-        Params::Select(call)
+        Some(Params::Select(call))
     }
 
     /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.

@@ -174,6 +174,7 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
         has_usual_rows: call.has_usual_rows(shape),
+        has_prefill_rows: call.has_prefill_rows(shape),
         around,
         mean_length: mean_length(call, shape),
         ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)

@@ -185,6 +185,8 @@ impl Params {
             // SAFETY: as above.
             Self::Serving(params) => unsafe { function.launch(stream, how, params) },
             // SAFETY: as above.
+            Self::Prefill(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
             Self::Sort(params) => unsafe { function.launch(stream, how, params) },
             // SAFETY: as above.
             Self::Collect(params) => unsafe { function.launch(stream, how, params) },

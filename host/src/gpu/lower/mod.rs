@@ -10,6 +10,7 @@
 pub(super) mod acquire;
 pub(super) mod compact;
 mod params;
+mod prefill_rows;
 mod shape;
 #[cfg(test)]
 mod shapes_agree;

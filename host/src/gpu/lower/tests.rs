@@ -9,6 +9,7 @@ use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
 use cluster_topk_abi::plan::{BlockSize, Demand, Family, Planner};
+use cluster_topk_abi::policy::PrefillMemory;
 
 /// Addresses far apart, aligned to 256 bytes.
 const fn region(nth: u64, len: usize) -> Region {
@@ -377,15 +378,34 @@ fn filled_items_count_as_written() {
 /// parameters. If they disagreed, a call would be planned for a path that it does not take.
 #[test]
 fn planner_and_kernel_agree_on_usual_rows() {
+    let demand = Demand { has_usual_rows: true, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
+    let launch = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap();
+    let plan = launch.serving.unwrap();
+    for_each_pair_of_changes(|call, params, names| {
+        let for_planner = call.has_usual_rows(&DeviceShape::of(call).unwrap());
+        assert_eq!(for_planner, abi::UsualRows::of(params, &plan).k > 0, "{names}");
+        for_planner
+    });
+}
+
+/// If the planner offered the prefill kernel for other rows, the call would have no parameters for it.
+#[test]
+fn the_prefill_kernel_takes_the_rows_that_the_planner_gives_it() {
+    for_each_pair_of_changes(|call, params, names| {
+        let for_planner = call.has_prefill_rows(&DeviceShape::of(call).unwrap());
+        let for_kernel = abi::PrefillParams::of(*params, PrefillMemory::of(32, 64, 2), true).is_some();
+        assert!(for_kernel || !for_planner, "{names}");
+        for_planner
+    });
+}
+
+/// Calls `judge` for each valid call with two changes. Many must get either verdict.
+fn for_each_pair_of_changes(judge: impl Fn(&DeviceCall, &abi::KernelParams, &str) -> bool) {
     let usual = DeviceCall {
         keys: region(1, 3 * 64),
         segments: SegmentsForm::Rows { count: 3, size: known(64), pitch: None },
         ..CALL
     };
-    let demand = Demand { has_usual_rows: true, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
-    let launch = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap();
-    let plan = launch.serving.unwrap();
-
     let changes = changes_of_usual_rows();
     let mut verdicts = [0; 2];
     for (first_name, first) in &changes {
@@ -398,10 +418,7 @@ fn planner_and_kernel_agree_on_usual_rows() {
                 assert_ne!(first_name, second_name, "each change alone is valid");
                 continue;
             };
-            let for_planner = call.has_usual_rows(&DeviceShape::of(&call).unwrap());
-            let for_kernel = abi::UsualRows::of(&params, &plan).k > 0;
-            assert_eq!(for_planner, for_kernel, "{first_name}, then {second_name}");
-            verdicts[usize::from(for_planner)] += 1;
+            verdicts[usize::from(judge(&call, &params, &format!("{first_name}, then {second_name}")))] += 1;
         }
     }
     assert!(verdicts.iter().all(|&calls| calls > 100), "{verdicts:?}");

@@ -10,20 +10,22 @@ impl DeviceCall {
     /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows), if its keys begin at a multiple of
     /// 16 bytes.
     pub(in crate::gpu) fn has_usual_rows(&self, shape: &DeviceShape) -> bool {
-        let takes_any_float = self.key_type.kind() == KeyKind::Float
-            && self.eligible.keeps_indices()
-            && !self.eligible.by_magnitude;
         let writes_narrow_indices = matches!(
             self.payload,
             PayloadRegions::Index { kind: ValueKind::IndexU32 | ValueKind::IndexI32, .. }
         );
-        takes_any_float
+        self.takes_any_float()
             && writes_narrow_indices
             && !self.contract.is_sorted()
             && self.kth == KthRegions::NONE
             && self.element_stride == 1
             && (self.has_rows_of_vectors(shape) || self.has_simple_starts(shape))
             && self.has_simple_map(shape)
+    }
+
+    /// Whether its keys are floats that compare by their values, and all may be selected.
+    pub(super) fn takes_any_float(&self) -> bool {
+        self.key_type.kind() == KeyKind::Float && self.eligible.keeps_indices() && !self.eligible.by_magnitude
     }
 
     /// Whether every row, up to its bound, consists of whole vectors of 16 bytes that lie within the buffer.
@@ -80,6 +82,6 @@ impl DeviceCall {
 }
 
 /// The element at which the last row begins.
-const fn last_row(shape: &DeviceShape) -> u64 {
+pub(super) const fn last_row(shape: &DeviceShape) -> u64 {
     shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1))
 }

@@ -1,0 +1,183 @@
+//! What the prefill kernel is told.
+//!
+//! A short row takes so few instructions that it shows if each warp finds out anew which types and forms the
+//! call's numbers have. So the kernel takes lengths and starts only in the form that servers use, and the
+//! host recognises the usual maps of indices.
+
+use super::{Flags, KernelParams, Options, ScalarForm, ScalarSource, SegmentForm, ValueKind, WordOrder};
+use crate::key_order::KeyType;
+use crate::policy::PrefillMemory;
+use crate::sanitize;
+
+/// Parameters of the prefill kernel.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[repr(C)]
+pub struct PrefillParams {
+    /// Where the rows lie.
+    pub rows: PrefillRows,
+    /// What becomes of their indices.
+    pub map: PrefillMap,
+    /// The shared memory of a block.
+    pub memory: PrefillMemory,
+    /// The order of the keys.
+    pub order: WordOrder,
+    /// −1 if the largest keys are selected, and otherwise 1. Of the products with it the least is the best.
+    pub sign: f32,
+    /// The least magnitude of the keys that models use as masks or as forced choices.
+    pub huge: f32,
+    /// The items up to which an output row is filled; 0 without a fill.
+    pub filled: u64,
+    /// The call. Its keys are adjacent floats, all of which may be selected.
+    pub call: KernelParams,
+}
+
+impl PrefillParams {
+    /// Those of a call. Unless the kernel `has_options`, other launches serve them. None if its rows are
+    /// no [`PrefillRows`].
+    #[must_use]
+    pub fn of(mut call: KernelParams, memory: PrefillMemory, has_options: bool) -> Option<Self> {
+        if !has_options {
+            call.options = Options::NONE;
+        }
+        // Whatever the lengths on the device say, a row fits the shared memory.
+        call.size.max = call.size.max.min(memory.longest.into());
+        let rows = PrefillRows::of(&call)?;
+        Some(Self {
+            rows,
+            map: PrefillMap::of(&call),
+            memory,
+            order: WordOrder::of(&call),
+            sign: if call.flags.contains(Flags::LARGEST) { -1.0 } else { 1.0 },
+            // The greatest `f16`, or 1e9 even as a `bf16`.
+            huge: if call.key_type == KeyType::F16 { 65_504.0 } else { 9e8 },
+            filled: if call.flags.contains(Flags::FILL) {
+                call.options.filled_len.max(rows.k.into())
+            } else {
+                0
+            },
+            call,
+        })
+    }
+}
+
+/// A number of 32 bits for each row, or one that the host knows for all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct RowWords {
+    /// Their device address; 0 if the host knows the number.
+    pub address: u64,
+    /// The number that the host knows.
+    pub known: u32,
+    /// The sign bit if the numbers have one.
+    pub sign: u32,
+}
+
+impl RowWords {
+    /// None if the numbers have another form. One that the host knows is cut to its lower half.
+    fn of(numbers: &ScalarSource) -> Option<Self> {
+        match (numbers.form, numbers.scalar.bytes()) {
+            (ScalarForm::Immediate, _) => Some(Self { address: 0, known: numbers.immediate as u32, sign: 0 }),
+            (ScalarForm::DeferredSequence, 4) => {
+                let sign = u32::from(numbers.scalar.is_signed()) << 31;
+                Some(Self { address: numbers.address, known: 0, sign })
+            }
+            _ => None,
+        }
+    }
+
+    /// One of the numbers, or 0 if it is negative.
+    #[must_use]
+    #[inline(always)]
+    pub const fn at_least_zero(&self, word: u32) -> u32 {
+        if word & self.sign == 0 { word } else { 0 }
+    }
+}
+
+/// Strided rows with one `k`, whose lengths and starts are [`RowWords`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct PrefillRows {
+    /// The lengths, or the [ends](Flags::ENDS).
+    pub lengths: RowWords,
+    /// The starts.
+    pub starts: RowWords,
+    /// The items of an output row.
+    pub k: u32,
+    /// 2^31 / `next_n`, rounded up. A division would delay the load of the length.
+    pub reciprocal: u32,
+}
+
+impl PrefillRows {
+    fn of(call: &KernelParams) -> Option<Self> {
+        let last_row = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
+        let divides_exactly = u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31;
+        let are_such_rows = call.segment_form == SegmentForm::Strided
+            && call.k.form == ScalarForm::Immediate
+            && last_row <= call.keys_len
+            && divides_exactly;
+        if !are_such_rows {
+            return None;
+        }
+        Some(Self {
+            lengths: RowWords::of(&call.size)?,
+            starts: RowWords::of(&call.offsets)?,
+            k: sanitize::row_len(call, call.k.immediate),
+            reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
+        })
+    }
+
+    /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
+    #[must_use]
+    #[inline(always)]
+    pub const fn length_of(&self, number: u32, next_n: u32) -> (u32, u32) {
+        let shared = (((number << 1) as u64 * self.reciprocal as u64) >> 32) as u32;
+        (shared, (shared + 1) * next_n - 1 - number)
+    }
+}
+
+/// Which map from indices to outputs a call has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum MapForm {
+    /// Indices of 32 bits get an offset, or indices of either width stay as they are.
+    Offset = 0,
+    /// Indices of 32 bits pass a page table of 32 bits, whose rows are as long as the segments.
+    Pages = 1,
+    /// Any other.
+    Any = 2,
+}
+
+/// What the two simple forms of a map need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct PrefillMap {
+    /// The offsets, or the row map of the page table.
+    pub words: RowWords,
+    /// The form.
+    pub form: MapForm,
+    /// (2^32 − 1) / the size of a page, rounded down.
+    pub reciprocal: u32,
+}
+
+impl PrefillMap {
+    fn of(call: &KernelParams) -> Self {
+        let (offset, pages) = (&call.options.map.offset, &call.options.map.pages);
+        let any = Self { words: RowWords::default(), form: MapForm::Any, reciprocal: 0 };
+        if call.value_kind == ValueKind::IndexI64 && !call.options.map.is_none() {
+            return any;
+        }
+        if pages.page_size == 0 {
+            return RowWords::of(offset).map_or(any, |words| Self { words, form: MapForm::Offset, ..any });
+        }
+        let is_simple = pages.scalar.bytes() == 4
+            && (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
+            && (1..=u32::MAX.into()).contains(&pages.rows.count)
+            && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64;
+        match RowWords::of(&pages.rows.map) {
+            Some(words) if is_simple => {
+                Self { words, form: MapForm::Pages, reciprocal: u32::MAX / pages.page_size }
+            }
+            _ => any,
+        }
+    }
+}

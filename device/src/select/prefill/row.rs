@@ -1,0 +1,149 @@
+//! A row, as all threads of its block see it.
+//!
+//! It is read in aligned *vectors* of 16 bytes. The first of these may have a *head* of keys that are not the
+//! row's. A key's *position* counts these, too, and its *index* does not.
+
+use crate::arch::global::Global;
+use crate::arch::parameter::Parameter;
+use crate::arch::{Vec16, begin_stage, thread};
+use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::params::{Flags, PrefillParams, RowWords};
+use cluster_topk_abi::policy::PrefillMemory;
+use core::ops::Range;
+
+pub(super) struct Row<K, const THREADS: u32> {
+    parameter: Parameter<PrefillParams>,
+    /// The keys by their positions. Only those from `head` to `end` may be read.
+    pub(super) keys: Global<K>,
+    pub(super) head: u32,
+    /// The position behind its last key.
+    pub(super) end: u32,
+    /// The items of its output row.
+    pub(super) k: u32,
+    /// Its word of the [map](PrefillParams::map): an offset, or a row of the page table.
+    pub(super) map_word: u32,
+}
+
+impl<K: Key, const THREADS: u32> Row<K, THREADS> {
+    pub(super) const PER_VECTOR: u32 = K::PER_VEC16 as u32;
+
+    /// # Safety
+    ///
+    /// In a launch of [`run`](super::run), with its parameter.
+    #[inline(always)]
+    pub(super) unsafe fn of_block(parameter: Parameter<PrefillParams>) -> Self {
+        begin_stage!("row");
+        let params = &parameter.get();
+        let number = number(params);
+        let map_word = load_word(&params.map.words, number);
+        let (first, len) = extent(params, number);
+        let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
+        let head = address as u32 % 16 / K::BYTES;
+        let end = head + len;
+        Self {
+            parameter,
+            keys: Global::new(address & !15, end.into()),
+            head,
+            end,
+            k: params.rows.k,
+            map_word,
+        }
+    }
+
+    /// Each step reads the parameter anew, so that it takes no registers from the others.
+    #[inline(always)]
+    pub(super) fn params(&self) -> PrefillParams {
+        self.parameter.get()
+    }
+
+    #[inline(always)]
+    pub(super) fn len(&self) -> u32 {
+        self.end - self.head
+    }
+
+    #[inline(always)]
+    pub(super) fn selected(&self) -> u32 {
+        self.k.min(self.len())
+    }
+
+    /// Whether some of its keys are selected, and some are not.
+    #[inline(always)]
+    pub(super) fn has_choice(&self) -> bool {
+        0 < self.k && self.k < self.len()
+    }
+
+    /// The vectors that lie wholly within it. If there are none, the range may be reversed.
+    #[inline(always)]
+    pub(super) fn whole_vectors(&self) -> Range<u32> {
+        u32::from(self.head != 0)..self.end / Self::PER_VECTOR
+    }
+
+    #[inline(always)]
+    pub(super) fn chunks(&self) -> u32 {
+        (self.end + PrefillMemory::CHUNK - 1) / PrefillMemory::CHUNK
+    }
+
+    /// The adjacent chunks that this thread takes where their order matters.
+    #[inline(always)]
+    pub(super) fn own_chunks(&self) -> Range<u32> {
+        let each = (self.chunks() + THREADS - 1) / THREADS;
+        let first = thread::index() * each;
+        first..(first + each).min(self.chunks())
+    }
+
+    /// The bits of the key at a position, in the highest ones of a word.
+    #[inline(always)]
+    pub(super) fn load(&self, position: u32) -> u32 {
+        (self.keys.load(position.into()).widen() as u32) << Self::UNUSED_BITS
+    }
+
+    /// Those of a word that a key leaves.
+    pub(super) const UNUSED_BITS: u32 = 32 - 8 * K::BYTES;
+}
+
+/// The bits of key `nth` of a vector, in the highest ones of a word.
+#[inline(always)]
+pub(super) fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
+    let word = vector.0[nth * K::BYTES as usize / 4];
+    match (K::BYTES, nth % 2) {
+        (4, _) => word,
+        (_, 0) => word << 16,
+        _ => word & 0xffff_0000,
+    }
+}
+
+/// The number of this block's row. In a prefill the last rows are the longest, so they start first.
+#[inline(always)]
+pub(super) fn number(params: &PrefillParams) -> u32 {
+    params.call.num_segments - 1 - thread::block_index()
+}
+
+/// Starts the load of number `nth`.
+///
+/// # Safety
+///
+/// There is such a number in live device memory, unless the host knows it.
+#[inline(always)]
+unsafe fn load_word(words: &RowWords, nth: u32) -> u32 {
+    Global::<u32>::new(words.address, u64::MAX).load_here_if(nth, words.address != 0, words.known)
+}
+
+/// The element of a row's first key, and its length, [sanitized](cluster_topk_abi::sanitize). Its length and
+/// its start are loaded together.
+///
+/// # Safety
+///
+/// The parameters describe live device memory, and have that row.
+#[inline(always)]
+unsafe fn extent(params: &PrefillParams, number: u32) -> (u64, u32) {
+    let PrefillParams { rows, call, .. } = params;
+    let (nth_length, keys_less) = rows.length_of(number, call.next_n);
+    let length = load_word(&rows.lengths, nth_length);
+    let start = rows.starts.at_least_zero(load_word(&rows.starts, number));
+
+    let in_front = if call.flags.contains(Flags::ENDS) { start } else { 0 };
+    let len = rows.lengths.at_least_zero(length).saturating_sub(keys_less).saturating_sub(in_front);
+    let first = u64::from(number) * call.segment_stride + u64::from(start);
+    let in_buffer = call.keys_len.saturating_sub(first).min(call.size.max as u64) as u32;
+    (first, len.min(in_buffer))
+}
