@@ -7,7 +7,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Key};
 use cluster_topk_abi::plan::BlockSize::T256;
-use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::{Family, PrefillSize};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
 
@@ -27,6 +27,7 @@ fn in_each_kernel(gpu: &Gpu) {
             (gpu, [7, 200, 9], "warp_options"),
             (&forced(Family::Serving(T256)), [7, 2000, 100], "serving_32"),
             (&forced(Family::ServingCluster(T256)), [3, 12_000, 100], "serving_cluster"),
+            (&forced(Family::Prefill(PrefillSize::T64)), [7, 2000, 100], "prefill_32"),
             (&forced(Family::SampledCooperative), [2, 20_000, 30], "sampled_cooperative_options"),
             // Clusters take the long rows, which they know by their lengths.
             (&few, [4, 40_000, 30], "serving"),

@@ -8,13 +8,13 @@ use super::eligible::run_case;
 use super::harness::{Tests, quietly};
 use super::jobs;
 use super::kernels::divided;
-use super::sparse;
+use super::{prefill, sparse};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
 use cluster_topk_abi::params::UsualRows;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_abi::plan::{Family, PrefillSize, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
@@ -30,6 +30,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
     tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
     tests.add("fuzz::usual", |device| fuzz(device, Recipe::of_usual_paths, 0..1500));
+    tests.add("fuzz::prefill", |device| fuzz(device, Recipe::of_prefill, 0..2000));
     tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
@@ -59,6 +60,8 @@ pub(crate) fn add(tests: &mut Tests) {
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_usual_paths, first..first + 12);
         tests.add_on_emulated(&format!("fuzz::usual_on_{name}"), &[("EMULATED_GPU", name)], test);
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of_prefill, first..first + 40);
+        tests.add_on_emulated(&format!("fuzz::prefill_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
 }
 
@@ -95,6 +98,8 @@ enum Job {
     HardIndexer,
     /// Either of the two, as the usual paths take it. Every other one is a prefill.
     UsualIndexer,
+    /// What the prefill kernel serves, by that kernel.
+    Prefill,
     /// Any outputs and any form of the arguments.
     Arguments,
     Draw,
@@ -205,6 +210,28 @@ impl Recipe {
             )),
             by_magnitude: false,
             is_ascending: rng.random(),
+            ..any
+        }
+    }
+
+    /// A call for the prefill kernel. Few are of the longest rows, which take long to emulate.
+    fn of_prefill(seed: u64) -> Self {
+        let rng = &mut rng(seed << 1 | 7 << 61);
+        let any = Self::of_any_job(seed, rng);
+        let longest = if rng.random_bool(0.05) { 1 << 16 } else { 1 << 13 };
+        let choices = [threshold(rng, longest), rng.random_range(1..=longest)];
+        let row = pick(rng, &choices).clamp(1, 1 << 16);
+        let choices = [threshold(rng, row), rng.random_range(0..=row), row / 4, row / 16];
+        Self {
+            job: Job::Prefill,
+            key: pick(rng, &["f32", "f32", "bf16", "f16"]),
+            shape: Shape {
+                segments: pick(rng, &[1, 2, 3, 9]).min(1 + 8000 / row),
+                row,
+                k: pick(rng, &choices).clamp(1, 4096),
+            },
+            forced: Some(Family::Prefill(pick(rng, &PrefillSize::ALL))),
+            by_magnitude: false,
             ..any
         }
     }
@@ -335,6 +362,8 @@ impl Recipe {
         };
         if let Job::Sparse = self.job {
             sparse::jobs::<K>(&gpu, self.seed, self.shape);
+        } else if let Job::Prefill = self.job {
+            prefill::check(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
         } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
             // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys.

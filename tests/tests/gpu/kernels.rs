@@ -6,7 +6,7 @@ use cluster_topk::Gpu;
 use cluster_topk::gpu::Forced;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
 use cluster_topk_abi::params::UsualRows;
 use cluster_topk_abi::plan::{Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant};
 use cluster_topk_abi::selector::Backend;
@@ -34,6 +34,8 @@ enum Kind {
     LongRow,
     /// Offsets on the device, by which launches divide the rows among them.
     Ragged,
+    /// Any call that the prefill kernel takes.
+    Prefill,
 }
 
 impl Call {
@@ -48,6 +50,7 @@ impl Call {
             Kind::Indexer => of_indexer(seed, shape),
             Kind::LongRow => long_rows::case(seed, shape),
             Kind::Ragged => Case::of_one_long_row(seed, shape),
+            Kind::Prefill => Case::of_prefill(seed, shape),
         };
         if self.is_ascending {
             case.request.requirement.order = Some(Order::SortedByIndex);
@@ -145,7 +148,7 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
     if !has_form {
         return Vec::new();
     }
-    let rows = if family.is_serving() {
+    let rows = if family.is_serving() || family.is_prefill() {
         vec![5000]
     } else if family.words().backend == Backend::Baseline {
         // These have a kernel for each of several lengths.
@@ -162,6 +165,7 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
         };
         let demand = Demand {
             has_options: form != KernelForm::Plain,
+            has_prefill_rows: K::TYPE.kind() == KeyKind::Float,
             by_index: form == KernelForm::Ascending,
             ..Demand::rows(width_of::<K>(), 1, row as u64, k as u64)
         };
@@ -223,6 +227,7 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
             }
             calls
         }
+        (Family::Prefill(_), _) => vec![call(gpu, 2, row, Kind::Prefill)],
         (_, KernelForm::Plain) => vec![call(gpu, 1, row, Kind::Plain)],
         _ => vec![call(gpu, 1, row, Kind::Options)],
     }

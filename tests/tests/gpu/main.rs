@@ -45,6 +45,7 @@ mod matrix;
 mod nccl;
 mod options;
 mod order;
+mod prefill;
 mod prefilter;
 mod routing;
 mod serving;
@@ -97,6 +98,7 @@ fn main() -> ExitCode {
     serving::add(&mut tests);
     long_rows::add(&mut tests);
     ascending::add(&mut tests);
+    prefill::add(&mut tests);
     fuzz::add(&mut tests);
     hostile::add(&mut tests);
     hard_keys::add(&mut tests);

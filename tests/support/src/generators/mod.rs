@@ -6,6 +6,7 @@
 //! | `options` | keys and indices with options |
 //! | `limits` | the same in a given shape, at the limits of the kernels |
 //! | `indexer` | the calls of an indexer of sparse attention |
+//! | `prefill` | those that the prefill kernel takes |
 //! | `short`, `skewed` | few items of short segments; best keys that lie together |
 //! | `sparse` | those for sparse and packed rows |
 //!
@@ -16,6 +17,7 @@ mod indexer;
 mod keys;
 mod limits;
 mod options;
+mod prefill;
 mod requests;
 mod short;
 mod skewed;
@@ -27,6 +29,7 @@ pub use keys::{
     Distribution, exact_normal, keys, normal, of_score, scores, specials, spoil, standard_normal,
 };
 pub use options::{FormKind, Shape, deferred_sizes};
+pub use prefill::{KINDS_OF_PREFILL, misleading_key};
 pub use requests::{Case, case};
 pub use short::short_segments;
 pub use skewed::skewed;

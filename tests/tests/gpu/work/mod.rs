@@ -8,6 +8,7 @@ mod jobs;
 mod lengths;
 mod options;
 mod paths;
+mod prefill;
 mod usual;
 
 pub(crate) use counts::counting;
@@ -38,6 +39,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(usual::usual_calls_take_a_usual_path, "8");
     add!(usual::structured_keys_stay_on_the_usual_path, "8");
     add!(usual::hopeless_rows_are_left_before_they_are_read, "8");
+    add!(prefill::a_prefill_reads_its_rows_once_or_twice, "8");
+    add!(prefill::a_prefill_ends_although_its_samples_mislead, "8");
     add!(lengths::multiprocessors_read_alike, "132");
     add!(options::the_order_of_nans_is_free, "132");
     add!(jobs::a_router_reads_once, "132");

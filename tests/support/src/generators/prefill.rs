@@ -1,0 +1,75 @@
+//! The calls that the prefill kernel takes.
+
+use super::{Case, Distribution, Shape, keys, log_uniform, normal, of_score, pick, rng, with_mapped_indices};
+use crate::key::TestKey;
+use crate::request::{IndexMap, IndexType, Options, Order, Pages, Written};
+use rand::RngExt;
+
+/// The kinds of keys of [`Case::of_prefill`]. Seeds take them in turn.
+pub const KINDS_OF_PREFILL: u64 = 6;
+
+impl<K: TestKey> Case<K> {
+    /// An indexer's call with any options and outputs that the prefill kernel serves, on keys that lead
+    /// through each of its steps.
+    #[must_use]
+    pub fn of_prefill(seed: u64, shape: Shape) -> Self {
+        let rng = &mut rng(seed ^ 1 << 60);
+        let all = shape.segments * shape.row;
+        let with_full_rows = |keys| Self { keys, ..Self::of_full_rows(seed, shape) };
+        let mut case = match seed % KINDS_OF_PREFILL {
+            0 => Self::of_indexer(seed, shape),
+            1 | 2 => Self::of_hard_indexer(seed, shape, all),
+            3 => {
+                let distribution = Distribution::random(rng);
+                with_full_rows(keys(rng, distribution, all))
+            }
+            // Many ties.
+            4 => with_full_rows(normal(seed, all).into_iter().map(|score| of_score(score.round())).collect()),
+            _ => with_full_rows((0..all).map(|at| misleading_key(at % shape.row, rng.random())).collect()),
+        };
+        if rng.random_bool(0.6) {
+            case = case.into_prefill(shape);
+        }
+
+        let request = &mut case.request;
+        request.requirement.order = Some(pick(rng, &[Order::Unsorted, Order::SortedByIndex]));
+        if let Some(pages) = &mut request.index_map.pages {
+            let any = 1 + log_uniform(rng, 2 * shape.row);
+            let page_size = pick(rng, &[1, 3, 48, 64, any]);
+            let pitch = shape.row / page_size + 1;
+            let row_map = pages.row_map.take();
+            *pages = Pages { row_map, ..Pages::descending(shape.segments * pitch, pitch, page_size) };
+        }
+        // The runners have options only for keys with `u32` indices.
+        if rng.random_bool(0.35) {
+            request.options = Options::NONE;
+            request.requirement.order = Some(Order::Unsorted);
+            request.written = pick(rng, &OUTPUTS);
+            request.index_map = IndexMap::NONE;
+            case.request = with_mapped_indices(case.request, case.keys.len());
+        }
+        case
+    }
+}
+
+const OUTPUTS: [Written; 5] = [
+    Written::Keys,
+    Written::Indices(IndexType::I32),
+    Written::Indices(IndexType::I64),
+    Written::KeysAndIndices(IndexType::I32),
+    Written::KeysAndIndices(IndexType::I64),
+];
+
+/// The key at `index` of a row that misleads each of the kernel's samples, if the row is aligned. Outliers
+/// put all other keys into one bucket. Of these the samples take the last of each 32, which are decoys; and
+/// most of the rest have a few neighbouring values, which `random` chooses from.
+#[must_use]
+pub fn misleading_key<K: TestKey>(index: usize, random: u8) -> K {
+    match index % 32 {
+        31 => of_score(1.5),
+        30 => of_score(1.25),
+        0 | 8 | 16 | 24 => of_score(60_000.0),
+        1 | 9 | 17 | 25 => of_score(-60_000.0),
+        _ => K::from_bits64(of_score::<K>(1.0).bits() + u64::from(random % 3)),
+    }
+}
