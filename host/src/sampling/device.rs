@@ -98,8 +98,18 @@ job!(
     workspace_bytes, prepare, capture
 );
 
-#[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
+    /// The parts of a call that sorts its candidates.
+    fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
+        let mut scratch = Scratch::NONE;
+        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
+        let kernels = [Some(Self::SORTED), self.log_softmax(), None];
+        Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
+impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     const SORTED: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
     const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");
 
@@ -164,14 +174,6 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let kernels =
             [kernel_for!(width, "draw", "_unsorted"), kernel_for!(width, "draw_cluster", "_unsorted")];
         Ok(Some(gpu.search(kernels, dimensions)))
-    }
-
-    /// The parts of a call that sorts its candidates.
-    fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
-        let mut scratch = Scratch::NONE;
-        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
-        let kernels = [Some(Self::SORTED), self.log_softmax(), None];
-        Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
     /// # Safety
