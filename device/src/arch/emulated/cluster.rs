@@ -20,7 +20,7 @@ pub fn width() -> u32 {
     device::cluster_width()
 }
 
-/// The cluster's index in the grid: PTX `%clusterid.x`. Any thread.
+/// The cluster's index in the grid. Any thread.
 pub fn index() -> u32 {
     device::block_index() / device::cluster_width()
 }

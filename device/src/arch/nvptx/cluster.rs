@@ -9,6 +9,7 @@ use crate::arch::{Scalar, Vec16};
 use core::arch::asm;
 use core::fmt;
 use core::marker::PhantomData;
+use core::num::NonZero;
 
 /// The block's rank in its cluster: PTX `%cluster_ctarank` (sm_90, PTX ISA 7.8). Any thread.
 #[inline(always)]
@@ -22,10 +23,14 @@ pub fn width() -> u32 {
     intrinsics::cluster_width()
 }
 
-/// The cluster's index in the grid: PTX `%clusterid.x` (sm_90, PTX ISA 7.8). Any thread.
+/// The cluster's index in the grid. Any thread.
+///
+/// It does not read `%clusterid.x`: ptxas 12.4 to 13.3 compute that in `f32`, so it is wrong from 2^24 blocks
+/// on.
 #[inline(always)]
 pub fn index() -> u32 {
-    intrinsics::cluster_index()
+    // SAFETY: a cluster has at least the block that asks.
+    super::thread::block_index() / unsafe { NonZero::new_unchecked(width()) }
 }
 
 /// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`,

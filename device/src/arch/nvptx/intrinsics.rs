@@ -50,8 +50,6 @@ unsafe extern "unadjusted" {
     pub(super) safe fn cluster_rank() -> u32;
     #[link_name = "llvm.nvvm.read.ptx.sreg.cluster.nctarank"]
     pub(super) safe fn cluster_width() -> u32;
-    #[link_name = "llvm.nvvm.read.ptx.sreg.clusterid.x"]
-    pub(super) safe fn cluster_index() -> u32;
     #[link_name = "llvm.nvvm.barrier.cluster.arrive.aligned"]
     pub(super) fn cluster_arrive();
     #[link_name = "llvm.nvvm.barrier.cluster.arrive.relaxed.aligned"]
