@@ -45,14 +45,14 @@ pub(super) unsafe fn marked_keys<K: Key, const THREADS: u32>(row: &Row<K, THREAD
 /// parts of all lanes begin in the same bank of shared memory. So each lane begins with another key.
 #[inline(always)]
 fn prepend_all(listed: &mut Shared<u16>, first: u32) {
-    *listed = listed.slice(CHUNK.wrapping_neg(), CHUNK);
-    // So that nothing is computed ahead for rows without such a chunk. The loop must stay unrolled: of a
-    // rolled one ptxas 13.0 has peeled off the first turn, and given its store a wrong address.
+    // So that nothing is computed ahead for rows without such a chunk.
     let (lane, first) = (opaque(thread::lane()), opaque(first));
     for step in 0..CHUNK {
         let bit = (step + 2 * lane) % CHUNK;
-        listed.store(bit, (first + bit) as u16);
+        listed.store(bit.wrapping_sub(CHUNK), (first + bit) as u16);
     }
+    // The address moves only now. If it moves before the loop, ptxas can give a store a wrong address.
+    *listed = listed.slice(CHUNK.wrapping_neg(), CHUNK);
 }
 
 /// Lists those keys of a chunk whose `bits` are set, by a test of each.
