@@ -102,11 +102,12 @@ impl DrawRule {
         fixed(weight)
     }
 
-    /// Whether these are more than 0.
+    /// The least weight that has [admitted units](Self::admitted_units).
     #[must_use]
     #[inline(always)]
-    pub const fn has_units(weight: f32) -> bool {
-        weight >= 1.0 / (1u64 << 63) as f32
+    pub const fn lightest(self) -> f32 {
+        const OF_ONE_UNIT: f32 = 1.0 / (1u64 << 63) as f32;
+        if self.min_p > OF_ONE_UNIT { self.min_p } else { OF_ONE_UNIT }
     }
 
     /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets
@@ -131,32 +132,33 @@ impl DrawRule {
     }
 
     /// Draws a token and its log-probability from tokens that are not sorted. Those with
-    /// [units](Self::admitted_units) have `all`.
+    /// [units](Self::admitted_units) have `all`. If top-p is a share of the whole `vocabulary`, these are its
+    /// units.
     ///
-    /// Each step is a selection. Imagine the tokens in their order, each as often as the measure says. `find`
-    /// gives the [place](Self::place) of the one that has so many before it, and the units of the tokens
-    /// before that one.
+    /// Each step is a selection. `find` gives the [place](Self::place) of the token that holds a [`Limit`],
+    /// and the units of the tokens before that one.
     #[inline(always)]
     pub fn draw_unsorted(
         self,
-        (k, all): (u32, Sums),
+        (k, all, vocabulary): (u32, Sums, Option<Mass>),
         random: u64,
-        mut find: impl FnMut(Measure, Mass) -> (u64, Mass),
+        mut find: impl FnMut(Limit) -> (u64, Mass),
     ) -> (u32, f32) {
         let logit = |place: u64| number_of((place >> 32) as u32);
         let through = |(place, before): (u64, Mass)| before.and(Mass::of(self.units(logit(place))));
         let mut total = all.units;
         if k < all.tokens {
-            total = through(find(Measure::Tokens, Mass::of(u64::from(k) - 1)));
+            total = through(find(Limit::of_tokens(k - 1)));
         }
-        if self.top_p < 1.0 {
-            total = through(find(Measure::Units, self.nucleus(total)));
+        let nucleus = self.nucleus(vocabulary.unwrap_or(total));
+        if total.exceeds(nucleus) {
+            total = through(find(Limit::of_units(nucleus)));
         }
-        let (place, _) = find(Measure::Units, total.share(random));
+        let (place, _) = find(Limit::of_units(total.share(random)));
         (place as u32, self.log_probability(logit(place), total))
     }
 
-    /// Of admitted candidates with `total` units, one survives unless those before it exceed this. So the
+    /// If top-p is a share of `total` units, a candidate survives unless those before it exceed this. So the
     /// first always does.
     #[must_use]
     #[inline(always)]
@@ -222,6 +224,21 @@ impl Mass {
         Self([self.0[0].wrapping_add(other.0[0]), self.0[1].wrapping_add(other.0[1])])
     }
 
+    /// That of [one number](Self::of), `count` times.
+    #[must_use]
+    #[inline(always)]
+    pub const fn times(self, count: u32) -> Self {
+        Self([self.0[0].wrapping_mul(count as u64), self.0[1].wrapping_mul(count as u64)])
+    }
+
+    /// One less. It is not 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn less_one(self) -> Self {
+        let (high, low) = self.carried();
+        Self([high.wrapping_sub((low == 0) as u64), low.wrapping_sub(1) as u64])
+    }
+
     /// The bits from 32 on, and those below.
     #[inline(always)]
     const fn carried(self) -> (u64, u32) {
@@ -252,16 +269,36 @@ impl Mass {
     }
 }
 
-/// What a selection among unsorted tokens counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Measure {
-    /// Each token once.
-    Tokens,
-    /// Its units.
-    Units,
+/// What a selection among unsorted tokens looks for. Add up the tokens in their order: the one with which
+/// the [`Sums`] first exceed either number *holds* the limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit {
+    /// The most tokens before that one.
+    pub tokens: u32,
+    /// The most units before it.
+    pub units: Mass,
 }
 
-/// Both measures of some tokens.
+impl Limit {
+    /// No tokens exceed it.
+    pub const NONE: Self = Self { tokens: u32::MAX, units: Mass([u64::MAX, 0]) };
+
+    /// That of the token with this rank, counted from 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of_tokens(tokens: u32) -> Self {
+        Self { tokens, ..Self::NONE }
+    }
+
+    /// That of the token which has the unit with this number, counted from 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of_units(units: Mass) -> Self {
+        Self { units, ..Self::NONE }
+    }
+}
+
+/// The number and the units of some tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sums {
     /// Their number.
@@ -271,18 +308,25 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// One of them.
+    /// Those of so many `tokens`, each of which has these `units`.
     #[must_use]
     #[inline(always)]
-    pub const fn by(self, measure: Measure) -> Mass {
-        if matches!(measure, Measure::Tokens) { Mass::of(self.tokens as u64) } else { self.units }
+    pub const fn of_equal(tokens: u32, units: u64) -> Self {
+        Self { tokens, units: Mass::of(units).times(tokens) }
     }
 
-    /// Whether the token that has `target` before it is among the `next` tokens, which follow these.
+    /// Whether these tokens, if they are the first, include the one that holds the limit.
     #[must_use]
     #[inline(always)]
-    pub const fn next_hold(self, next: Self, measure: Measure, target: Mass) -> bool {
-        self.and(next).by(measure).exceeds(target) & !self.by(measure).exceeds(target)
+    pub const fn exceed(self, limit: Limit) -> bool {
+        (self.tokens > limit.tokens) | self.units.exceeds(limit.units)
+    }
+
+    /// Whether the token that holds the limit is among the `next` tokens, which follow these.
+    #[must_use]
+    #[inline(always)]
+    pub const fn next_hold(self, next: Self, limit: Limit) -> bool {
+        self.and(next).exceed(limit) & !self.exceed(limit)
     }
 
     /// Those of these tokens and others.
@@ -381,13 +425,20 @@ pub struct DrawParams {
     pub threads: u32,
     /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
     pub is_bf16: u32,
+    /// Whether top-p is a share of the whole vocabulary, 0 or 1. A draw from sorted candidates then has
+    /// [`THREADS`](Self::THREADS) threads.
+    pub is_top_p_of_vocabulary: u64,
 }
 
 impl DrawParams {
     /// The most threads, and those of a block that reads a whole row: one for each bucket.
     pub const THREADS: u32 = DrawRule::BUCKETS;
-    /// Dynamic shared memory at the front: for each of four reductions three `u64` of each warp.
-    pub const REDUCTION_BYTES: u32 = 4 * 24 * 32;
+    /// The reductions for which a kernel has scratch memory.
+    pub const SLOTS: u32 = 4;
+    /// That of one of them: three `u64` of each warp.
+    pub const SLOT_BYTES: u32 = 3 * 8 * 32;
+    /// That of all, at the front of the dynamic shared memory.
+    pub const REDUCTION_BYTES: u32 = Self::SLOTS * Self::SLOT_BYTES;
 }
 
 /// The dynamic shared memory of the kernels that search whole rows, in bytes from its front.
@@ -403,27 +454,29 @@ impl SearchMemory {
     pub const PLACES: u32 = 3072;
     /// The most tokens that are compared with each other.
     pub const MOST_FINALISTS: u32 = 32;
-    /// Ten `u64`: a target, and what has been found.
-    pub const TARGET_BYTES: u32 = 10 * 8;
-    /// Two `u64` of each block.
-    pub const EXCHANGE_BYTES: u32 = 16 * MAX_CLUSTER_WIDTH;
+    /// Thirteen `u64`: a limit, and how far its search has come.
+    pub const TARGET_BYTES: u32 = 13 * 8;
+    /// A `u64` of each block.
+    pub const EXCHANGE_BYTES: u32 = 8 * MAX_CLUSTER_WIDTH;
     /// Four words for each bucket, and for each run of 32 buckets.
     pub const HISTOGRAM_BYTES: u32 = 16 * (DrawRule::BUCKETS + DrawRule::BUCKETS / 32);
 
-    /// Two exchanges between the blocks of a cluster.
+    /// For each [slot](DrawParams::SLOTS) an exchange between the blocks of a cluster.
     pub const EXCHANGES: u32 = DrawParams::REDUCTION_BYTES;
     /// Two histograms.
-    pub const HISTOGRAMS: u32 = Self::EXCHANGES + 2 * Self::EXCHANGE_BYTES;
+    pub const HISTOGRAMS: u32 = Self::EXCHANGES + DrawParams::SLOTS * Self::EXCHANGE_BYTES;
     /// Two lists.
     pub const LISTS: u32 = Self::HISTOGRAMS + 2 * Self::HISTOGRAM_BYTES;
     /// Two `u64` for each finalist.
     pub const FINALISTS: u32 = Self::LISTS + 2 * 8 * Self::PLACES;
     /// Two targets.
     pub const TARGETS: u32 = Self::FINALISTS + 16 * Self::MOST_FINALISTS;
-    /// The units of the tokens that are left, two `u64`.
-    pub const TOTAL: u32 = Self::TARGETS + 2 * Self::TARGET_BYTES;
+    /// The units of the tokens that are left and of the vocabulary, two `u64` each.
+    pub const TOTALS: u32 = Self::TARGETS + 2 * Self::TARGET_BYTES;
+    /// Temperature, min-p, top-p and `k`, a word each.
+    pub const PARAMETERS: u32 = Self::TOTALS + 4 * 8;
     /// The random number, a `u64`.
-    pub const RANDOM: u32 = Self::TOTAL + 2 * 8;
+    pub const RANDOM: u32 = Self::PARAMETERS + 4 * 4;
     /// For each block the length of its part of each list, a `u32`.
     pub const LIST_COUNTS: u32 = Self::RANDOM + 8;
     /// The number of finalists, a `u32`.
@@ -440,10 +493,15 @@ mod tests {
     #[test]
     fn the_lightest_weight_with_units_has_one() {
         use super::DrawRule;
-        let lightest = 1.0 / (1u64 << 63) as f32;
-        for (weight, units) in [(lightest, 1), (lightest.next_down(), 0), (0.0, 0)] {
-            assert_eq!((DrawRule::units_of(weight), DrawRule::has_units(weight)), (units, units > 0));
-        }
+        let lightest = DrawRule::plain(0.0).lightest();
+        assert_eq!([lightest, lightest.next_down(), 0.0].map(DrawRule::units_of), [1, 0, 0]);
+    }
+
+    #[test]
+    fn one_less_borrows_from_the_high_half() {
+        use super::Mass;
+        let less = [[5, 1], [5, 0], [4, 1 << 32]].map(|halves| Mass(halves).less_one().0);
+        assert_eq!(less, [[5, 0], [4, 0xffff_ffff], [4, 0xffff_ffff]]);
     }
 
     /// The known answers that the authors publish with their library, Random123.

@@ -1,4 +1,4 @@
-use super::{DrawRule, Mass, Measure, RowParameter, ScalarSource, Sums, Vocabulary};
+use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Sums, Vocabulary};
 use crate::logits::{descending, is_possible, number_of};
 
 /// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
@@ -49,24 +49,24 @@ impl FilterRule {
     /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more
     /// than `k` of the best.
     ///
-    /// `find` is that of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens behind a place that
-    /// have its logit.
+    /// `vocabulary` and `find` are those of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens
+    /// behind a place that have its logit.
     #[inline(always)]
     pub fn last_place(
         self,
-        all: Sums,
-        mut find: impl FnMut(Measure, Mass) -> (u64, Mass),
+        (all, vocabulary): (Sums, Option<Mass>),
+        mut find: impl FnMut(Limit) -> (u64, Mass),
         ties_behind: impl FnOnce(u64) -> u32,
     ) -> u64 {
         let (mut last, mut total, has_top_p) = (u64::MAX, all.units, self.draw.top_p < 1.0);
         if self.k < all.tokens {
-            let (kth, before) = find(Measure::Tokens, Mass::of(u64::from(self.k) - 1));
-            let ties = if self.keeps_ties && has_top_p { u64::from(ties_behind(kth)) } else { 0 };
-            let Mass([high, low]) = Mass::of(self.units_at(kth));
-            total = before.and(Mass([high * (1 + ties), low * (1 + ties)]));
+            let (kth, before) = find(Limit::of_tokens(self.k - 1));
+            let ties = if self.keeps_ties && has_top_p { ties_behind(kth) } else { 0 };
+            total = before.and(Mass::of(self.units_at(kth)).times(1 + ties));
             last = if self.keeps_ties { Self::behind_ties(kth) } else { kth };
         }
-        if has_top_p { find(Measure::Units, self.draw.nucleus(total)).0 } else { last }
+        let nucleus = self.draw.nucleus(vocabulary.unwrap_or(total));
+        if total.exceeds(nucleus) { find(Limit::of_units(nucleus)).0 } else { last }
     }
 
     /// The [units](DrawRule::admitted_units) of the token at `place`.
@@ -110,4 +110,6 @@ pub struct FilterParams {
     pub is_bf16: u32,
     /// The bits of −∞.
     pub impossible: u32,
+    /// Whether top-p is a share of the whole vocabulary, 0 or 1.
+    pub is_top_p_of_vocabulary: u64,
 }

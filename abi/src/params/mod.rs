@@ -43,7 +43,7 @@ mod value;
 mod word_order;
 
 pub use axis::Axis;
-pub use draw::{DrawParams, DrawRule, Mass, Measure, RowParameter, SearchMemory, Sums, Vocabulary};
+pub use draw::{DrawParams, DrawRule, Limit, Mass, RowParameter, SearchMemory, Sums, Vocabulary};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;

@@ -7,7 +7,7 @@ use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::{Logit, largest, widen};
 use cluster_topk_abi::logits::{descending, is_possible};
-use cluster_topk_abi::params::{DrawRule, FilterRule, Mass, Measure, Sums};
+use cluster_topk_abi::params::{DrawRule, FilterRule, Limit, Mass, Sums};
 
 /// The logits of a row, and scratch memory for the next ones.
 pub(crate) struct Vocabulary {
@@ -39,19 +39,30 @@ impl Vocabulary {
         replace_masked(&mut self.logits, words, f32::NEG_INFINITY);
     }
 
+    /// The units of all tokens that the mask allows, whatever min-p makes of them.
+    pub(crate) fn units(&mut self, rule: DrawRule, mask: Option<&[u32]>) -> Mass {
+        dispatch(Weigh { rule: DrawRule { min_p: 0.0, ..rule }, mask, of: self });
+        self.units.iter().copied().map(Mass::of).fold(Mass::default(), Mass::and)
+    }
+
     /// A token that the mask allows, and its log-probability. The best allowed token has the logit that
     /// `rule` says.
-    pub(crate) fn draw(&mut self, rule: DrawRule, mask: Option<&[u32]>, k: u32, random: u64) -> (u32, f32) {
+    pub(crate) fn draw(
+        &mut self,
+        (rule, k, vocabulary): (DrawRule, u32, Option<Mass>),
+        mask: Option<&[u32]>,
+        random: u64,
+    ) -> (u32, f32) {
         dispatch(Weigh { rule, mask, of: self });
         let (all, find) = self.search(|token| self.units[token] > 0);
-        rule.draw_unsorted((k, all), random, find)
+        rule.draw_unsorted((k, all, vocabulary), random, find)
     }
 
     /// The place of the last token that a filter leaves.
-    pub(crate) fn last_place(&mut self, rule: FilterRule) -> u64 {
+    pub(crate) fn last_place(&mut self, rule: FilterRule, vocabulary: Option<Mass>) -> u64 {
         dispatch(Weigh { rule: rule.draw, mask: None, of: self });
         let (all, find) = self.search(|token| is_possible(self.logits[token]));
-        rule.last_place(all, find, |place| {
+        rule.last_place((all, vocabulary), find, |place| {
             let behind = &self.logits[place as u32 as usize + 1..];
             behind.iter().filter(|&&logit| u64::from(descending(logit)) == place >> 32).count() as u32
         })
@@ -59,7 +70,7 @@ impl Vocabulary {
 
     /// The sums of the weighed tokens that count, and the selection among them that
     /// [`DrawRule::draw_unsorted`] describes.
-    fn search(&self, counts: impl Fn(usize) -> bool) -> (Sums, impl FnMut(Measure, Mass) -> (u64, Mass)) {
+    fn search(&self, counts: impl Fn(usize) -> bool) -> (Sums, impl FnMut(Limit) -> (u64, Mass)) {
         let Self { logits, units, buckets } = self;
         let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];
         for (_, (&units, &bucket)) in
@@ -71,9 +82,9 @@ impl Vocabulary {
         let all = histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
 
         let mut members = Vec::new();
-        let find = move |measure, target| {
+        let find = move |limit| {
             let (mut before, mut bucket) = (Sums::default(), 0);
-            while !before.and(histogram[usize::from(bucket)]).by(measure).exceeds(target) {
+            while !before.and(histogram[usize::from(bucket)]).exceed(limit) {
                 before = before.and(histogram[usize::from(bucket)]);
                 bucket += 1;
             }
@@ -95,8 +106,7 @@ impl Vocabulary {
                 let (better, worse) = left.split_at_mut(half);
                 let units = better.iter().map(|&(_, units)| Mass::of(units)).fold(Mass::default(), Mass::and);
                 let through = before.and(Sums { tokens: half as u32, units });
-                (left, before) =
-                    if through.by(measure).exceeds(target) { (better, before) } else { (worse, through) };
+                (left, before) = if through.exceed(limit) { (better, before) } else { (worse, through) };
             }
             (left[0].0, before.units)
         };

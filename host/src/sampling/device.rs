@@ -165,7 +165,8 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
 
     /// The search of whole rows, unless the candidates are sorted. It checks what their selection would.
     fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
-        if shape.is_sorted {
+        // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
+        if shape.is_sorted && (self.survivors.is_some() || !self.rule.needs_vocabulary()) {
             return Ok(None);
         }
         let dimensions = Rows::Apart(self.candidates.logits).dimensions()?;
@@ -193,7 +194,7 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         }
         let mut scratch = launch.scratch(&mut self.workspace)?;
         let selection =
-            shape.is_sorted.then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
+            search.is_none().then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
         let [logits, candidates] = selection.as_ref().map_or([0; 2], |&(_, addresses)| addresses);
         let [survivors, probabilities] = match &mut self.survivors {
             Some(Survivors { tokens, probabilities }) => [
@@ -204,6 +205,8 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         };
         let (k, [temperature, min_p, top_p]) = self.rule.lower(&mut launch, rows)?;
         let unmasked = vocabulary(&whole_rows, [rows, length], &mut launch)?;
+        let needs_vocabulary = self.rule.needs_vocabulary();
+        let for_candidates = (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS);
         let params = DrawParams {
             logits,
             candidates,
@@ -223,8 +226,9 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
             top_p,
             max_k: max_k as u32,
             pitch: max_k as u32,
-            threads: (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS),
+            threads: if needs_vocabulary { DrawParams::THREADS } else { for_candidates },
             is_bf16: (K::TYPE == KeyType::BF16).into(),
+            is_top_p_of_vocabulary: needs_vocabulary.into(),
         };
         launch.begin(&scratch)?;
         if let Some((selection, _)) = selection {

@@ -60,7 +60,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             |row: usize| (&logits[row * selected..][..selected], &candidates[row * selected..][..selected]);
         let rule_of = |row: usize| self.rule.of_row(row, of_row(row).0);
         let (mut drawn, wants_log_softmax) = (filled(Drawn::NOTHING, rows)?, self.wants_log_softmax());
-        let copied = if is_sorted && !wants_log_softmax { 0 } else { length };
+        let needs_vocabulary = self.rule.needs_vocabulary();
+        let copied = if is_sorted && !wants_log_softmax && !needs_vocabulary { 0 } else { length };
         let (cpu, read, refused) = (env.engine.cpu(), copied.max(selected), OnceLock::new());
         cpu.share(&mut drawn, (rows * read) as u64, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
             let (mut units, mut vocabulary) = match filled(Mass::default(), selected)
@@ -77,19 +78,21 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                     continue;
                 }
                 let is_sorted = is_sorted || k == 1;
-                if !is_sorted || wants_log_softmax {
+                let weighs_vocabulary = needs_vocabulary && rule.top_p < 1.0 && k > 1;
+                if !is_sorted || wants_log_softmax || weighs_vocabulary {
                     vocabulary.load(self.candidates.row(row, length));
                 }
+                let mask = self.candidates.mask.and_then(|mask| mask.row(row, rows));
+                let of_vocabulary = weighs_vocabulary.then(|| vocabulary.units(rule, mask));
                 if is_sorted {
-                    let total = survive(rule, &logits[..k as usize], &mut units);
+                    let total = survive(rule, &logits[..k as usize], of_vocabulary, &mut units);
                     let unit = total.share(random);
                     let rank = units.partition_point(|&up_to| !up_to.exceeds(unit));
                     let log_probability = rule.log_probability(logits[rank].into(), total);
                     *drawn =
                         Drawn { token: candidates[rank], log_probability, survivors: (units.len(), total) };
                 } else {
-                    let mask = self.candidates.mask.and_then(|mask| mask.row(row, rows));
-                    let (token, log_probability) = vocabulary.draw(rule, mask, k, random);
+                    let (token, log_probability) = vocabulary.draw((rule, k, of_vocabulary), mask, random);
                     *drawn = Drawn { token: token as i32, log_probability, ..Drawn::NOTHING };
                 }
                 if wants_log_softmax {
@@ -128,7 +131,8 @@ impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
 }
 
 /// Leaves in `units`, for each survivor, those of it and all before it, and returns the last of these sums.
-fn survive<K: Logit>(rule: DrawRule, logits: &[K], units: &mut Vec<Mass>) -> Mass {
+/// Top-p is a share of the units of the `vocabulary`, if they are given.
+fn survive<K: Logit>(rule: DrawRule, logits: &[K], vocabulary: Option<Mass>, units: &mut Vec<Mass>) -> Mass {
     let logits = (0..).zip(logits.iter().map(|&logit| logit.into()));
     let mut total = Mass::default();
     units.clear();
@@ -136,7 +140,7 @@ fn survive<K: Logit>(rule: DrawRule, logits: &[K], units: &mut Vec<Mass>) -> Mas
         total = total.and(Mass::of(rule.units(logit)));
         total
     }));
-    let limit = rule.nucleus(total);
+    let limit = rule.nucleus(vocabulary.unwrap_or(total));
     units.truncate(1 + units.partition_point(|&up_to| !up_to.exceeds(limit)));
     units.last().copied().unwrap_or_default()
 }

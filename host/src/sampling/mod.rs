@@ -24,7 +24,7 @@
 //! 3. They get probabilities by a softmax of the logits divided by the
 //!    [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
 //! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely
-//!    always survives.
+//!    always survives. Top-p is a share of what is left, or [of the vocabulary](Sampling::top_p_among).
 //! 5. One survivor is drawn, by its probability. One that is less than 2^−63 times as likely as the first is
 //!    never drawn.
 //!
@@ -34,8 +34,9 @@
 //! [`filter_logits`] stops before the draw, for a program that has its own.
 //!
 //! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
-//! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. The GPU
-//! engine needs a [`workspace`](Sampling::workspace) to sort, and ignores it otherwise.
+//! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. A GPU
+//! does that with any `k` if top-p is a share of the vocabulary. It needs a
+//! [`workspace`](Sampling::workspace) to sort, and ignores it otherwise.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -96,14 +97,18 @@ pub struct Draw<S, P> {
     pub position: P,
 }
 
-/// The distribution that a [log-probability](Sampling::log_probabilities) is taken from.
+/// The tokens among which a probability counts: that of a [drawn token](Sampling::log_probabilities), or
+/// [top-p](Sampling::top_p_among).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Among {
-    /// That which the token is drawn from, after mask, temperature and filters. A greedy row gives 0.
+    /// Those that the filters leave. For top-p these are top-k and min-p. A log-probability is taken from the
+    /// distribution that the token is drawn from, after mask, temperature and all filters, so a greedy row
+    /// gives 0.
     Survivors,
-    /// The softmax of the row's logits as they are, without mask, temperature and filters. It costs two more
-    /// passes over the row.
+    /// All tokens, whatever the filters leave. For top-p mask and temperature still apply. A log-probability
+    /// is taken from the softmax of the row's logits as they are, without these, and costs two more passes
+    /// over the row.
     Vocabulary,
 }
 
@@ -185,8 +190,8 @@ struct Shape {
     rows: usize,
     length: usize,
     max_k: usize,
-    /// Whether the candidates are selected. Otherwise the row is searched, in host memory behind a selection
-    /// of its best token.
+    /// Whether the candidates are selected, unless a GPU must weigh the whole row anyway. Otherwise the row
+    /// is searched, in host memory behind a selection of its best token.
     is_sorted: bool,
 }
 
@@ -216,8 +221,9 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         self
     }
 
-    /// Divides the logits by a finite number; by default 1. With 0 the row is greedy: its most likely token
-    /// is the only survivor.
+    /// Divides the logits by a number from 0 to +∞; by default 1. With 0 the row is greedy: its most likely
+    /// token is the only survivor. With +∞ all candidates are equally likely, unless some have a logit of +∞;
+    /// the filters still take them in the order of their logits.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
@@ -229,12 +235,37 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     }
 
     /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have
-    /// left. From 0 to 1, the default.
+    /// left, or [of all](Self::top_p_among). From 0 to 1, the default.
     ///
     /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal
     /// logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
+    }
+
+    /// What top-p is a share of: by default of the [`Survivors`](Among::Survivors) of top-k and min-p.
+    ///
+    /// With [`Vocabulary`](Among::Vocabulary) it is a share of all tokens that the mask allows, at the row's
+    /// temperature, as in SGLang. A token then survives if top-k, min-p and top-p would each keep it on their
+    /// own. That gives the tokens of [`filter_logits`] with top-p alone, and then a draw with the other
+    /// filters.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// use cluster_topk::sampling::{Among, Draw, sample};
+    ///
+    /// let (logits, draw) = ([0.0f32; 10], Draw { seed: 1, position: 0 });
+    /// let (mut token, mut survivors, mut probabilities) = ([0], [0; 4], [0.0; 4]);
+    /// // 0.3 of the four candidates takes two tokens, and 0.3 of all ten takes three.
+    /// for (among, kept) in [(Among::Survivors, [0, 1, -1, -1]), (Among::Vocabulary, [0, 1, 2, -1])] {
+    ///     let sampling = sample(&logits, 4, draw, &mut token).top_p(0.3).top_p_among(among);
+    ///     sampling.survivors(&mut survivors, &mut probabilities).run(&Env::cpu())?;
+    ///     assert_eq!(survivors, kept);
+    /// }
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn top_p_among(self, among: Among) -> Self {
+        Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
     }
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.

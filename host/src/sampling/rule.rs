@@ -1,5 +1,6 @@
 //! The parameters that say which tokens of a row survive.
 
+use super::Among;
 use super::parameter::{IntoParameter, Parameter, Place};
 use crate::args::{Lowered, Source};
 use crate::error::{ArgumentName, BufferName, Error};
@@ -15,6 +16,7 @@ pub(super) struct Rule<'i, M: Memory> {
     pub(super) temperature: Parameter<'i, f32, M>,
     pub(super) min_p: Parameter<'i, f32, M>,
     pub(super) top_p: Parameter<'i, f32, M>,
+    pub(super) top_p_among: Among,
 }
 
 /// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
@@ -28,11 +30,17 @@ impl<'i, M: Memory> Rule<'i, M> {
             temperature: 1.0.into_parameter(),
             min_p: 0.0.into_parameter(),
             top_p: 1.0.into_parameter(),
+            top_p_among: Among::Survivors,
         }
     }
 
+    /// Whether a row may have a top-p that is a share of its whole vocabulary.
+    pub(super) fn needs_vocabulary(&self) -> bool {
+        self.top_p_among == Among::Vocabulary && self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
+    }
+
     fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
-        let temperature = (ArgumentName::Temperature, f32::MAX, "be finite and not negative");
+        let temperature = (ArgumentName::Temperature, f32::INFINITY, "be 0 or more");
         [
             (self.temperature, BufferName::Temperatures, temperature),
             (self.min_p, BufferName::MinPs, (ArgumentName::MinP, 1.0, "lie within 0..=1")),
@@ -56,7 +64,7 @@ impl<'i, M: Memory> Rule<'i, M> {
 
     pub(super) fn describe(&self, out: &mut core::fmt::DebugStruct<'_, '_>) {
         out.field("k", &self.k.source).field("temperature", &self.temperature);
-        out.field("min_p", &self.min_p).field("top_p", &self.top_p);
+        out.field("min_p", &self.min_p).field("top_p", &self.top_p).field("top_p_among", &self.top_p_among);
     }
 }
 

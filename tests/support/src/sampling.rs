@@ -20,6 +20,7 @@ pub struct Case {
     pub temperatures: Vec<f32>,
     pub min_ps: Vec<f32>,
     pub top_ps: Vec<f32>,
+    pub top_p_among: Among,
     pub seeds: Vec<u64>,
     pub positions: Vec<u64>,
     pub among: Among,
@@ -73,6 +74,7 @@ impl Case {
             temperatures,
             min_ps,
             top_ps,
+            top_p_among: Among::Survivors,
             seeds,
             positions,
             among,
@@ -118,6 +120,33 @@ impl Case {
         self
     }
 
+    /// The same with a top-p that is a share of the vocabulary.
+    #[must_use]
+    pub fn among_vocabulary(self) -> Self {
+        Self { top_p_among: Among::Vocabulary, ..self }
+    }
+
+    /// The second of two calls that give what this case does [among the vocabulary](Self::among_vocabulary):
+    /// the CPU engine has applied mask and top-p to its logits, and the other filters are left.
+    #[must_use]
+    pub fn behind_top_p(&self) -> Self {
+        let all = Self {
+            max_k: self.length,
+            ks: vec![-1; self.rows],
+            min_ps: vec![0.0; self.rows],
+            ..self.clone()
+        };
+        let kept = Self { top_p_among: Among::Survivors, ..all }.filtered_on_cpu(|logit| logit, false);
+        let logits = kept.into_iter().map(f32::from_bits).collect();
+        Self {
+            logits,
+            allowed: None,
+            top_ps: vec![1.0; self.rows],
+            top_p_among: Among::Survivors,
+            ..self.clone()
+        }
+    }
+
     /// The same without the survivors, and what it should give if this gives `drawn`. A large bound of `k`
     /// then sorts nothing.
     #[must_use]
@@ -160,6 +189,7 @@ impl Case {
                 .temperature(DeferredSequence::new(&self.temperatures))
                 .min_p(DeferredSequence::new(&self.min_ps))
                 .top_p(DeferredSequence::new(&self.top_ps))
+                .top_p_among(self.top_p_among)
                 .log_probabilities(self.among, &mut drawn.3);
         if self.wants_survivors {
             sampling = sampling.survivors(&mut drawn.1, &mut drawn.2);
@@ -184,6 +214,11 @@ impl Case {
 
     /// The candidates of a row with their weights, by a full sort and in `f64`.
     fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
+        let k = usize::try_from(self.ks[row]).map_or(self.max_k, |k| k.min(self.max_k));
+        self.best(row, k, keeps_ties)
+    }
+
+    fn best(&self, row: usize, k: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
         let logit = |token: usize| self.logit(row, token);
         let is_allowed =
             |token| self.allowed.as_ref().is_none_or(|allowed| allowed[row * self.length + token]);
@@ -192,12 +227,12 @@ impl Case {
         );
         tokens.sort_by(|&one, &other| logit(other).partial_cmp(&logit(one)).expect("numbers"));
         let temperature = f64::from(self.temperatures[row]);
-        let k = usize::try_from(self.ks[row]).map_or(self.max_k, |k| k.min(self.max_k));
         let kth = k.checked_sub(1).and_then(|rank| tokens.get(rank)).filter(|_| keeps_ties);
         let k = kth.map_or(k, |&kth| tokens.iter().filter(|&&token| logit(token) >= logit(kth)).count());
         tokens.truncate(if temperature == 0.0 { k.min(1) } else { k });
         let weight = |token| match (logit(token), logit(tokens[0])) {
             (own, best) if own == best => 1.0,
+            (_, f64::INFINITY) => 0.0,
             (own, best) => ((own - best) / temperature).exp(),
         };
         tokens.iter().map(|&token| (token as i32, weight(token))).collect()
@@ -206,11 +241,14 @@ impl Case {
     /// The fewest and the most of these candidates that may survive.
     fn surviving(&self, row: usize, candidates: &[(i32, f64)]) -> [usize; 2] {
         let (min_p, top_p) = (f64::from(self.min_ps[row]), f64::from(self.top_ps[row]));
+        let vocabulary = (self.top_p_among == Among::Vocabulary)
+            .then(|| self.best(row, self.length, false).iter().map(|(_, weight)| weight).sum::<f64>());
         // A candidate that is within rounding of a limit may be on either side.
         [-1e-5, 1e-5].map(|slack| {
             let left =
                 candidates.iter().take_while(|(_, weight)| *weight == 1.0 || weight * (1.0 + slack) >= min_p);
-            let (total, mut before) = (left.clone().map(|(_, weight)| weight).sum::<f64>(), 0.0);
+            let total = vocabulary.unwrap_or_else(|| left.clone().map(|(_, weight)| weight).sum());
+            let mut before = 0.0;
             let nucleus = left.take_while(|(_, weight)| {
                 let is_in = top_p == 1.0 || before == 0.0 || before < (top_p + slack) * total;
                 before += weight;
@@ -235,7 +273,8 @@ impl Case {
             let filtering = if keeps_ties { filtering.keep_ties() } else { filtering }
                 .temperature(DeferredSequence::new(&self.temperatures))
                 .min_p(DeferredSequence::new(&self.min_ps))
-                .top_p(DeferredSequence::new(&self.top_ps));
+                .top_p(DeferredSequence::new(&self.top_ps))
+                .top_p_among(self.top_p_among);
             let filtering = if let Some(mask) = &mask { filtering.mask(mask.mask()) } else { filtering };
             filtering.output_pitch(pitch).run(&Env::cpu()).expect("the case is valid");
         }

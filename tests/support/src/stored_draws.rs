@@ -120,6 +120,7 @@ impl Batch<'_> {
             temperatures: of_rows().map(|(_, temperature, ..)| temperature).collect(),
             min_ps: of_rows().map(|(.., min_p, _)| min_p).collect(),
             top_ps: of_rows().map(|(.., top_p)| top_p).collect(),
+            top_p_among: Among::Survivors,
             seeds: rules.iter().map(|&rule| self.seed(rule)).collect(),
             positions: rules.iter().map(|&rule| rule as u64).collect(),
             among: Among::Survivors,

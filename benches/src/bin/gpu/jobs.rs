@@ -11,7 +11,7 @@ use cluster_topk::half::{bf16, f16};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Draw, filter_logits, sample};
+use cluster_topk::sampling::{Among, Draw, filter_logits, sample};
 use cluster_topk::{Direction, Gpu, Logit};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
@@ -27,8 +27,8 @@ const TOP_P: f32 = 0.95;
 pub(crate) enum Job {
     /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
     Sample,
-    /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: the filter, then a draw
-    /// with a k for each row.
+    /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: a draw with a k for each
+    /// row, as the adapter calls it.
     SampleJoint,
     /// Rows of logits to rows with −∞ for the tokens that `sample` would remove.
     Filter,
@@ -178,7 +178,6 @@ impl Timed<'_> {
         Ok((stream.clone_dtoh(&out)? == tokens, time))
     }
 
-    /// The adapter filters in place. Here the logits must outlast a call, so the filter writes a copy.
     fn sample_joint<K: Logit + DeviceRepr>(
         &self,
         env: &Env<Gpu>,
@@ -188,31 +187,23 @@ impl Timed<'_> {
         let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
         // As the adapter rounds it up.
         let bound = [64, 1024].into_iter().find(|bound| (k..=length).contains(bound)).unwrap_or(length);
-        macro_rules! filter {
-            ($logits:expr, $kept:expr) => {
-                filter_logits(Segments::rows($logits, rows, length), length, $kept)
-                    .temperature(TEMPERATURE)
-                    .top_p(TOP_P)
-            };
-        }
-        macro_rules! draw {
-            ($kept:expr, $ks:expr, $seeds:expr, $tokens:expr) => {{
+        macro_rules! call {
+            ($logits:expr, $ks:expr, $top_ps:expr, $seeds:expr, $tokens:expr) => {{
                 let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
                 let ks = DeferredSequence::new($ks).bounds(0..=bound);
-                sample(Segments::rows($kept, rows, length), ks, draw, $tokens).temperature(TEMPERATURE)
+                sample(Segments::rows($logits, rows, length), ks, draw, $tokens)
+                    .temperature(TEMPERATURE)
+                    .top_p(DeferredSequence::new($top_ps))
+                    .top_p_among(Among::Vocabulary)
             }};
         }
-        let (ks, seeds) = (vec![k as i32; rows], Vec::from_iter(0..rows as u64));
-        let (mut kept, mut tokens) = (vec![K::zeroed(); keys.len()], vec![-1; rows]);
-        let (ks_in, seeds_in) = (stream.clone_htod(&ks)?, stream.clone_htod(&seeds)?);
-        let (mut between, mut out) = (stream.clone_htod(&kept)?, stream.clone_htod(&tokens)?);
-        filter!(keys, &mut kept).run(&Env::cpu())?;
-        draw!(&kept, &ks, &seeds, &mut tokens).run(&Env::cpu())?;
-        let mut workspace =
-            stream.alloc_zeros(draw!(&between, &ks_in, &seeds_in, &mut out).workspace_bytes(env)?)?;
+        let (ks, top_ps) = (vec![k as i32; rows], vec![TOP_P; rows]);
+        let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);
+        let (ks_in, top_ps_in) = (stream.clone_htod(&ks)?, stream.clone_htod(&top_ps)?);
+        let (seeds_in, mut out) = (stream.clone_htod(&seeds)?, stream.clone_htod(&tokens)?);
+        call!(keys, &ks, &top_ps, &seeds, &mut tokens).run(&Env::cpu())?;
         let time = self.graph(copies, |logits, captures| {
-            enqueue!(filter!(logits, &mut between), env, captures)?;
-            enqueue!(draw!(&between, &ks_in, &seeds_in, &mut out).workspace(&mut workspace), env, captures)
+            enqueue!(call!(logits, &ks_in, &top_ps_in, &seeds_in, &mut out), env, captures)
         })?;
         Ok((stream.clone_dtoh(&out)? == tokens, time))
     }

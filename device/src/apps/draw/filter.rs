@@ -1,17 +1,19 @@
 //! Writes each row with −∞ for the tokens that a draw would leave out:
 //!
-//! 1. A pass finds the best logit.
+//! 1. A pass finds the best logit, and the least.
 //! 2. Top-k and top-p are [a selection each](FilterRule::last_place).
-//! 3. A pass writes the row. A token is read and written by one thread only, so the row may be its own
+//! 3. A pass writes the row. A token is then read and written by one thread only, so the row may be its own
 //!    output.
 
-use super::search::{self, Counted, Search};
+use super::group;
+use super::parameters::Parameters;
+use super::search::{Counted, Memory, NO_GUESS, Search};
+use super::slots::GroupSlot;
+use super::steps::{Filters, Step};
 use super::vocabulary::Logits;
-use super::{anew, apart, group, rule_of};
+use crate::arch::Scalar;
 use crate::arch::global::Global;
-use crate::arch::{Scalar, opaque};
-use crate::primitives::segment::read;
-use cluster_topk_abi::params::{FilterParams, FilterRule, Mass, Measure};
+use cluster_topk_abi::params::{FilterParams, FilterRule};
 
 /// # Safety
 ///
@@ -19,58 +21,54 @@ use cluster_topk_abi::params::{FilterParams, FilterRule, Mass, Measure};
 /// memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &FilterParams) {
+    let [for_extremes, for_passes, for_lists, _] = GroupSlot::all();
+    let memory = Memory::new(for_passes, for_lists.of_block());
+    let parameters = Parameters::fetch(params.floats.each_ref(), &params.k, params.max_k);
+    let rule_with = |best: f32| {
+        let (rule, k) = parameters.with(best);
+        FilterRule::of(rule, k, params.max_k, params.keeps_ties != 0)
+    };
+
     let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
-    search::clear();
-    let (own_best, best) = logits.bests();
-    let rule = rule_with(params, best);
-    let last = rule.evident(logits.length()).unwrap_or_else(|| last_place(params, &logits, rule, own_best));
+    let extremes = logits.extremes(for_extremes);
+    let best = extremes.of_row.largest;
+    let last = rule_with(best).evident(logits.length()).unwrap_or_else(|| {
+        let filters = || {
+            let FilterRule { draw, k, .. } = rule_with(best);
+            Filters { rule: draw, k, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
+        };
+        let (mut search, first) = Search::begin(&logits, memory, filters(), extremes, Counted::Possible);
+        last_place(&mut search, filters, first, || rule_with(best).keeps_ties)
+    });
+    let rule = rule_with(best);
     let address = params.out + u64::from(group::row()) * params.out_pitch * u64::from(K::BYTES);
     let out = Global::new(address, logits.length().into());
     logits.copy(out, K::truncate(params.impossible.into()), |logit, token| rule.keeps(logit, token, last));
 }
 
-/// The rule of this group's row.
+/// Takes the [steps](super::steps) from `step` up to the draw, and returns the place of the last survivor.
 ///
 /// # Safety
 ///
-/// `params` describes live device memory.
-#[inline(always)]
-unsafe fn rule_with(params: &FilterParams, best: f32) -> FilterRule {
-    let k = read(&params.k, group::row().into());
-    FilterRule::of(rule_of(best, params.floats.each_ref()), k, params.max_k, params.keeps_ties != 0)
-}
-
-/// The steps of [`FilterRule::last_place`] in a loop, so that the kernel has the code of a selection once.
-///
-/// # Safety
-///
-/// That of [`Search::begin`] and of [`rule_with`].
+/// That of [`Search::find`].
 #[inline(always)]
 unsafe fn last_place<K: Scalar>(
-    params: &FilterParams,
-    logits: &Logits<'_, K>,
-    rule: FilterRule,
-    own_best: f32,
+    search: &mut Search<'_, '_, K>,
+    filters: impl Fn() -> Filters,
+    mut step: Step,
+    keeps_ties: impl Fn() -> bool,
 ) -> u64 {
-    let (mut search, mut cuts_k) = Search::begin(logits, (rule.draw, rule.k), own_best, Counted::Possible);
-    let has_top_p = || anew(rule.draw).top_p < 1.0;
-    if !cuts_k & !has_top_p() {
+    if step == Step::Draw {
         return u64::MAX;
     }
     loop {
-        let place = search.find(if cuts_k { Measure::Tokens } else { Measure::Units }, |total| {
-            [if apart(cuts_k) {
-                Mass::of(u64::from(opaque(rule.k)) - 1)
-            } else {
-                anew(rule.draw).nucleus(total)
-            }]
-        });
-        // Read again, since the search has no register for it.
-        let keeps_ties = cuts_k && rule_with(params, anew(rule.draw).best).keeps_ties;
-        if !(cuts_k & has_top_p()) {
+        let place = search.find::<1>(|totals| (filters().limit(step, totals), NO_GUESS));
+        let keeps_ties = step != Step::TopP && keeps_ties();
+        step = filters().step_after(step, keeps_ties);
+        if step == Step::Draw {
             return if keeps_ties { FilterRule::behind_ties(place) } else { place };
         }
-        search.cut(if keeps_ties { search.ties_behind(place) } else { 0 });
-        cuts_k = false;
+        let ties = if keeps_ties { search.ties_behind(place) } else { 0 };
+        search.cut(ties);
     }
 }

@@ -2,25 +2,48 @@
 //! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw.
 //! The latter two may share a row among the blocks of a cluster.
 //!
-//! Every kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Each thread reads the
-//! row's parameters for itself, so nobody may write them meanwhile.
+//! Every kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Several threads or
+//! blocks read a row's parameters, each for itself, so nobody may write them meanwhile.
+//!
+//! # Words
+//!
+//! | word | meaning |
+//! | --- | --- |
+//! | weight | a token's probability, relative to that of the best token |
+//! | units, mass | a weight [as an integer](DrawRule::units); a sum of such integers |
+//! | admitted, refused | left by min-p; removed by it |
+//! | nucleus | the units [up to which](DrawRule::nucleus) top-p keeps tokens |
+//! | place | [a number](DrawRule::place) that orders tokens by falling logit, and then by index |
+//! | limit | the tokens and the units that may come before the token which a search looks for. That token *holds* the limit |
+//! | group | the blocks that share a row |
+//! | tile, marks | the eight logits that a thread loads at once; a bit for each of them |
+//! | interval, span | a range of logits; a range of places |
+//! | tail | the last bucket of a histogram, which has all logits that are too low for the others |
+//! | accountant | the thread of a block that computes what only one need compute |
+//! | slot | the scratch memory of one reduction |
+//!
+//! # Shared memory
+//!
+//! A kernel makes the handles of its regions once, at its top, and passes them on. A function that takes one
+//! by `&mut` may write it, and one that takes it by `&` only reads. A reduction consumes its slot.
 
 pub mod filter;
 mod group;
+mod interval;
+mod parameters;
+mod region;
 mod search;
+mod slots;
 pub mod sorted;
+mod steps;
 mod tile;
 pub mod unsorted;
 pub mod vocabulary;
 
 use crate::arch::global::Global;
-use crate::arch::shared::Shared;
-use crate::arch::thread::{self, WARP};
-use crate::arch::warp::{self, ALL};
-use crate::arch::{Scalar, block, opaque};
+use crate::arch::{Scalar, opaque, thread};
 use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
-use core::array::from_fn;
 
 /// The bits of the token −1.
 const NO_TOKEN: u32 = u32::MAX;
@@ -53,28 +76,6 @@ unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
     if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
 }
 
-/// The rule of this block's row, by its temperature, min-p and top-p.
-///
-/// # Safety
-///
-/// They describe live device memory.
-#[inline(always)]
-unsafe fn rule_of(best: f32, floats: [&RowParameter; 3]) -> DrawRule {
-    let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
-    DrawRule { best, temperature, min_p, top_p }
-}
-
-/// An array in shared memory. The compiler does not compute its addresses ahead of a loop, where each would
-/// take a register.
-///
-/// # Safety
-///
-/// That of [`Shared::carve`].
-#[inline(always)]
-unsafe fn carve<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
-    Shared::carve(opaque(offset), len)
-}
-
 /// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take
 /// registers.
 #[inline(always)]
@@ -101,51 +102,4 @@ fn own_index() -> u32 {
 #[inline(always)]
 fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
     widened(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)
-}
-
-/// In each lane the values of the last thread of the warp with the lane's number, or `neutral` if there is no
-/// such warp. One block barrier.
-///
-/// # Safety
-///
-/// The whole block of `threads` calls it together, with a `number` below 4 and at most three values. A
-/// barrier has followed the last call with that number.
-#[inline(always)]
-unsafe fn of_warps<const N: usize>(threads: u32, number: u32, values: [u64; N], neutral: u64) -> [u64; N] {
-    let (all, index) = (carve::<u64>(24 * WARP * number, 3 * WARP), own_index());
-    let lane = index % WARP;
-    if lane == WARP - 1 {
-        (0..N).for_each(|nth| all.store(nth as u32 * WARP + index / WARP, values[nth]));
-    }
-    block::sync();
-    from_fn(|nth| all.load_below(nth as u32 * WARP + lane, lane, threads / WARP, neutral))
-}
-
-/// For each of the values, the sum of those of the threads below this one, and that of all.
-///
-/// # Safety
-///
-/// As for [`of_warps`].
-#[inline(always)]
-unsafe fn prefix_sums<const N: usize>(threads: u32, number: u32, values: [u64; N]) -> [[u64; N]; 2] {
-    let index = own_index();
-    let inclusive = |mut sums: [u64; N]| {
-        for step in 0..WARP.ilog2() {
-            for sum in &mut sums {
-                let below = warp::shuffle_up(ALL, *sum, 1 << step);
-                *sum += if index % WARP >= 1 << step { below } else { 0 };
-            }
-        }
-        sums
-    };
-    let within = inclusive(values);
-    let of_warp = of_warps(threads, number, within, 0);
-    let through = inclusive(of_warp);
-    let (mut before, mut all) = ([0; N], [0; N]);
-    for nth in 0..N {
-        before[nth] =
-            warp::shuffle(ALL, through[nth] - of_warp[nth], index / WARP) + within[nth] - values[nth];
-        all[nth] = warp::shuffle(ALL, through[nth], WARP - 1);
-    }
-    [before, all]
 }

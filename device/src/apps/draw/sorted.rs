@@ -2,10 +2,13 @@
 //! candidates:
 //!
 //! 1. The candidates end at the first that is impossible, or too light for min-p.
-//! 2. A prefix sum of their weights tells where top-p ends them.
+//! 2. A prefix sum of their weights tells where top-p ends them. If it is a share of the vocabulary, a pass
+//!    over the row has added that up.
 //! 3. One unit of the survivors' weights is drawn. The thread that has it writes the token.
 
-use super::{NO_TOKEN, logit, of_warps, own, prefix_sums, rule_of, write};
+use super::slots::BlockSlot;
+use super::vocabulary::Logits;
+use super::{NO_TOKEN, logit, own, write};
 use crate::arch::global::Global;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, thread};
@@ -35,7 +38,9 @@ impl<'p, K: Scalar> Row<'p, K> {
         let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
         let (seed, position, k) = (own(&params.seed), own(&params.position), read(&params.k, number));
         let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
-        let rule = rule_of(best, [&params.temperature, &params.min_p, &params.top_p]);
+        let floats = [&params.temperature, &params.min_p, &params.top_p];
+        let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
+        let rule = DrawRule { best, temperature, min_p, top_p };
         Self {
             params,
             number,
@@ -62,6 +67,9 @@ impl<'p, K: Scalar> Row<'p, K> {
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);
     let Row { rule, k, random, .. } = row;
+    let [for_vocabulary, for_refused, for_admitted, for_survivors] = BlockSlot::all();
+    let vocabulary = (params.is_top_p_of_vocabulary != 0 && rule.top_p < 1.0 && k > 1)
+        .then(|| Logits::<K>::of(&params.vocabulary, params.is_bf16).units(rule, for_vocabulary));
     let [candidates, survivors, probabilities] =
         [params.candidates, params.survivors, params.probabilities].map(|address| row.words(address));
     let logit = |rank: u32| super::logit(params, row.logits.load(rank.into()));
@@ -76,13 +84,15 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         admitted += 1;
     }
     let refused = warp::reduce_min(ALL, if admitted < end { admitted } else { k });
-    if warp::reduce_min(ALL, of_warps(params.threads, 0, [refused.into()], k.into())[0] as u32) < first {
+    if warp::reduce_min(ALL, for_refused.of_warps(params.threads, [refused.into()], k.into())[0] as u32)
+        < first
+    {
         (admitted, units) = (first, Mass::default());
     }
-    let [before, total] = prefix_sums(params.threads, 1, units.0).map(Mass);
+    let [before, total] = for_admitted.prefix_sums(params.threads, units.0).map(Mass);
 
-    // Only one thread has the end of the nucleus within its run.
-    let (limit, mut surviving) = (rule.nucleus(total), admitted);
+    // At most one thread has the end of the nucleus within its run.
+    let (limit, mut surviving) = (rule.nucleus(vocabulary.unwrap_or(total)), admitted);
     if before.and(units).exceeds(limit) {
         (surviving, units) = (first, Mass::default());
         while surviving < admitted && !before.and(units).exceeds(limit) {
@@ -90,7 +100,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
             surviving += 1;
         }
     }
-    let total = Mass(prefix_sums(params.threads, 2, units.0)[1]);
+    let total = Mass(for_survivors.prefix_sums(params.threads, units.0)[1]);
 
     let drawn = total.share(random);
     if before.and(units).exceeds(drawn) && !before.exceeds(drawn) {

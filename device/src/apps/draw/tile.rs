@@ -1,9 +1,13 @@
 //! The logits that a thread loads at once, or something about each of them.
 
+use crate::arch::thread::WARP;
 use core::hint::select_unpredictable;
 
-/// The items of a tile. Those of a warp's tiles fill a part of the row.
+/// The items of a tile. They lie a warp's width apart.
 pub(super) const TILE: u32 = 8;
+
+/// The adjacent tokens that the tiles of a warp's lanes have together.
+pub(super) const WARP_TILE: u32 = TILE * WARP;
 
 pub(super) type Tile<T = f32> = [T; TILE as usize];
 
@@ -31,11 +35,4 @@ pub(super) fn for_marked<T: Copy>(
         let pick = |bit: u32, low: T, high: T| select_unpredictable(number & bit == 0, low, high);
         each(pick(4, pick(2, pick(1, a, b), pick(1, c, d)), pick(2, pick(1, e, f), pick(1, g, h))), number);
     }
-}
-
-/// The largest logit that is no NaN, or −∞.
-#[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
-#[inline(always)]
-pub(super) fn largest(tile: Tile) -> f32 {
-    tile.iter().fold(f32::NEG_INFINITY, |best, &logit| best.max(logit))
 }

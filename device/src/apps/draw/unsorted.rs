@@ -1,78 +1,102 @@
 //! Draws from a whole row without sorting it. Top-k, top-p and the draw are
 //! [a selection each](DrawRule::draw_unsorted), by count or by units.
 
-use super::search::{self, Counted, Search, Total, aims, logit_at};
-use super::vocabulary::{Logits, Tiles};
-use super::{NO_TOKEN, anew, apart, carve, group, own, rule_of, write};
-use crate::arch::{Scalar, opaque};
-use crate::primitives::segment::read;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Measure, SearchMemory};
+use super::parameters::Parameters;
+use super::region::Region;
+use super::search::{Counted, Memory, NO_GUESS, Search, is_accountant, logit_at};
+use super::slots::GroupSlot;
+use super::steps::{Filters, Step};
+use super::vocabulary::{Extremes, Logits, Tiles};
+use super::{NO_TOKEN, anew, apart, group, own, write};
+use crate::arch::Scalar;
+use cluster_topk_abi::params::{DrawParams, DrawRule, Limit, SearchMemory};
 
 /// # Safety
 ///
-/// Launched as [`SearchMemory`] says; `params` describes live device
-/// memory.
+/// Launched as [`SearchMemory`] says; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
+    let [for_extremes, for_greedy, for_passes, for_lists] = GroupSlot::all();
+    let memory = Memory::new(for_passes, for_lists.of_block());
+    let mut random = Region::<u64>::new(SearchMemory::RANDOM, 1);
+    let parameters =
+        Parameters::fetch([&params.temperature, &params.min_p, &params.top_p], &params.k, params.max_k);
+
     let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
-    search::clear();
-    let (own_best, best) = logits.bests();
-    let rule = rule_of(best, [&params.temperature, &params.min_p, &params.top_p]);
-    let writes = || group::rank() == 0 && aims();
-    let k = rule.candidates(read(&params.k, group::row().into()), params.max_k);
+    let extremes = logits.extremes(for_extremes);
+    let (rule, k) = parameters.with(extremes.of_row.largest);
+    let k = rule.candidates(k, params.max_k);
+    let writes = || group::rank() == 0 && is_accountant();
     if k <= 1 {
-        let drawn =
-            if k == 0 { (NO_TOKEN, f32::NEG_INFINITY) } else { (first_with(&logits, best, own_best), 0.0) };
+        let drawn = if k == 0 {
+            (NO_TOKEN, f32::NEG_INFINITY)
+        } else {
+            (first_best(&logits, extremes, for_greedy), 0.0)
+        };
         if writes() {
             write(params, drawn);
         }
         return;
     }
-    let random = || carve::<u64>(SearchMemory::RANDOM, 1);
-    if aims() {
-        random().store(0, DrawRule::random(own(&params.seed), own(&params.position)));
+    if is_accountant() {
+        random.get_mut().store(0, DrawRule::random(own(&params.seed), own(&params.position)));
     }
 
-    // The steps of `draw_unsorted` in a loop, so that the kernel has the code of a selection once.
-    let (mut search, mut cuts_k) = Search::begin(&logits, (rule, k), own_best, Counted::WithUnits);
-    let mut cuts_p = rule.top_p < 1.0;
-    let place = loop {
-        let place = search.find(if cuts_k { Measure::Tokens } else { Measure::Units }, |total| {
-            if apart(cuts_k) {
-                [Mass::of(u64::from(opaque(k)) - 1); 2]
-            } else if apart(cuts_p) {
-                // The survivors have at most one token's units more than the nucleus. So it tells the bucket
-                // of the draw, unless they are few.
-                let nucleus = anew(rule).nucleus(total);
-                [nucleus, nucleus.share(random().load(0))]
-            } else {
-                [total.share(random().load(0)); 2]
-            }
-        });
-        if !cuts_k & !cuts_p {
-            break place;
-        }
-        search.cut(0);
-        (cuts_k, cuts_p) = (false, cuts_k & cuts_p);
+    let filters = || {
+        let (rule, k) = parameters.with(rule.best);
+        Filters { rule, k: k as u32, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
     };
+    let (mut search, first) = Search::begin(&logits, memory, filters(), extremes, Counted::WithUnits);
+    if matches!(first, Step::TopK | Step::TopKAndTopP) {
+        search.prepare_guess(filters().k);
+    }
+    let place = filter_and_draw(&mut search, filters, first, &random);
     if writes() {
-        write(params, (place as u32, anew(rule).log_probability(logit_at(place), Total::new().get())));
+        let log_probability = anew(rule).log_probability(logit_at(place), search.totals().survivors());
+        write(params, (place as u32, log_probability));
     }
 }
 
-/// The first token that has the `best` logit.
+/// Takes the [steps](super::steps) from `step` on, and returns the place of the drawn token.
 ///
 /// # Safety
 ///
-/// The whole group calls it together, once.
+/// That of [`Search::find`]. The [accountant](is_accountant) has written the `random` number.
 #[inline(always)]
-unsafe fn first_with<K: Scalar>(logits: &Logits<'_, K>, best: f32, own_best: f32) -> u32 {
-    let mut first = NO_TOKEN;
-    let tiles = if own_best == best { Tiles::MAX } else { 0 };
-    let is_best = |logit: f32| logit == best;
-    logits.visit(tiles, is_best, |_, token| {
-        first = first.min(token);
-        true
-    });
-    group::least(1, first)
+unsafe fn filter_and_draw<K: Scalar>(
+    search: &mut Search<'_, '_, K>,
+    filters: impl Fn() -> Filters,
+    mut step: Step,
+    random: &Region<u64>,
+) -> u64 {
+    loop {
+        let place = search.find::<2>(|totals| {
+            let random = random.get().load(0);
+            if apart(step == Step::Draw) {
+                (Limit::of_units(totals.survivors().share(random)), NO_GUESS)
+            } else {
+                let filters = filters();
+                let draws_next = filters.step_after(step, false) == Step::Draw;
+                (filters.limit(step, totals), if draws_next { random } else { NO_GUESS })
+            }
+        });
+        if step == Step::Draw {
+            return place;
+        }
+        search.cut(0);
+        step = filters().step_after(step, false);
+    }
+}
+
+/// The first token that has the best logit.
+///
+/// # Safety
+///
+/// That of a [`GroupSlot`].
+#[inline(always)]
+unsafe fn first_best<K: Scalar>(logits: &Logits<'_, K>, extremes: Extremes, slot: GroupSlot) -> u32 {
+    let (mut first, best) = (NO_TOKEN, extremes.of_row.largest);
+    let tiles = if extremes.own_best == best { Tiles::MAX } else { 0 };
+    logits.visit(tiles, |logit| logit == best, |_, token| first = first.min(token));
+    slot.least(first)
 }

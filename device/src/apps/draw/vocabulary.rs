@@ -2,21 +2,34 @@
 //!
 //! Their warps take turns, so all blocks get their share of every part of the vocabulary.
 
-use super::tile::{Marks, TILE, Tile, for_marked, largest, marks_of};
-use super::{THREADS, group, logit, own_index, prefix_sums};
+use super::interval::Interval;
+use super::slots::{BlockSlot, GroupSlot};
+use super::tile::{Marks, TILE, Tile, WARP_TILE, for_marked, marks_of};
+use super::{THREADS, group, logit, own_index};
+use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Scalar, opaque};
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::logits::{descending, number_of, widened};
+use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, ScalarForm, Vocabulary};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
+use core::ops::Range;
 
 /// A bit for each of a thread's tiles; beyond 32 tiles they share the bits.
 pub(super) type Tiles = u32;
+
+/// What the first pass over a row finds.
+#[derive(Clone, Copy)]
+pub(super) struct Extremes {
+    /// The largest of this thread's logits, or −∞.
+    pub(super) own_best: f32,
+    /// From the row's largest logit, or −∞, to its least finite one, or +∞.
+    pub(super) of_row: Interval,
+}
 
 /// The logits of this block's row.
 pub(super) struct Logits<'p, K> {
@@ -68,27 +81,45 @@ impl<'p, K: Scalar> Logits<'p, K> {
         }
     }
 
+    /// Calls `each` with each of this thread's `tiles`, and its first token. Returns those for which it has
+    /// answered `true`, so that the next pass can skip the others.
+    #[inline(always)]
+    pub(super) fn visit_tiles(&self, tiles: Tiles, mut each: impl FnMut(Tile, u32) -> bool) -> Tiles {
+        let mut wanted = 0;
+        let mut bit: Tiles = 1;
+        for first in strided(first_token(), if tiles == 0 { 0 } else { self.readable }, tile_step()) {
+            if tiles & bit != 0 {
+                wanted |= if each(self.widened(self.tile(first)), first) { bit } else { 0 };
+            }
+            bit = bit.rotate_left(1);
+        }
+        wanted
+    }
+
     /// Calls `each` with each logit of this thread's `tiles` that `is_marked`, and its token. Returns the
-    /// tiles in which it has answered `true`, so that the next pass can skip the others.
+    /// tiles that have any.
     #[inline(always)]
     pub(super) fn visit(
         &self,
         tiles: Tiles,
         is_marked: impl Fn(f32) -> bool,
-        mut each: impl FnMut(f32, u32) -> bool,
+        mut each: impl FnMut(f32, u32),
     ) -> Tiles {
-        let mut wanted = 0;
-        let mut bit: Tiles = 1;
-        for first in strided(first_token(), if tiles == 0 { 0 } else { self.readable }, tile_step()) {
-            if tiles & bit != 0 {
-                let tile = self.widened(self.tile(first));
-                for_marked(tile, marks_of(tile, |logit| is_marked(logit).into()), |logit, item| {
-                    wanted |= if each(logit, first + item * WARP) { bit } else { 0 };
-                });
-            }
-            bit = bit.rotate_left(1);
+        self.visit_tiles(tiles, |tile, first| {
+            let marks = marks_of(tile, |logit| is_marked(logit).into());
+            for_marked(tile, marks, |logit, item| each(logit, first + item * WARP));
+            marks != 0
+        })
+    }
+
+    /// Calls `each` with this thread's tiles among the `tokens`, and their first tokens. Here the warp takes
+    /// no turns, but reads all of these, in their order. They begin with a multiple of [`WARP_TILE`].
+    #[inline(always)]
+    pub(super) fn visit_in_order(&self, tokens: Range<u32>, mut each: impl FnMut(Tile, u32)) {
+        for of_warp in strided(tokens.start, tokens.end.min(self.readable), WARP_TILE) {
+            let first = of_warp + own_index() % WARP;
+            each(self.widened(self.tile(first)), first);
         }
-        wanted
     }
 
     /// Calls `each` with the logits of this thread's `tiles` that have `marks`, and their tokens, until soon
@@ -102,12 +133,16 @@ impl<'p, K: Scalar> Logits<'p, K> {
         mut each: impl FnMut(f32, u32) -> bool,
     ) {
         let step = tile_step();
-        let mut loaded = None;
+        // No `Option`: its undefined bits would hold registers throughout any loop around this pass.
+        let (mut loaded, mut is_loaded) = ([Self::absent(); TILE as usize], false);
         for next in strided(first_token(), self.readable + step, step) {
-            let before = loaded;
-            loaded = (next < self.readable && tiles & 1 != 0).then(|| self.tile(next));
+            let (bits, was_loaded) = (loaded, is_loaded);
+            is_loaded = next < self.readable && tiles & 1 != 0;
+            if is_loaded {
+                loaded = self.tile(next);
+            }
             tiles = tiles.rotate_right(1);
-            if let Some(bits) = before {
+            if was_loaded {
                 let tile = self.widened(bits);
                 for_marked(tile, marks(tile), |logit, item| {
                     tiles = if each(logit, next - step + item * WARP) { tiles } else { 0 };
@@ -116,30 +151,49 @@ impl<'p, K: Scalar> Logits<'p, K> {
         }
     }
 
-    /// The [`largest`] of this thread's logits, and of the row's.
+    /// The first pass.
     ///
     /// # Safety
     ///
     /// The whole group calls it together, before any other exchange.
-    #[allow(clippy::disallowed_methods, reason = "none of these is a NaN")]
     #[inline(always)]
-    pub(super) unsafe fn bests(&self) -> (f32, f32) {
+    pub(super) unsafe fn extremes(&self, slot: GroupSlot) -> Extremes {
         // A block must have started before another writes to it.
         group::arrive_relaxed();
-        let mut own = f32::NEG_INFINITY;
+        let mut own = Interval::EMPTY;
+        let with = |own: Interval, bits| {
+            let tile = self.widened(bits);
+            // The product makes a NaN of an infinity.
+            own.with(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)))
+        };
         // This pass waits for memory, so it has two tiles in flight.
         for first in strided(first_token(), self.readable, 2 * tile_step()) {
             let (one, second) = (self.tile(first), first + tile_step());
-            let other =
-                if second < self.readable { self.tile(second) } else { [Self::absent(); TILE as usize] };
-            own = own.max(largest(self.widened(one))).max(largest(self.widened(other)));
+            if second < self.readable {
+                own = with(own, self.tile(second));
+            }
+            own = with(own, one);
         }
         group::wait();
-        (own, number_of(group::least(0, descending(own))))
+        Extremes { own_best: own.largest, of_row: own.of_group(slot) }
+    }
+
+    /// The units of all logits, whatever min-p makes of them.
+    ///
+    /// # Safety
+    ///
+    /// A whole block of [`THREADS`] calls it together, which has the row to itself.
+    #[inline(always)]
+    pub(super) unsafe fn units(&self, rule: DrawRule, slot: BlockSlot) -> Mass {
+        let mut units = Mass::default();
+        self.visit_all(|tile| {
+            units = tile.iter().fold(units, |units, &logit| units.and(Mass::of(rule.units(logit))));
+        });
+        Mass(slot.prefix_sums(THREADS, units.0)[1])
     }
 
     /// Writes this thread's logits to `out`, with `otherwise` for those that it is not to `keep`. No other
-    /// thread has read them.
+    /// thread reads them after the group's last barrier.
     #[inline(always)]
     pub(super) fn copy(&self, out: Global<K>, otherwise: K, keep: impl Fn(f32, u32) -> bool) {
         for first in strided(first_token(), self.length(), tile_step()) {
@@ -165,8 +219,9 @@ impl<'p, K: Scalar> Logits<'p, K> {
     fn tile(&self, first: u32) -> Tile<K> {
         let (stride, absent) = (self.all.stride, Self::absent());
         let left = self.readable.saturating_sub(first);
-        // The mask comes first: beside the logits its words would have no registers.
-        let allowed = self.mask.map(|mask| {
+        // The mask comes first: beside the logits its words would have no registers. Without one the marks
+        // are unused, but undefined ones would hold a register throughout any loop around the pass.
+        let allowed = self.mask.map_or(opaque(0), |mask| {
             let word = |item: usize| {
                 mask.load_once_below(u64::from(first / 32) + item as u64, item as u32 * WARP, left, 0)
             };
@@ -185,7 +240,9 @@ impl<'p, K: Scalar> Logits<'p, K> {
                 bits
             })
         };
-        let Some(allowed) = allowed else { return bits };
+        if self.mask.is_none() {
+            return bits;
+        }
         // The compiler must not do this for all rows to save the branch.
         let allowed = opaque(allowed);
         from_fn(|item| if allowed >> item & 1 == 0 { absent } else { bits[item] })
@@ -202,7 +259,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
 #[inline(always)]
 fn first_token() -> u32 {
     let (warp, lane) = (own_index() / WARP, own_index() % WARP);
-    (warp * group::width() + group::rank()) * TILE * WARP + lane
+    (warp * group::width() + group::rank()) * WARP_TILE + lane
 }
 
 /// The tokens from a tile of a thread to its next.
@@ -220,11 +277,9 @@ fn tile_step() -> u32 {
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
     let logits = Logits::<K> { mask: None, ..Logits::of(&params.vocabulary, params.is_bf16) };
-    let (rule, mut units) = (DrawRule::plain(logits.bests().1), Mass::default());
-    logits.visit_all(|tile| {
-        units = tile.iter().fold(units, |units, &logit| units.and(Mass::of(rule.units(logit))));
-    });
-    let total = Mass(prefix_sums(THREADS, 1, units.0)[1]);
+    let [for_extremes, for_units, ..] = GroupSlot::all();
+    let rule = DrawRule::plain(logits.extremes(for_extremes).of_row.largest);
+    let total = logits.units(rule, for_units.of_block());
     let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(thread::block_index()), 1);
     let token = of_row(params.tokens).load(0);
     if thread::index() == 0 && token < logits.readable {

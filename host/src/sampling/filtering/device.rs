@@ -93,6 +93,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
             keeps_ties: self.keeps_ties.into(),
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             impossible: u32::from_le_bytes(impossible),
+            is_top_p_of_vocabulary: self.rule.needs_vocabulary().into(),
         };
         launch.begin(&Scratch::NONE)?;
         // SAFETY: the launch that the kernel asks for. `checked` has found all buffers long enough, and each

@@ -93,7 +93,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         Shape { rows, length, max_k, .. }: Shape,
     ) -> Result<Vec<(FilterRule, u64)>, Error> {
         let ks = self.rule.ks(rows)?;
-        let sorted = sorted(&ks);
+        let (sorted, needs_vocabulary) = (sorted(&ks), self.rule.needs_vocabulary());
         let (mut logits, mut tokens) = (filled(K::IMPOSSIBLE, rows * sorted)?, filled(-1, rows * sorted)?);
         engine.run(all.selection(sorted, &mut logits, &mut tokens), &SPEC)?;
         let begun = |(row, &k): (usize, &usize)| {
@@ -107,9 +107,13 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
             let mut search = |row: usize, rule: FilterRule| {
                 let k = rule.k as usize;
                 let mask = all.mask.and_then(|mask| mask.row(row, rows));
-                if k <= sorted {
+                let among_sorted = |vocabulary| {
                     let candidates = logits[row * sorted..][..k].iter().zip(&tokens[row * sorted..]);
-                    return Ok(among_sorted(rule, candidates, all.row(row, length), mask, length));
+                    among_sorted((rule, vocabulary), candidates, all.row(row, length), mask, length)
+                };
+                let weighs_vocabulary = needs_vocabulary && rule.draw.top_p < 1.0;
+                if k <= sorted && !weighs_vocabulary {
+                    return Ok(among_sorted(None));
                 }
                 let whole = match &mut whole {
                     Some(whole) => whole,
@@ -119,7 +123,8 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
                 if let Some(words) = mask {
                     whole.leave_out_masked(words);
                 }
-                Ok(whole.last_place(rule))
+                let vocabulary = weighs_vocabulary.then(|| whole.units(rule.draw, None));
+                Ok(if k <= sorted { among_sorted(vocabulary) } else { whole.last_place(rule, vocabulary) })
             };
             for (row, (rule, last)) in (first..).zip(ends) {
                 match rule.evident(length as u32).map_or_else(|| search(row, *rule), Ok) {
@@ -137,9 +142,10 @@ fn sorted(ks: &[usize]) -> usize {
     ks.iter().map(|&k| if k <= MOST_SORTED { k } else { 1 }).max().unwrap_or(0)
 }
 
-/// The last place of a row whose `k` best logits and tokens are known. The best is possible.
+/// The last place of a row whose `k` best logits and tokens are known. The best is possible. Top-p is a
+/// share of the units of the `vocabulary`, if they are given.
 fn among_sorted<'c, K: Logit>(
-    rule: FilterRule,
+    (rule, vocabulary): (FilterRule, Option<Mass>),
     candidates: impl Iterator<Item = (&'c K, &'c i32)>,
     (row, stride): (&[K], usize),
     mask: Option<&[u32]>,
@@ -149,8 +155,9 @@ fn among_sorted<'c, K: Logit>(
     let possible = candidates.take_while(|&(logit, _)| is_possible(logit));
     let mut places = Vec::from_iter(possible.map(|(logit, token)| DrawRule::place(logit, token)));
     let kth = places.last().copied().unwrap_or(FilterRule::NO_TOKEN);
+    let last_candidate = if rule.keeps_ties { FilterRule::behind_ties(kth) } else { kth };
     if rule.draw.top_p >= 1.0 {
-        return if rule.keeps_ties { FilterRule::behind_ties(kth) } else { kth };
+        return last_candidate;
     }
     if rule.keeps_ties {
         let behind = (0..length as u32).zip(row.iter().step_by(stride)).skip(kth as u32 as usize + 1);
@@ -161,11 +168,12 @@ fn among_sorted<'c, K: Logit>(
         places.extend(ties.map(|(token, &logit)| DrawRule::place(logit.into(), token)));
     }
     let units = |&place: &u64| Mass::of(rule.units_at(place));
-    let limit = rule.draw.nucleus(places.iter().map(units).fold(Mass::default(), Mass::and));
+    let total = vocabulary.unwrap_or_else(|| places.iter().map(units).fold(Mass::default(), Mass::and));
+    let limit = rule.draw.nucleus(total);
     let mut through = Mass::default();
     let completes = |place: &u64| {
         through = through.and(units(place));
         through.exceeds(limit)
     };
-    places.into_iter().find(completes).unwrap_or(kth)
+    places.into_iter().find(completes).unwrap_or(last_candidate)
 }

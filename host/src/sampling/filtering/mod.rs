@@ -4,7 +4,7 @@
 mod device;
 mod host;
 
-use super::{IntoParameter, Rule};
+use super::{Among, IntoParameter, Rule};
 use crate::args::KArg;
 use crate::error::{BufferName, Error};
 use crate::logit::Logit;
@@ -121,6 +121,11 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
     /// As [`Sampling::top_p`](super::Sampling::top_p).
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
+    }
+
+    /// As [`Sampling::top_p_among`](super::Sampling::top_p_among).
+    pub fn top_p_among(self, among: Among) -> Self {
+        Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
     }
 
     /// Lets top-k keep every token whose logit equals the k-th. Top-p may still end among equal ones, and

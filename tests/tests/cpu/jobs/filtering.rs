@@ -25,6 +25,18 @@ fn survivors_are_those_of_a_reference_in_f64(portion: Portion) {
 in_two_portions!(survivors_are_those_of_a_reference_in_f64);
 
 #[test]
+fn a_top_p_of_the_vocabulary_leaves_what_two_calls_do() {
+    let small = (0..150).map(|seed| (seed, 1 + seed as usize % 90, seed as usize % 47));
+    let large = (0..12).map(|seed| (seed, 5000 + 53 * seed as usize, [50, 4097, 9000][seed as usize % 3]));
+    for ((seed, length, k), keeps_ties) in small.chain(large).flat_map(|case| [(case, false), (case, true)]) {
+        let case = Case::random(seed, 5, length, k.min(length)).among_vocabulary();
+        let filtered = case.filtered_on_cpu(|logit| logit, keeps_ties);
+        case.check_filtered(&filtered, keeps_ties);
+        assert!(case.behind_top_p().filtered_on_cpu(|logit| logit, keeps_ties) == filtered, "seed {seed}");
+    }
+}
+
+#[test]
 fn it_leaves_the_survivors_of_a_draw() {
     for seed in 0..40 {
         let length = [70, 5000][seed as usize % 2];

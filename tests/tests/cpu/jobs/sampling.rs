@@ -38,6 +38,42 @@ fn a_draw_without_a_sort_gives_the_tokens_of_one_with() {
     }
 }
 
+/// Sorted and not, against the reference, and against a filter by top-p with a draw behind it.
+#[test]
+fn a_top_p_of_the_vocabulary_draws_the_tokens_of_two_calls() {
+    let small = (0..200).map(|seed| (seed, 1 + seed as usize % 90, seed as usize % 47));
+    let large = (0..16).map(|seed| (seed, 4097 + 53 * seed as usize, [50, 9000][seed as usize % 2]));
+    let mut differing = 0;
+    for (seed, length, k) in small.chain(large) {
+        let plain = Case { among: Among::Survivors, ..Case::random(seed, 5, length, k.min(length)) };
+        let case = plain.clone().among_vocabulary();
+        let drawn = case.on_cpu(|logit| logit);
+        case.check(&drawn);
+        assert!(case.behind_top_p().on_cpu(|logit| logit) == drawn, "seed {seed}");
+        differing += usize::from(plain.on_cpu(|logit| logit).0 != drawn.0);
+        let (case, expected) = case.without_survivors(drawn);
+        assert!(case.on_cpu(bf16::from_f32) == expected, "seed {seed}, without survivors");
+    }
+    assert!(differing > 20, "the choice has changed the tokens of {differing} cases");
+}
+
+#[test]
+fn an_infinite_temperature_makes_the_candidates_equally_likely() {
+    for (seed, length) in (0..12).zip([30, 5000].into_iter().cycle()) {
+        let case = Case { temperatures: vec![f32::INFINITY; 3], ..Case::random(seed, 3, length, length) };
+        let drawn = case.on_cpu(|logit| logit);
+        case.check(&drawn);
+        case.check_filtered(&case.filtered_on_cpu(|logit| logit, false), false);
+        let (case, expected) = case.without_survivors(drawn);
+        assert!(case.on_cpu(|logit| logit) == expected, "seed {seed}");
+    }
+    let (mut token, mut survivors, mut probabilities) = ([9], [9; 3], [9.0; 3]);
+    let sampling =
+        sample(&[-3e38f32, 3e38, f32::NEG_INFINITY], 3, DRAW, &mut token).temperature(f32::INFINITY);
+    sampling.survivors(&mut survivors, &mut probabilities).run(&Env::cpu()).unwrap();
+    assert_eq!((survivors, probabilities), ([1, 0, -1], [0.5, 0.5, 0.0]));
+}
+
 #[test]
 fn a_long_tail_is_drawn_as_often_as_its_probabilities_say() {
     for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (151_936, -23.0)] {
@@ -190,7 +226,7 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     let text = |result: Result<(), Error>| result.unwrap_err().to_string();
     let refused =
         sample(rows, 2, DRAW, &mut tokens).temperature(DeferredSequence::new(&[1.0, f32::NAN])).run(&env);
-    assert_eq!(text(refused), "the temperature of segment 1 is NaN: it must be finite and not negative");
+    assert_eq!(text(refused), "the temperature of segment 1 is NaN: it must be 0 or more");
     assert_eq!(
         text(sample(rows, 2, DRAW, &mut tokens).top_p(1.5).run(&env)),
         "top-p is 1.5: it must lie within 0..=1"

@@ -52,7 +52,7 @@ pub(super) fn with_gaps(mut case: sampling::Case) -> sampling::Case {
     case
 }
 
-fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
+pub(super) fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,
@@ -90,7 +90,8 @@ pub(super) fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
     let filtering = if keeps_ties { filtering.keep_ties() } else { filtering }
         .temperature(DeferredSequence::new(&temperatures))
         .min_p(DeferredSequence::new(&min_ps))
-        .top_p(DeferredSequence::new(&top_ps));
+        .top_p(DeferredSequence::new(&top_ps))
+        .top_p_among(case.top_p_among);
     let filtering =
         if let Some((words, mask)) = &mask { filtering.mask(mask.mask_in(words)) } else { filtering };
     filtering.output_pitch(pitch).run(&env(gpu)).unwrap();

@@ -1,6 +1,6 @@
 //! Draws of tokens.
 
-use super::filtering::{filtered, with_gaps};
+use super::filtering::{check_filter, filtered, with_gaps};
 use super::{captured, download, env, upload, workspace};
 use crate::harness::Tests;
 use crate::hostile::changing;
@@ -15,6 +15,7 @@ use half::{bf16, f16};
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
     tests.add("small::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
+    tests.add("small::draws_among_the_vocabulary", |device| draws_among_the_vocabulary(device.runner.gpu()));
     tests.add("small::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
     tests.add("small::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
     tests.add("small::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
@@ -32,7 +33,11 @@ pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize
 }
 
 /// More candidates than one block sorts are drawn from without their survivors.
-fn check_draw<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &sampling::Case, convert: fn(f32) -> K) {
+pub(super) fn check_draw<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+) {
     let sorted = case.on_cpu(convert);
     case.check(&sorted);
     let (case, expected) =
@@ -52,6 +57,19 @@ fn draws_without_a_sort(gpu: &Gpu) {
     check_draw(gpu, &long, |logit| logit);
     let sorted = all_filters(1, 4200);
     assert!(drawn(gpu, &sorted, |logit| logit) == sorted.on_cpu(|logit| logit), "other survivors");
+}
+
+/// With the survivors the candidates are sorted, and without them the row is searched, however small `k` is.
+fn draws_among_the_vocabulary(gpu: &Gpu) {
+    for (seed, (length, k)) in (0..).zip([(40, 40), (300, 20), (1500, 64), (5, 0), (1, 1), (90, 7)]) {
+        let case = sampling::Case::random(seed, 4, length, k).among_vocabulary();
+        let expected = case.on_cpu(|logit| logit);
+        case.check(&expected);
+        assert!(drawn(gpu, &case, bf16::from_f32) == expected, "seed {seed}");
+        check_filter(gpu, &case, |logit| logit, seed % 2 == 1);
+        let (case, expected) = case.without_survivors(expected);
+        assert!(drawn(gpu, &case, |logit| logit) == expected, "seed {seed}, without survivors");
+    }
 }
 
 fn draws_from_a_long_tail(gpu: &Gpu) {
@@ -152,6 +170,7 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
         .temperature(DeferredSequence::new(&temperatures))
         .min_p(DeferredSequence::new(&min_ps))
         .top_p(DeferredSequence::new(&top_ps))
+        .top_p_among(case.top_p_among)
         .log_probabilities(case.among, &mut log_probabilities);
     if case.wants_survivors {
         sampling = sampling.survivors(&mut out.1, &mut out.2);
@@ -168,7 +187,7 @@ fn draws_with_wrong_numbers(gpu: &Gpu) {
     let valid = sampling::Case {
         allowed: None,
         ks: vec![20; 6],
-        temperatures: vec![0.0, 0.0, 1.0, 1.0, 1.0, f32::MAX],
+        temperatures: vec![0.0, 0.0, 1.0, 1.0, 1.0, f32::INFINITY],
         min_ps: vec![0.0; 6],
         top_ps: vec![1.0, 1.0, 1.0, 0.0, 0.0, 1.0],
         logits: (0..6 * 31).map(|at| (at * 7 % 31 / 2) as f32 / 4.0).collect(),

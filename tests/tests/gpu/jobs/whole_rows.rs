@@ -1,7 +1,7 @@
 //! Draws and filters that search whole vocabularies, by a block or a cluster for each row.
 
-use super::filtering::{filter, filtered};
-use super::sampling::{draw, drawn};
+use super::filtering::{filter, filtered, with_gaps};
+use super::sampling::{all_filters, draw, drawn};
 use super::{captured, download, env, upload};
 use crate::device::Device;
 use crate::emulated;
@@ -12,6 +12,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Draw, filter_logits, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Mask};
 use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
 use cluster_topk_tests::with_logit_type;
 
@@ -22,6 +23,10 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::whole_rows_give_stored_results", |device| some_of_each_kind(device.runner.gpu()));
     tests.add("small::whole_rows_with_every_rule", |device| every_rule(device.runner.gpu()));
     tests.add("small::whole_rows_with_random_rules", |device| random_rules(device.runner.gpu()));
+    tests.add("small::whole_rows_with_a_top_p_of_the_vocabulary", |device| {
+        among_the_vocabulary(device.runner.gpu())
+    });
+    tests.add("small::whole_rows_with_flat_logits", |device| flat_rows(device.runner.gpu()));
     tests.add("small::whole_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
     // The widest clusters; narrow ones; the least shared memory, with clusters and without.
     let gpus = [
@@ -122,10 +127,93 @@ fn random_rules(gpu: &Gpu) {
     }
 }
 
+/// Compares a draw and a filter with the oracle, and with the CPU engine.
+fn check_case(gpu: &Gpu, case: &Case, keeps_ties: bool) {
+    let case = with_gaps(Case { wants_survivors: true, ..case.clone() });
+    let sorted = case.on_cpu(|logit| logit);
+    case.check(&sorted);
+    let (case, expected) = case.without_survivors(sorted);
+    let found = drawn(gpu, &case, |logit| logit);
+    assert_eq!((found.0, found.3), (expected.0, expected.3));
+    let expected = case.filtered_on_cpu(|logit| logit, keeps_ties);
+    case.check_filtered(&expected, keeps_ties);
+    assert!(filtered(gpu, &case, |logit| logit, keeps_ties, true) == expected, "other survivors");
+}
+
+/// Top-k, min-p or top-p ends first; a greedy request; no top-k; no top-p.
+fn among_the_vocabulary(gpu: &Gpu) {
+    let engines = engines(gpu);
+    let rules =
+        [(50, 0.0, 0.9), (9000, 0.0, 0.3), (9000, 0.3, 0.9), (1, 0.0, 0.9), (-1, 1e-3, 0.5), (50, 0.0, 1.0)];
+    let kinds = [Kind::Flat, Kind::Peaked, Kind::FlatBf16, Kind::Masked, Kind::Tied];
+    for (nth, (kind, (k, min_p, top_p))) in
+        kinds.into_iter().flat_map(|kind| rules.map(|rule| (kind, rule))).enumerate()
+    {
+        let stored = Batch { kind, length: SHORT, rules: &[0] }.case();
+        let case =
+            Case { ks: vec![k], min_ps: vec![min_p], top_ps: vec![top_p], ..stored }.among_vocabulary();
+        let turn = nth + nth / rules.len();
+        check_case(&engines[turn % 3], &case, turn % 2 == 1);
+    }
+    // A temperature for which the histogram takes the logits one by one.
+    let hot = Case {
+        temperatures: vec![1e7],
+        min_ps: vec![1.0 - 4e-7],
+        ks: vec![-1],
+        ..row_of(|token| noise(token) * 9.0)
+    };
+    let expected = hot.clone().among_vocabulary().on_cpu(|logit| logit).0;
+    assert_eq!(
+        drawn(&engines[1], &Case { wants_survivors: false, ..hot }.among_vocabulary(), |logit| logit).0,
+        expected
+    );
+}
+
+/// Evenly from −1 to 1.
+fn noise(token: usize) -> f32 {
+    ((token as u32).wrapping_mul(0x9E37_79B9) >> 8) as f32 / (1 << 23) as f32 - 1.0
+}
+
+/// A short row with a top-p, and a top-k that leaves most of it.
+fn row_of(logit: fn(usize) -> f32) -> Case {
+    Case { logits: (0..=SHORT).map(logit).collect(), ks: vec![17_000], ..all_filters(1, SHORT) }
+}
+
+/// Nearly equal logits, and one far below, which keeps the buckets wide.
+fn flat_with_an_outlier(token: usize) -> f32 {
+    if token == 7 { -1e9 } else { noise(token) / 1000.0 }
+}
+
+/// Rows whose tokens would share a few buckets.
+fn flat_rows(gpu: &Gpu) {
+    let rows: [fn(usize) -> f32; 8] = [
+        |_| 3.0,
+        |token| [0.0, f32::NEG_INFINITY, -0.0, f32::NAN][token % 7 % 4],
+        |token| if token == 19_000 { 2.0 } else { f32::NEG_INFINITY },
+        |token| noise(token) / 50.0,
+        flat_with_an_outlier,
+        // Ties in a bucket that has other logits, too.
+        |token| if token % 3 == 0 { flat_with_an_outlier(token + 1) } else { 0.0 },
+        |token| if token % 5 == 0 { noise(token) } else { f32::INFINITY },
+        |token| f32::from_bits(token as u32 % 3),
+    ];
+    let engines = engines(gpu);
+    for (nth, logit) in rows.into_iter().enumerate() {
+        let case = Case { seeds: vec![nth as u64], ..row_of(logit) };
+        check_case(&engines[nth % 3], &case, nth % 2 == 0);
+        let hot = Case { ks: vec![50], temperatures: vec![[40.0, f32::INFINITY][nth % 2]], ..case };
+        check_case(
+            &engines[(nth + 1) % 3],
+            &if nth < 4 { hot.among_vocabulary() } else { hot },
+            nth % 3 == 0,
+        );
+    }
+}
+
 /// For the tests in `hostile`: calls that reach every barrier, with a cluster and with a block for a row.
 pub(crate) fn reach_every_step(gpu: &Gpu) {
     let [_, narrow, blocks] = engines(gpu);
-    // Both lists; a bound and ties; a bucket that a list has no room for; a greedy row.
+    // Both lists; a bound and ties; more ties than a list has room for; a greedy row.
     let rows =
         [(Kind::Flat, 0), (Kind::Tied, 1), (Kind::Peaked, 5), (Kind::FlatBf16, 1), (Kind::MaskedBf16, 7)];
     for (engine, (kind, rule)) in
@@ -137,6 +225,16 @@ pub(crate) fn reach_every_step(gpu: &Gpu) {
             gpu.stream().synchronize().expect("no kernel faults");
             assert!(are_changing() || result.is_ok(), "{result:?}");
         }
+    }
+    // A crowded bucket that has several logits.
+    for engine in [&narrow, &blocks] {
+        let case = with_gaps(Case { ks: vec![-1], wants_survivors: false, ..row_of(flat_with_an_outlier) });
+        let found =
+            (drawn(engine, &case, |logit| logit), filtered(engine, &case, |logit| logit, false, false));
+        assert!(
+            are_changing()
+                || found == (case.on_cpu(|logit| logit), case.filtered_on_cpu(|logit| logit, false))
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use super::counts::{counted, stream};
 use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Draw, sample_all};
+use cluster_topk::sampling::{Among, Draw, filter_logits, sample, sample_all};
 
 /// The router of DeepSeek-V3, for the four tokens of one block.
 pub(super) fn a_router_reads_once() {
@@ -29,4 +29,41 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let work = counted(stream, &logits, || sampling.workspace(&mut workspace).run(&env).unwrap());
     assert!(bytes == 1 && work.read <= 3 * 4 * 151_936, "{bytes} bytes, {work:?}");
     assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
+}
+
+/// A top-k adds little to a draw whose top-p is a share of the vocabulary.
+pub(super) fn top_k_and_top_p_share_a_search() {
+    let stream = &stream();
+    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let (logits, mut token) = (logits(stream, 151_936), stream.alloc_zeros(1).unwrap());
+    let [alone, joint] = [151_936, 50].map(|k| {
+        let sampling = sample(&logits, k, Draw { seed: 1, position: 0 }, &mut token);
+        counted(stream, &logits, || sampling.top_p(0.95).top_p_among(Among::Vocabulary).run(&env).unwrap())
+    });
+    assert!(joint.steps == ["draw_cluster_32_unsorted"] && joint.read <= 3 * 4 * 151_936, "{joint:?}");
+    assert!(joint.busiest <= 1.1 * alone.busiest, "{joint:?} against {alone:?}");
+}
+
+/// Equal logits, and those with a deviation of 0.02, against normal ones.
+pub(super) fn flat_rows_are_not_slow() {
+    let stream = &stream();
+    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let normal = stream.clone_dtoh(&logits(stream, 40_000)).unwrap();
+    let (mut token, mut kept) = (stream.alloc_zeros(1).unwrap(), stream.alloc_zeros(normal.len()).unwrap());
+    let [usual, flat, equal] = [1.0, 0.02, 0.0].map(|deviation| {
+        let logits =
+            stream.clone_htod(&Vec::from_iter(normal.iter().map(|logit| deviation * logit))).unwrap();
+        let sampling = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token).top_p(0.95);
+        let filtering = filter_logits(&logits, normal.len(), &mut kept).top_p(0.95);
+        [
+            counted(stream, &logits, || sampling.run(&env).unwrap()).busiest,
+            counted(stream, &logits, || filtering.run(&env).unwrap()).busiest,
+        ]
+    });
+    for (job, usual) in usual.into_iter().enumerate() {
+        assert!(
+            flat[job] <= 1.3 * usual && equal[job] <= 1.3 * usual,
+            "{flat:?} and {equal:?} against {usual}"
+        );
+    }
 }

@@ -3,10 +3,10 @@
 
 use super::histogram::TAIL;
 use super::span::Span;
+use crate::apps::draw::interval::Interval;
 use crate::apps::draw::tile::{Marks, Tile, marks_of};
 use crate::arch::float::multiply_add;
 use crate::arch::opaque;
-use cluster_topk_abi::params::DrawRule;
 
 /// A sum with it has an integer in its low bits.
 const ROUNDS: f32 = (1 << 23) as f32;
@@ -14,22 +14,26 @@ const ROUNDS: f32 = (1 << 23) as f32;
 #[derive(Clone, Copy)]
 pub(super) struct Buckets {
     best: f32,
-    per_unit: f32,
+    /// The buckets between two logits that differ by 1.
+    per_logit: f32,
 }
 
 impl Buckets {
-    /// They reach down to weights of e^−22, since lighter tokens are seldom drawn. A top-k often ends among
-    /// these if the model is sure of one token, so then they reach at least 64 below the best logit.
+    /// They reach down to weights of e^−22, since lighter tokens are seldom drawn. A top-k on its own often
+    /// ends among these if the model is sure of one token, so then they reach at least 64 below the best
+    /// logit. But they reach no further than the row's `logits`, or those of a flat row would share a few.
     #[inline(always)]
-    pub(super) fn of(DrawRule { best, temperature, .. }: DrawRule, has_top_k: bool) -> Self {
-        let reach = 22.0 * temperature;
-        Self { best, per_unit: TAIL as f32 / if has_top_k && reach < 64.0 { 64.0 } else { reach } }
+    pub(super) fn of(logits: Interval, temperature: f32, begins_with_top_k: bool) -> Self {
+        let (reach, range) = (22.0 * temperature, logits.largest - logits.least);
+        let reach = if begins_with_top_k && reach < 64.0 { 64.0 } else { reach };
+        let reach = if range > 0.0 && range < reach { range } else { reach };
+        Self { best: logits.largest, per_logit: (TAIL - 1) as f32 / reach }
     }
 
     /// The bucket plus [`ROUNDS`].
     #[inline(always)]
     fn raised(self, logit: f32) -> f32 {
-        multiply_add(self.best - logit, self.per_unit, ROUNDS)
+        multiply_add(self.best - logit, self.per_logit, ROUNDS)
     }
 
     /// The bucket, or `last` if that is less. NaNs give `last`; if the best logit does, so do all others.
@@ -41,7 +45,7 @@ impl Buckets {
     /// About the places of a bucket.
     #[inline(always)]
     pub(super) fn span(self, bucket: u32) -> Span {
-        let length = 1.0 / f32::from_bits(opaque(self.per_unit.to_bits()));
+        let length = 1.0 / f32::from_bits(opaque(self.per_logit.to_bits()));
         let largest = self.best - (bucket as f32 - 0.5) * length;
         Span::of_logits(largest, largest - length)
     }

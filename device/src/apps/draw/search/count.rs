@@ -1,89 +1,124 @@
 //! Step 1 of a [search](super): the histogram of the row.
 
-use super::Search;
 use super::exponents::Exponents;
-use super::histogram::{Histogram, TAIL, own_tail};
-use super::target::{Target, aims};
-use crate::apps::draw::vocabulary::Tiles;
-use crate::apps::draw::{THREADS, anew};
+use super::histogram::{Histogram, TAIL, own_refused, own_tail};
+use super::row::Row;
+use super::target::{NO_GUESS, Target};
+use super::totals::is_accountant;
+use crate::apps::draw::tile::marks_of;
+use crate::apps::draw::vocabulary::{Extremes, Tiles};
+use crate::apps::draw::{THREADS, anew, own_index};
+use crate::arch::thread::WARP;
+use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block};
 use cluster_topk_abi::logits::{exp, is_possible};
-use cluster_topk_abi::params::{DrawRule, Mass, Measure};
+use cluster_topk_abi::params::{DrawRule, Limit};
+use core::array::from_fn;
 
-impl<K: Scalar> Search<'_, '_, K> {
-    /// Makes the coarse histogram. Without a `k` that is less than the row's length it may have only units.
-    ///
-    /// # Safety
-    ///
-    /// That of [`begin`](Self::begin).
-    #[inline(always)]
-    pub(super) unsafe fn count(&mut self, k: Option<u32>, own_best: f32) {
-        let bound = k.filter(|&k| k < THREADS).map_or(TAIL, |k| self.bound(own_best, k));
-        match Exponents::of(self.rule).filter(|_| bound == TAIL) {
-            Some(exponents) => self.add_all(exponents, k.is_some()),
-            None => self.tiles = self.add_up_to(bound, own_best),
+/// A bucket up to which more than `k` tokens count, by the best logit of each thread; or the [`TAIL`].
+///
+/// # Safety
+///
+/// The whole group calls it together.
+#[inline(always)]
+pub(super) unsafe fn bound<K: Scalar>(
+    row: &Row<'_, '_, K>,
+    Extremes { own_best, .. }: Extremes,
+    k: u32,
+    fine: &mut Histogram,
+    target: &mut Target,
+) -> u32 {
+    if k >= THREADS {
+        return TAIL;
+    }
+    fine.clear();
+    block::sync();
+    let counts = row.counts(own_best, row.admitted_weight(own_best));
+    fine.add_tokens([row.buckets.up_to(own_best, own_tail())], [counts.into()]);
+    fine.merge(true);
+    fine.finish(THREADS);
+    if is_accountant() {
+        target.aim(Limit::of_tokens(k), NO_GUESS);
+    }
+    fine.narrow(target).number
+}
+
+/// Makes the `coarse` histogram, at least up to the bucket `bound`, and returns this thread's tiles that it
+/// has. Unless it `has_tokens`, it has only units.
+///
+/// # Safety
+///
+/// The whole group calls it together, with an empty histogram.
+#[inline(always)]
+pub(super) unsafe fn add_up<K: Scalar>(
+    row: &Row<'_, '_, K>,
+    extremes: Extremes,
+    bound: u32,
+    has_tokens: bool,
+    coarse: &mut Histogram,
+) -> Tiles {
+    let mut tiles = Tiles::MAX;
+    match Exponents::of(row.rule).filter(|_| bound == TAIL) {
+        _ if extremes.of_row.largest == extremes.of_row.least => add_equal(row, has_tokens, coarse),
+        Some(exponents) => add_all(row, exponents, has_tokens, coarse),
+        None => tiles = add_up_to(row, bound, extremes.own_best, has_tokens, coarse),
+    }
+    coarse.merge(has_tokens);
+    coarse.finish(THREADS);
+    tiles
+}
+
+/// Adds all of this thread's logits. Most of a search's time goes here, so a tile has no branch for each
+/// logit.
+#[inline(always)]
+fn add_all<K: Scalar>(row: &Row<'_, '_, K>, exponents: Exponents, has_tokens: bool, coarse: &mut Histogram) {
+    let tail = own_tail();
+    row.logits.visit_all(|tile| {
+        let weights = tile.map(|logit| exp(exponents.of_logit(logit)));
+        let mut buckets = tile.map(|logit| row.buckets.up_to(logit, tail));
+        if has_tokens {
+            coarse.add_tokens(buckets, from_fn(|nth| row.counts(tile[nth], weights[nth]).into()));
         }
-        Histogram::coarse().merge(k.is_some());
-        Histogram::coarse().finish(THREADS);
-    }
-
-    /// A bucket up to which more than `k` tokens count, by the best logit of each thread; or the last.
-    ///
-    /// # Safety
-    ///
-    /// The whole group calls it together.
-    #[inline(always)]
-    unsafe fn bound(&self, own_best: f32, k: u32) -> u32 {
-        Histogram::fine().clear();
-        block::sync();
-        let counts = self.counts(own_best, self.weight(own_best));
-        Histogram::fine().add_tokens(self.buckets.up_to(own_best, own_tail()), counts.into());
-        Histogram::fine().merge(true);
-        Histogram::fine().finish(THREADS);
-        if aims() {
-            Target::new(0).aim(Mass::of(k.into()));
+        if row.rule.min_p > 0.0 {
+            // The compiler must not do this for all rows to save the branch.
+            let (min_p, refused) = (anew(row.rule).min_p, own_refused());
+            buckets = from_fn(|nth| if weights[nth] < min_p { refused } else { buckets[nth] });
         }
-        let [bound] = Histogram::fine().find(Measure::Tokens);
-        bound.number
-    }
+        coarse.add_units_of_tile(buckets, weights.map(DrawRule::units_of));
+    });
+}
 
-    /// Adds all of this thread's logits to the coarse histogram. Most of a search's time goes here, so a tile
-    /// has no branch for each logit.
-    ///
-    /// # Safety
-    ///
-    /// That of [`Histogram::coarse`].
-    #[inline(always)]
-    unsafe fn add_all(&self, exponents: Exponents, has_top_k: bool) {
-        let tail = own_tail();
-        self.logits.visit_all(|tile| {
-            let mut weights = tile.map(|logit| exp(exponents.of_logit(logit)));
-            if self.rule.min_p > 0.0 {
-                // The compiler must not do this for all rows to save the branch.
-                let rule = anew(self.rule);
-                weights = weights.map(|weight| rule.admitted(weight));
-            }
-            let buckets = tile.map(|logit| self.buckets.up_to(logit, tail));
-            if has_top_k {
-                for nth in 0..tile.len() {
-                    Histogram::coarse().add_tokens(buckets[nth], self.counts(tile[nth], weights[nth]).into());
-                }
-            }
-            Histogram::coarse().add_units(buckets, weights.map(DrawRule::units_of));
-        });
-    }
+/// Adds those up to the bucket `bound`, and returns the tiles that have any.
+#[inline(always)]
+fn add_up_to<K: Scalar>(
+    row: &Row<'_, '_, K>,
+    bound: u32,
+    own_best: f32,
+    has_tokens: bool,
+    coarse: &mut Histogram,
+) -> Tiles {
+    let is_within = |logit: f32| is_possible(logit) & (row.bucket(logit) <= bound);
+    row.logits.visit(if is_within(own_best) { Tiles::MAX } else { 0 }, is_within, |logit, _| {
+        let (rule, bucket) = (anew(row.rule), row.buckets.up_to(logit, own_tail()));
+        let weight = rule.weight(logit);
+        coarse.add_tokens([bucket], [(has_tokens & row.counts(logit, weight)).into()]);
+        coarse
+            .add_units(if weight < rule.min_p { own_refused() } else { bucket }, DrawRule::units_of(weight));
+    })
+}
 
-    /// Adds those up to the bucket `bound`, and returns the tiles that have any.
-    ///
-    /// # Safety
-    ///
-    /// That of [`Histogram::coarse`].
-    #[inline(always)]
-    unsafe fn add_up_to(&self, bound: u32, own_best: f32) -> Tiles {
-        let is_within = |logit: f32| is_possible(logit) & (self.bucket(logit) <= bound);
-        self.logits.visit(if is_within(own_best) { Tiles::MAX } else { 0 }, is_within, |logit, _| {
-            self.add(&Histogram::coarse(), self.buckets.up_to(logit, own_tail()), logit);
-            true
-        })
+/// Adds a row whose possible logits are all equal. One by one they would wait for each other at one word.
+///
+/// # Safety
+///
+/// The whole warp calls it together.
+#[inline(always)]
+unsafe fn add_equal<K: Scalar>(row: &Row<'_, '_, K>, has_tokens: bool, coarse: &mut Histogram) {
+    let mut own = 0;
+    row.logits.visit_all(|tile| own += marks_of(tile, |logit| is_possible(logit).into()).count_ones());
+    let (bucket, count) = (row.bucket(row.rule.best), warp::reduce_add(ALL, own));
+    if own_index().is_multiple_of(WARP) {
+        coarse.add_tokens([bucket], [if has_tokens { count } else { 0 }]);
+        coarse.add_ones(bucket, count);
     }
 }

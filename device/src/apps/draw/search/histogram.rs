@@ -1,22 +1,26 @@
-//! The tokens and the units of each of 1,024 buckets, and the search for the bucket that holds a target.
+//! The tokens and the units of each of 1,024 buckets, and the search for the bucket that holds a limit.
 //!
 //! A thread has a bucket, so a warp has a *run* of 32. The sums of the runs follow the buckets. One warp can
-//! then find a target in two steps: its run, and its bucket.
+//! then find a limit in two steps: its run, and its bucket.
 
-use super::target::{Bucket, Target};
+use super::target::{Bucket, NO_GUESS, Target};
+use crate::apps::draw::region::Region;
 use crate::apps::draw::tile::{Tile, for_marked, marks_of};
-use crate::apps::draw::{THREADS, carve, group, own_index};
+use crate::apps::draw::{THREADS, group, own_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{block, opaque};
-use crate::primitives::strided;
-use cluster_topk_abi::params::{Mass, Measure, SearchMemory, Sums};
+use crate::primitives::{strided, warp_inclusive_sum};
+use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 use core::array::from_fn;
 
-/// The buckets from this one on count as one. Most logits of a language model lie there, and additions to one
-/// word would wait for each other. So each lane has its own.
-pub(super) const TAIL: u32 = THREADS - WARP;
+/// The buckets of the run from this one on count as one. Most logits of a language model lie there, and
+/// additions to one word would wait for each other. So each lane has its own.
+pub(super) const TAIL: u32 = REFUSED - WARP;
+
+/// The last run has the units that min-p refuses, again in a bucket for each lane. No limit lies there.
+const REFUSED: u32 = THREADS - WARP;
 
 /// The tokens, and the three words of the units from the lowest on.
 type Words = [u32; 4];
@@ -27,126 +31,122 @@ pub(super) fn own_tail() -> u32 {
     TAIL + own_index() % WARP
 }
 
+/// The bucket to which this thread adds the units that min-p refuses.
+#[inline(always)]
+pub(super) fn own_refused() -> u32 {
+    REFUSED + own_index() % WARP
+}
+
 pub(super) struct Histogram {
     /// Each of the [`Words`], for all buckets and runs.
-    words: Shared<u32>,
+    words: Region<u32>,
 }
 
 impl Histogram {
-    /// That of the row.
+    /// Both.
     ///
     /// # Safety
     ///
-    /// The launch provides [`SearchMemory`].
+    /// That of [`Memory::new`](super::Memory::new).
     #[inline(always)]
-    pub(super) unsafe fn coarse() -> Self {
-        Self::new(0)
-    }
-
-    /// That of a step within one bucket.
-    ///
-    /// # Safety
-    ///
-    /// As for [`coarse`](Self::coarse).
-    #[inline(always)]
-    pub(super) unsafe fn fine() -> Self {
-        Self::new(1)
-    }
-
-    #[inline(always)]
-    unsafe fn new(number: u32) -> Self {
-        let offset = SearchMemory::HISTOGRAMS + number * SearchMemory::HISTOGRAM_BYTES;
-        Self { words: carve(offset, SearchMemory::HISTOGRAM_BYTES / 4) }
-    }
-
-    #[inline(always)]
-    const fn at(part: u32, bucket: u32) -> u32 {
-        part * (THREADS + WARP) + bucket
+    pub(super) unsafe fn both() -> [Self; 2] {
+        const BYTES: u32 = SearchMemory::HISTOGRAM_BYTES;
+        [0, BYTES].map(|offset| Self { words: Region::new(SearchMemory::HISTOGRAMS + offset, BYTES / 4) })
     }
 
     #[inline(always)]
     fn load(&self, bucket: u32) -> Words {
-        [0, 1, 2, 3].map(|part| self.words.load(Self::at(part, bucket)))
+        let words = self.words.get();
+        [0, 1, 2, 3].map(|part| words.load(at(part, bucket)))
     }
 
     #[inline(always)]
-    fn store(&self, bucket: u32, words: Words) {
-        (0..).zip(&words).for_each(|(part, &word)| self.words.store(Self::at(part, bucket), word));
-    }
-
-    /// Adds the low half of `number` to a word. Returns what is left for the next: the high half, and the
-    /// carry.
-    #[inline(always)]
-    fn add_low_half(&self, part: u32, bucket: u32, number: u64) -> u64 {
-        number.wrapping_add(self.words.fetch_add(Self::at(part, bucket), number as u32).into()) >> 32
+    fn store(&mut self, bucket: u32, new: Words) {
+        let words = self.words.get_mut();
+        (0..).zip(&new).for_each(|(part, &word)| words.store(at(part, bucket), word));
     }
 
     /// Empties this thread's bucket. A barrier is to follow.
     #[inline(always)]
-    pub(super) fn clear(&self) {
+    pub(super) fn clear(&mut self) {
         self.store(own_index(), [0; 4]);
     }
 
+    /// Adds a number of tokens to each of these buckets.
     #[inline(always)]
-    pub(super) fn add_tokens(&self, bucket: u32, tokens: u32) {
-        self.words.add(Self::at(0, bucket), tokens);
+    pub(super) fn add_tokens<const N: usize>(&mut self, buckets: [u32; N], tokens: [u32; N]) {
+        let words = self.words.get_mut();
+        (0..N).for_each(|nth| words.add(at(0, buckets[nth]), tokens[nth]));
     }
 
-    /// Adds a token. The branches spare the words with nothing to add, which matters if the lanes share a
-    /// bucket.
+    /// Adds the units of a token. The branches spare the words with nothing to add, which matters if the
+    /// lanes share a bucket.
     #[inline(always)]
-    pub(super) fn add(&self, bucket: u32, units: u64) {
-        self.add_tokens(bucket, 1);
-        let mut left = units;
+    pub(super) fn add_units(&mut self, bucket: u32, units: u64) {
+        let (words, mut left) = (self.words.get_mut(), units);
         for part in 1..4 {
-            left = if left as u32 == 0 { left >> 32 } else { self.add_low_half(part, bucket, left) };
+            left = if left as u32 == 0 { left >> 32 } else { add_low_half(words, part, bucket, left) };
         }
     }
 
     /// Adds the units of a token to each of these buckets, word by word, so that no addition waits for the
     /// one before it.
     #[inline(always)]
-    pub(super) fn add_units(&self, buckets: Tile<u32>, units: Tile<u64>) {
+    pub(super) fn add_units_of_tile(&mut self, buckets: Tile<u32>, units: Tile<u64>) {
+        let words = self.words.get_mut();
         // A weight has 24 bits, so its units have room for a carry.
-        let middles: Tile<u64> = from_fn(|nth| self.add_low_half(1, buckets[nth], units[nth]));
-        let carries: Tile<u64> = from_fn(|nth| self.add_low_half(2, buckets[nth], middles[nth]));
-        for_marked(buckets, marks_of(carries, |carry| carry as u32), |bucket, _| {
-            self.words.add(Self::at(3, bucket), 1)
-        });
+        let middles: Tile<u64> = from_fn(|nth| add_low_half(words, 1, buckets[nth], units[nth]));
+        let carries: Tile<u64> = from_fn(|nth| add_low_half(words, 2, buckets[nth], middles[nth]));
+        if carries.iter().fold(0, |any, &carry| any | carry as u32) != 0 {
+            let marks = marks_of(carries, |carry| opaque(carry as u32));
+            for_marked(buckets, marks, |bucket, _| words.add(at(3, bucket), 1));
+        }
     }
 
-    /// Makes the histogram of each block the sum of those of the group. Each [seat](group::seats) has a part
-    /// of the buckets, which one block adds up, with a thread for each of them in each block. Unless the
-    /// histogram `has_tokens`, it has only units.
+    /// Adds the units of so many tokens of the weight 1.
+    #[inline(always)]
+    pub(super) fn add_ones(&mut self, bucket: u32, count: u32) {
+        self.add_words(bucket, [0, 0, count << 31, count >> 1]);
+    }
+
+    #[inline(always)]
+    fn add_words(&mut self, bucket: u32, [tokens, low, middle, high]: Words) {
+        let words = self.words.get_mut();
+        words.add(at(0, bucket), tokens);
+        let carry = add_low_half(words, 1, bucket, low.into());
+        let carry = add_low_half(words, 2, bucket, u64::from(middle) + carry);
+        words.add(at(3, bucket), high.wrapping_add(carry as u32));
+    }
+
+    /// Makes the histogram of each block the sum of those of the group. Each rank below the
+    /// [padded width](group::padded_width) has a part of the buckets, which one block adds up, with a thread
+    /// for each of them in each block. Unless the histogram `has_tokens`, it has only units.
     ///
     /// # Safety
     ///
     /// The whole group calls it together.
     #[inline(always)]
-    pub(super) unsafe fn merge(&self, has_tokens: bool) {
+    pub(super) unsafe fn merge(&mut self, has_tokens: bool) {
         if !group::is_shared() {
             return;
         }
         group::sync();
-        for seat in strided(group::rank(), group::seats(), group::width()) {
+        let words = self.words.get_mut();
+        for rank in strided(group::rank(), group::padded_width(), group::width()) {
             let bits = THREADS.ilog2() - group::width_bits();
             let peer = own_index() >> bits;
-            let bucket = (seat << bits) + own_index() % (1 << bits);
+            let bucket = (rank << bits) + own_index() % (1 << bits);
             let is_other = (peer != group::rank()) & (peer < group::width());
             let mut theirs = [0; 4];
             if is_other {
-                let word = |part: u32| group::load_from(peer, self.words, Self::at(part, bucket));
+                let word = |part: u32| group::load_from(peer, words, at(part, bucket));
                 theirs = [if has_tokens { word(0) } else { 0 }, word(1), word(2), word(3)];
-                let [tokens, low, middle, high] = theirs;
-                self.add_tokens(bucket, tokens);
-                let carry = self.add_low_half(1, bucket, low.into());
-                let carry = self.add_low_half(2, bucket, u64::from(middle) + carry);
-                self.words.add(Self::at(3, bucket), high.wrapping_add(carry as u32));
+                self.add_words(bucket, theirs);
             }
             block::sync();
             for (part, (&sum, &old)) in (0..).zip(self.load(bucket).iter().zip(&theirs)) {
                 if is_other & (sum != old) {
-                    group::store_to(peer, self.words, Self::at(part, bucket), sum);
+                    group::store_to(peer, words, at(part, bucket), sum);
                 }
             }
         }
@@ -160,7 +160,7 @@ impl Histogram {
     ///
     /// The whole block calls it together.
     #[inline(always)]
-    pub(super) unsafe fn finish(&self, used: u32) {
+    pub(super) unsafe fn finish(&mut self, used: u32) {
         block::sync();
         let bucket = own_index();
         let run = if bucket < used { of_lanes(self.load(bucket)) } else { [0; 4] };
@@ -175,49 +175,136 @@ impl Histogram {
         sums_of(self.load(bucket))
     }
 
-    /// The sums of all buckets.
+    /// The sums of all buckets, without the units that min-p refuses.
     ///
     /// # Safety
     ///
     /// The whole block calls it together, after [`finish`](Self::finish).
     #[inline(always)]
-    pub(super) unsafe fn all(&self) -> Sums {
+    pub(super) unsafe fn admitted(&self) -> Sums {
         block::sync();
-        sums_of(of_lanes(self.load(THREADS + own_index() % WARP)))
+        let (words, run) = (self.words.get(), own_index() % WARP);
+        sums_of(of_lanes(
+            [0, 1, 2, 3].map(|part| words.load_below(at(part, THREADS + run), run, REFUSED / WARP, 0)),
+        ))
     }
 
-    /// Narrows each of the first `N` [targets](Target) to the bucket that holds it, or else to the [`TAIL`].
-    /// Each has a warp.
+    /// The units that min-p refuses. It follows [`admitted`](Self::admitted).
+    #[inline(always)]
+    pub(super) fn refused(&self) -> Mass {
+        self.sums(THREADS + REFUSED / WARP).units
+    }
+
+    /// Narrows a target to the bucket that holds its limit, or else to the [`TAIL`].
     ///
     /// # Safety
     ///
     /// The whole block calls it together, after [`finish`](Self::finish).
     #[inline(always)]
-    pub(super) unsafe fn find<const N: usize>(&self, measure: Measure) -> [Bucket; N] {
+    pub(super) unsafe fn narrow(&self, target: &mut Target) -> Bucket {
         block::sync();
-        let (number, lane) = (own_index() / WARP, own_index() % WARP);
-        if number < N as u32 {
-            let target = Target::new(number);
-            let (mut first, mut before, mass) = (THREADS, target.before(), target.mass());
-            // The runs, and then the buckets of one.
-            let bucket = loop {
-                let own = self.sums(first + lane);
-                let holder;
-                (holder, before) = holding_lane(own, before, measure, mass);
-                let number = if first == THREADS { holder * WARP } else { first + holder };
-                if (first != THREADS) | (number == TAIL) {
-                    break Bucket { number, tokens: warp::shuffle(ALL, own.tokens, holder) };
-                }
-                first = opaque(number);
-            };
+        if own_index() < WARP {
+            let (bucket, before) = self.locate(target.limit(), target.before());
             warp::sync(ALL);
-            if lane == 0 {
+            if own_index() == 0 {
                 target.narrow(bucket, before);
             }
         }
         block::sync();
-        from_fn(|number| Target::new(number as u32).bucket())
+        target.bucket()
     }
+
+    /// [`narrow`](Self::narrow) for a new target. Meanwhile a second warp narrows `guess` to the bucket that
+    /// will probably hold the [next limit](Target::next_share), or else to the same. It takes the units of
+    /// top-k's candidates from the limit of the guess, if the target counts tokens.
+    ///
+    /// # Safety
+    ///
+    /// The whole block calls it together. A barrier has followed [`finish`](Self::finish), and the last use
+    /// of the targets.
+    #[inline(always)]
+    pub(super) unsafe fn narrow_and_guess(&self, target: &mut Target, guess: &mut Target) -> [Bucket; 2] {
+        if own_index() < 2 * WARP {
+            let (mut limit, next_share) = (target.limit(), target.next_share());
+            if own_index() >= WARP && next_share != NO_GUESS {
+                // The units through the token that holds a limit of units are at most that token's more.
+                let mut through = limit.units;
+                if limit.tokens != Limit::NONE.tokens && through.exceeds(guess.limit().units) {
+                    through = guess.limit().units;
+                }
+                limit = Limit::of_units(through.share(next_share));
+            }
+            let (bucket, before) = self.locate(limit, Sums::default());
+            if own_index() == 0 {
+                target.narrow(bucket, before);
+            }
+            if own_index() == WARP {
+                guess.narrow(bucket, before);
+            }
+        }
+        block::sync();
+        [target.bucket(), guess.bucket()]
+    }
+
+    /// About the units of the first `k` tokens. It takes the tokens of a bucket to have the same weight, and
+    /// sums of one word, which makes it much faster than [`locate`](Self::locate).
+    ///
+    /// # Safety
+    ///
+    /// That of [`locate`](Self::locate).
+    #[inline(always)]
+    pub(super) unsafe fn about_units_of_first(&self, k: u32) -> Mass {
+        // No weight is above 1, so the high half of the result fits a word if it is divided by `k`.
+        let shift = u32::BITS - k.leading_zeros();
+        let (mut first, mut left, mut sum) = (THREADS, k, 0u32);
+        // The runs, and then the buckets of one.
+        for round in 0..2 {
+            let Sums { tokens, units } = self.sums(first + own_index() % WARP);
+            let before = warp_inclusive_sum(tokens) - tokens;
+            let (kept, own) = (left.saturating_sub(before), (units.0[0] >> shift) as u32);
+            let part = if round == 1 { own.checked_div(tokens).unwrap_or(0).wrapping_mul(kept) } else { 0 };
+            sum = sum.wrapping_add(if kept >= tokens.max(1) { own } else { part });
+            let holder = warp::ballot(ALL, before + tokens <= left).count_ones().min(WARP - 1);
+            (first, left) = (holder * WARP, warp::shuffle(ALL, kept, holder));
+        }
+        Mass([u64::from(warp::reduce_add(ALL, sum)) << shift, 0])
+    }
+
+    /// The bucket that holds a limit, or else the [`TAIL`], and the sums before it. `before` are those before
+    /// all buckets.
+    ///
+    /// # Safety
+    ///
+    /// The whole warp calls it together, and a barrier has followed [`finish`](Self::finish).
+    #[inline(always)]
+    unsafe fn locate(&self, limit: Limit, mut before: Sums) -> (Bucket, Sums) {
+        // The runs, and then the buckets of one. Hidden, so that the compiler makes no copy of the round.
+        let mut first = opaque(THREADS);
+        loop {
+            let own = self.sums(first + own_index() % WARP);
+            let holder;
+            (holder, before) = holding_lane(own, before, limit);
+            let number = if first == THREADS { (holder * WARP).min(TAIL) } else { first + holder };
+            if (first != THREADS) | (number == TAIL) {
+                // No token has a weight above 1.
+                let fewest = own.tokens.max((own.units.0[0] >> 31) as u32);
+                return (Bucket { number, tokens: warp::shuffle(ALL, fewest, holder) }, before);
+            }
+            first = opaque(number);
+        }
+    }
+}
+
+/// The index of one of the [`Words`] of a bucket.
+#[inline(always)]
+const fn at(part: u32, bucket: u32) -> u32 {
+    part * (THREADS + WARP) + bucket
+}
+
+/// Adds the low half of `number` to a word. Returns what is left for the next: the high half, and the carry.
+#[inline(always)]
+fn add_low_half(words: Shared<u32>, part: u32, bucket: u32, number: u64) -> u64 {
+    number.wrapping_add(words.fetch_add(at(part, bucket), number as u32).into()) >> 32
 }
 
 #[inline(always)]
@@ -239,21 +326,21 @@ unsafe fn of_lanes([tokens, low, middle, high]: Words) -> Words {
     [sum(tokens), low as u32, middle as u32, sum(high).wrapping_add((middle >> 32) as u32)]
 }
 
-/// The lane whose `own` sums hold the target, or else the last, and the sums before it. `outside` are those
+/// The lane whose `own` sums hold the limit, or else the last, and the sums before it. `outside` are those
 /// before all lanes.
 ///
 /// # Safety
 ///
 /// The whole warp calls it together.
 #[inline(always)]
-unsafe fn holding_lane(own: Sums, outside: Sums, measure: Measure, target: Mass) -> (u32, Sums) {
+unsafe fn holding_lane(own: Sums, outside: Sums, limit: Limit) -> (u32, Sums) {
     let mut through = own;
     for step in 0..WARP.ilog2() {
         let below = moved(through, |word| warp::shuffle_up(ALL, word, 1 << step));
         through = through.and(if own_index() % WARP >= 1 << step { below } else { Sums::default() });
     }
     let through = outside.and(through);
-    let lane = warp::ballot(ALL, !through.by(measure).exceeds(target)).count_ones().min(WARP - 1);
+    let lane = warp::ballot(ALL, !through.exceed(limit)).count_ones().min(WARP - 1);
     let before = moved(through, |word| warp::shuffle(ALL, word, lane.wrapping_sub(1) % WARP));
     (lane, if lane == 0 { outside } else { before })
 }

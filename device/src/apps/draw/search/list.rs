@@ -2,9 +2,9 @@
 //! memory and in any order. Each block of a [group] fills a part of its list, and copies that to the others.
 
 use super::span::Span;
-use crate::apps::draw::{THREADS, carve, group, own_index};
+use crate::apps::draw::region::Region;
+use crate::apps::draw::{THREADS, group, own_index};
 use crate::arch::block;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::primitives::strided;
@@ -13,41 +13,36 @@ use cluster_topk_abi::params::SearchMemory;
 
 /// The lists 0 and 1.
 pub(super) struct Lists {
-    places: Shared<u64>,
-    /// For each block how many it has pushed to each list, even beyond the room of its part.
-    counts: Shared<u32>,
+    places: Region<u64>,
+    /// For each block how many it has pushed to each list, even beyond the room of its part. As a `u64` that
+    /// is the block's *pair*.
+    counts: Region<u32>,
 }
 
 impl Lists {
     /// # Safety
     ///
-    /// The launch provides [`SearchMemory`].
+    /// That of [`Memory::new`](super::Memory::new).
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
-        let places = carve(SearchMemory::LISTS, 2 * SearchMemory::PLACES);
-        Self { places, counts: carve(SearchMemory::LIST_COUNTS, 2 * MAX_CLUSTER_WIDTH) }
-    }
-
-    /// Both counts of a block.
-    #[inline(always)]
-    fn pairs(&self) -> Shared<u64> {
-        self.counts.cast()
+        let places = Region::new(SearchMemory::LISTS, 2 * SearchMemory::PLACES);
+        Self { places, counts: Region::new(SearchMemory::LIST_COUNTS, 2 * MAX_CLUSTER_WIDTH) }
     }
 
     /// Empties this block's parts. A barrier is to follow: one of the group if the lists have been used.
     #[inline(always)]
-    pub(super) fn clear(&self) {
+    pub(super) fn clear(&mut self) {
         if own_index() == 0 {
-            self.pairs().store(group::rank(), 0);
+            self.counts.get_mut().cast::<u64>().store(group::rank(), 0);
         }
     }
 
     /// A function that adds a place to the list with a number, and says whether that had room.
     #[inline(always)]
-    pub(super) fn pusher(&self) -> impl Fn(u32, u64) -> bool + use<> {
+    pub(super) fn pusher(&mut self) -> impl Fn(u32, u64) -> bool {
         let room = room();
-        let counts = self.counts.slice(2 * group::rank(), 2);
-        let places = self.places.slice(start(0, group::rank()), SearchMemory::PLACES + room);
+        let counts = self.counts.get_mut().slice(2 * group::rank(), 2);
+        let places = self.places.get_mut().slice(start(0, group::rank()), SearchMemory::PLACES + room);
         move |number, place| {
             let at = counts.fetch_add(number, 1);
             if at < room {
@@ -63,10 +58,11 @@ impl Lists {
     ///
     /// The whole group calls it together.
     #[inline(always)]
-    pub(super) unsafe fn join<const N: usize>(&self) -> bool {
+    pub(super) unsafe fn join<const N: usize>(&mut self) -> bool {
         block::sync();
+        let (places, pairs) = (self.places.get_mut(), self.counts.get_mut().cast::<u64>());
         let fit = |pair: u64| (pair as u32).max((pair >> 32) as u32) <= room();
-        let own = self.pairs().load(group::rank());
+        let own = pairs.load(group::rank());
         if !group::is_shared() {
             return fit(own);
         }
@@ -74,16 +70,16 @@ impl Lists {
             for number in 0..N as u32 {
                 let count = if fit(own) { (own >> (32 * number)) as u32 } else { 0 };
                 for at in share(start(number, group::rank()), count) {
-                    group::store_to(peer(), self.places, at, self.places.load(at));
+                    group::store_to(peer(), places, at, places.load(at));
                 }
             }
             if own_index() == peer() * WARP {
-                group::store_to(peer(), self.pairs(), group::rank(), own);
+                group::store_to(peer(), pairs, group::rank(), own);
             }
         }
         group::sync();
         let lane = own_index() % WARP;
-        warp::all(ALL, fit(self.pairs().load_below(lane, lane, group::width(), 0)))
+        warp::all(ALL, fit(pairs.load_below(lane, lane, group::width(), 0)))
     }
 
     /// The places of a list that has been joined.
@@ -94,17 +90,18 @@ impl Lists {
     #[inline(always)]
     pub(super) unsafe fn count(&self, number: u32) -> u32 {
         let lane = own_index() % WARP;
-        warp::reduce_add(ALL, self.counts.load_below(2 * lane + number, lane, group::width(), 0))
+        warp::reduce_add(ALL, self.counts.get().load_below(2 * lane + number, lane, group::width(), 0))
     }
 
     /// Calls `each` with this thread's share of its places that are `within`.
     #[inline(always)]
     pub(super) fn visit(&self, number: u32, within: Span, mut each: impl FnMut(u64)) {
-        let peer = peer();
-        for at in
-            share(start(number, peer), self.counts.load_below(2 * peer + number, peer, group::width(), 0))
-        {
-            let place = self.places.load(at);
+        let (peer, places) = (peer(), self.places.get());
+        for at in share(
+            start(number, peer),
+            self.counts.get().load_below(2 * peer + number, peer, group::width(), 0),
+        ) {
+            let place = places.load(at);
             if within.contains(place) {
                 each(place);
             }
@@ -124,11 +121,11 @@ fn start(number: u32, rank: u32) -> u32 {
     number * SearchMemory::PLACES + rank * room()
 }
 
-/// The warps take turns at the [seats](group::seats). This warp copies to the block of this rank, if there is
-/// one, and reads its part.
+/// The warps take turns at the ranks below the [padded width](group::padded_width). This warp copies to the
+/// block of this rank, if there is one, and reads its part.
 #[inline(always)]
 fn peer() -> u32 {
-    (own_index() / WARP) & (group::seats() - 1)
+    (own_index() / WARP) & (group::padded_width() - 1)
 }
 
 /// This thread's share of `count` indices from `start` on, among the warps that have its [`peer`].

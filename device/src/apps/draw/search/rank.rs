@@ -3,72 +3,57 @@
 use super::finalists::Finalists;
 use super::histogram::{Histogram, TAIL};
 use super::list::Lists;
+use super::logit_at;
+use super::row::Row;
 use super::span::Span;
 use super::target::Target;
-use super::{Search, logit_at};
+use crate::apps::draw::slots::BlockSlot;
 use crate::arch::{Scalar, block, opaque};
-use cluster_topk_abi::params::{DrawRule, Measure, SearchMemory};
+use cluster_topk_abi::params::{DrawRule, SearchMemory};
 
 // The parts of a span are buckets of a histogram.
 const _: () = assert!(Span::PARTS <= TAIL);
 
-impl<K: Scalar> Search<'_, '_, K> {
-    /// Adds a place of `span` to the fine histogram of its parts.
-    ///
-    /// # Safety
-    ///
-    /// That of [`Histogram::fine`].
-    #[inline(always)]
-    pub(super) unsafe fn add_to_part(&self, span: Span, place: u64) {
-        self.add(&Histogram::fine(), span.part_of(place), logit_at(place));
-    }
-
-    /// The [part](Span::part) of a span that holds the target, and the tokens that count in it.
-    ///
-    /// # Safety
-    ///
-    /// The whole block calls it together, when it has added the parts to the fine histogram.
-    #[inline(always)]
-    pub(super) unsafe fn narrowed(span: Span, within: Span, measure: Measure) -> (Span, u32) {
-        Histogram::fine().finish(Span::PARTS);
-        let [part] = Histogram::fine().find(measure);
-        (span.part(part.number, within), part.tokens)
-    }
-
-    /// Has the token of a list that holds the target [hit](Target::hit) it.
-    ///
-    /// # Safety
-    ///
-    /// The whole block calls it together.
-    #[inline(always)]
-    pub(super) unsafe fn rank(&self, list: u32, measure: Measure) {
-        let (lists, finalists) = (Lists::new(), Finalists::new());
-        let mut within = Span::ALL;
-        let mut left = lists.count(list);
-        let mut is_first = true;
-        while left > SearchMemory::MOST_FINALISTS {
-            Histogram::fine().clear();
-            let mut span = Span::EMPTY;
-            if is_first {
-                // That saves a look at the places. If they lie elsewhere, this round only leaves more of
-                // them.
-                span = self.buckets.span(Target::new(0).bucket().number);
-                block::sync();
-            } else {
-                lists.visit(list, within, |place| span.include(place));
-                span = span.of_block();
-            }
-            lists.visit(list, within, |place| self.add_to_part(span, place));
-            (within, left) = Self::narrowed(span, within, measure);
-            // Hidden, so that the compiler makes no copy of the round.
-            is_first = opaque(0) != 0;
+/// [Ends](Target::end_at) the search at the token of a list that holds the limit.
+///
+/// # Safety
+///
+/// The whole block calls it together, without any finalists.
+#[inline(always)]
+pub(super) unsafe fn rank<K: Scalar>(
+    row: &Row<'_, '_, K>,
+    (lists, list): (&Lists, u32),
+    fine: &mut Histogram,
+    finalists: &mut Finalists,
+    target: &mut Target,
+    slot: &mut BlockSlot,
+) {
+    let mut within = Span::ALL;
+    let mut left = lists.count(list);
+    let mut is_first = true;
+    while left > SearchMemory::MOST_FINALISTS {
+        fine.clear();
+        let mut span = Span::EMPTY;
+        if is_first {
+            // That saves a look at the places. If they lie elsewhere, this round only leaves more of them.
+            span = row.buckets.span(target.bucket().number);
+            block::sync();
+        } else {
+            lists.visit(list, within, |place| span.include(place));
+            span = span.of_block(slot.again());
         }
-        lists.visit(list, within, |place| {
-            let weight = self.weight(logit_at(place));
-            if self.counts(logit_at(place), weight) {
-                finalists.push(place, DrawRule::units_of(weight));
-            }
-        });
-        finalists.rank(&Target::new(0), measure);
+        lists.visit(list, within, |place| row.add(fine, span.part_of(place), logit_at(place)));
+        fine.finish(Span::PARTS);
+        let part = fine.narrow(target);
+        (within, left) = (span.part(part.number, within), part.tokens);
+        // Hidden, so that the compiler makes no copy of the round.
+        is_first = opaque(0) != 0;
     }
+    lists.visit(list, within, |place| {
+        let weight = row.admitted_weight(logit_at(place));
+        if row.counts(logit_at(place), weight) {
+            finalists.push(place, DrawRule::units_of(weight));
+        }
+    });
+    finalists.rank(target);
 }

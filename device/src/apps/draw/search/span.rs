@@ -1,6 +1,7 @@
-//! Intervals of [places](DrawRule::place).
+//! Ranges of [places](DrawRule::place).
 
-use crate::apps::draw::{THREADS, group, of_warps};
+use crate::apps::draw::THREADS;
+use crate::apps::draw::slots::BlockSlot;
 use crate::arch::warp::{self, ALL};
 use cluster_topk_abi::params::DrawRule;
 
@@ -78,27 +79,12 @@ impl Span {
     ///
     /// # Safety
     ///
-    /// That of [`of_warps`], for the number 2.
+    /// The whole block calls it together.
     #[inline(always)]
-    pub(super) unsafe fn of_block(self) -> Self {
+    pub(super) unsafe fn of_block(self, slot: BlockSlot) -> Self {
         let Self { first, last } = self.of_lanes();
         // The block has a warp for each lane, so no value is missing.
-        let [first, last] = of_warps(THREADS, 2, [first, last], 0);
-        Self { first, last }.of_lanes()
-    }
-
-    /// The span around those of the group's blocks.
-    ///
-    /// # Safety
-    ///
-    /// That of [`group::of_blocks`], for the number 1.
-    #[inline(always)]
-    pub(super) unsafe fn of_group(self) -> Self {
-        if !group::is_shared() {
-            return self;
-        }
-        let [first, last] =
-            group::of_blocks(1, [self.first, self.last], [Self::EMPTY.first, Self::EMPTY.last]);
+        let [first, last] = slot.of_warps(THREADS, [first, last], 0);
         Self { first, last }.of_lanes()
     }
 }

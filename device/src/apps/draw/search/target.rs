@@ -1,138 +1,130 @@
-//! What a search looks for, and how far it has come. This lies in shared memory, since the passes over a row
-//! have no registers for it, and only one warp needs it.
+//! What a selection looks for, and how far it has come. This lies in shared memory, since the passes over a
+//! row have no registers for it, and only a few threads need it. One thread calls each method that writes.
 
-use crate::apps::draw::{THREADS, carve, own_index};
-use crate::arch::shared::Shared;
-use cluster_topk_abi::params::{Mass, SearchMemory, Sums};
-
-/// Whether this is the thread that computes targets. Its warp has the fewest logits.
-#[inline(always)]
-pub(in super::super) fn aims() -> bool {
-    own_index() == THREADS - 1
-}
-
-/// The units of the tokens that top-k and top-p have left so far. Only the thread that [`aims`] uses it.
-pub(in super::super) struct Total(Shared<u64>);
-
-impl Total {
-    /// # Safety
-    ///
-    /// The launch provides [`SearchMemory`].
-    #[inline(always)]
-    pub(in super::super) unsafe fn new() -> Self {
-        Self(carve(SearchMemory::TOTAL, 2))
-    }
-
-    #[inline(always)]
-    pub(in super::super) fn get(&self) -> Mass {
-        load_mass(self.0, 0)
-    }
-
-    #[inline(always)]
-    pub(super) fn set(&self, units: Mass) {
-        store_mass(self.0, 0, units);
-    }
-}
+use super::totals::{load_mass, store_mass};
+use crate::apps::draw::region::Region;
+use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 
 /// A bucket of a histogram.
 #[derive(Clone, Copy)]
 pub(super) struct Bucket {
     pub(super) number: u32,
-    /// The tokens that count in it.
+    /// The tokens that count in it. If the histogram has only units, they may be more.
     pub(super) tokens: u32,
 }
 
 impl Bucket {
     /// The number of no bucket.
     pub(super) const UNKNOWN: u32 = u32::MAX;
+
+    /// Whether it certainly has more tokens than a list has room for.
+    #[inline(always)]
+    pub(super) const fn is_crowded(self) -> bool {
+        self.tokens > SearchMemory::PLACES
+    }
 }
 
-pub(super) struct Target(Shared<u64>);
+/// The [share](Target::next_share) of a selection that does not know the next limit.
+pub(in super::super) const NO_GUESS: u64 = 0;
+
+pub(super) struct Target(Region<u64>);
 
 impl Target {
-    const MASS: u32 = 0;
-    const TOKENS_BEFORE: u32 = 2;
-    const UNITS_BEFORE: u32 = 3;
-    const BUCKET: u32 = 5;
-    const PLACE: u32 = 6;
-    const UNITS_OF_PLACE: u32 = 7;
-    const UNITS_BEFORE_PLACE: u32 = 8;
+    const MOST_TOKENS: u32 = 0;
+    const MOST_UNITS: u32 = 1;
+    const NEXT_SHARE: u32 = 3;
+    const BUCKET: u32 = 4;
+    const TOKENS_BEFORE: u32 = 5;
+    const UNITS_BEFORE: u32 = 6;
+    const TIES_BEFORE: u32 = 8;
+    const PLACE: u32 = 9;
+    const UNITS_OF_PLACE: u32 = 10;
+    const UNITS_BEFORE_PLACE: u32 = 11;
 
     /// # Safety
     ///
-    /// The launch provides [`SearchMemory`], and `number` is 0 or 1.
+    /// That of [`Memory::new`](super::Memory::new).
     #[inline(always)]
-    pub(super) unsafe fn new(number: u32) -> Self {
-        let offset = SearchMemory::TARGETS + number * SearchMemory::TARGET_BYTES;
-        Self(carve(offset, SearchMemory::TARGET_BYTES / 8))
+    pub(super) unsafe fn both() -> [Self; 2] {
+        const BYTES: u32 = SearchMemory::TARGET_BYTES;
+        [0, BYTES].map(|offset| Self(Region::new(SearchMemory::TARGETS + offset, BYTES / 8)))
     }
 
-    /// Begins a search for the token that has `mass` before it. It is in no bucket yet. One thread.
+    /// Begins a selection of the token that holds a limit. It is in no bucket yet.
     #[inline(always)]
-    pub(super) fn aim(&self, mass: Mass) {
-        self.aim_within(mass, Bucket { number: Bucket::UNKNOWN, tokens: 0 }, Sums::default());
-    }
-
-    /// The same if its bucket is known.
-    #[inline(always)]
-    pub(super) fn aim_within(&self, mass: Mass, bucket: Bucket, before: Sums) {
-        store_mass(self.0, Self::MASS, mass);
-        self.narrow(bucket, before);
+    pub(super) fn aim(&mut self, limit: Limit, next_share: u64) {
+        let words = self.0.get_mut();
+        words.store(Self::MOST_TOKENS, limit.tokens.into());
+        store_mass(words, Self::MOST_UNITS, limit.units);
+        words.store(Self::NEXT_SHARE, next_share);
+        self.narrow(Bucket { number: Bucket::UNKNOWN, tokens: 0 }, Sums::default());
     }
 
     #[inline(always)]
-    pub(super) fn mass(&self) -> Mass {
-        load_mass(self.0, Self::MASS)
+    pub(super) fn limit(&self) -> Limit {
+        let words = self.0.get();
+        Limit { tokens: words.load(Self::MOST_TOKENS) as u32, units: load_mass(words, Self::MOST_UNITS) }
+    }
+
+    /// The next limit will be this [share](Mass::share) of the units through the token that is found; or
+    /// [`NO_GUESS`].
+    #[inline(always)]
+    pub(super) fn next_share(&self) -> u64 {
+        self.0.get().load(Self::NEXT_SHARE)
+    }
+
+    /// Leaves the tokens of a bucket, which have these sums `before` them.
+    #[inline(always)]
+    pub(super) fn narrow(&mut self, Bucket { number, tokens }: Bucket, before: Sums) {
+        let words = self.0.get_mut();
+        words.store(Self::BUCKET, u64::from(tokens) << 32 | u64::from(number));
+        words.store(Self::TOKENS_BEFORE, before.tokens.into());
+        store_mass(words, Self::UNITS_BEFORE, before.units);
+    }
+
+    #[inline(always)]
+    pub(super) fn bucket(&self) -> Bucket {
+        let both = self.0.get().load(Self::BUCKET);
+        Bucket { number: both as u32, tokens: (both >> 32) as u32 }
     }
 
     /// The sums before the tokens that are left.
     #[inline(always)]
     pub(super) fn before(&self) -> Sums {
-        Sums { tokens: self.0.load(Self::TOKENS_BEFORE) as u32, units: load_mass(self.0, Self::UNITS_BEFORE) }
+        let words = self.0.get();
+        Sums { tokens: words.load(Self::TOKENS_BEFORE) as u32, units: load_mass(words, Self::UNITS_BEFORE) }
     }
 
-    /// Leaves the tokens of a bucket. One thread.
+    /// The tokens that are left have one logit, and so many of them come before the one that holds the limit.
     #[inline(always)]
-    pub(super) fn narrow(&self, Bucket { number, tokens }: Bucket, before: Sums) {
-        self.0.store(Self::BUCKET, u64::from(tokens) << 32 | u64::from(number));
-        self.0.store(Self::TOKENS_BEFORE, before.tokens.into());
-        store_mass(self.0, Self::UNITS_BEFORE, before.units);
+    pub(super) fn skip_ties(&mut self, count: u32) {
+        self.0.get_mut().store(Self::TIES_BEFORE, count.into());
     }
 
     #[inline(always)]
-    pub(super) fn bucket(&self) -> Bucket {
-        let both = self.0.load(Self::BUCKET);
-        Bucket { number: both as u32, tokens: (both >> 32) as u32 }
+    pub(super) fn skipped_ties(&self) -> u32 {
+        self.0.get().load(Self::TIES_BEFORE) as u32
     }
 
-    /// Ends the search at a place, with its units and those before it. One thread.
+    /// Ends the selection at a place, with its units and those before it.
     #[inline(always)]
-    pub(super) fn hit(&self, place: u64, units: u64, before: Mass) {
-        self.0.store(Self::PLACE, place);
-        self.0.store(Self::UNITS_OF_PLACE, units);
-        store_mass(self.0, Self::UNITS_BEFORE_PLACE, before);
+    pub(super) fn end_at(&mut self, place: u64, units: u64, before: Mass) {
+        let words = self.0.get_mut();
+        words.store(Self::PLACE, place);
+        words.store(Self::UNITS_OF_PLACE, units);
+        store_mass(words, Self::UNITS_BEFORE_PLACE, before);
     }
 
     #[inline(always)]
     pub(super) fn place(&self) -> u64 {
-        self.0.load(Self::PLACE)
+        self.0.get().load(Self::PLACE)
     }
 
     /// The units through that place, and so many `ties` behind it.
     #[inline(always)]
     pub(super) fn through(&self, ties: u32) -> Mass {
-        let Mass(halves) = Mass::of(self.0.load(Self::UNITS_OF_PLACE));
-        load_mass(self.0, Self::UNITS_BEFORE_PLACE).and(Mass(halves.map(|half| half * (1 + u64::from(ties)))))
+        let words = self.0.get();
+        load_mass(words, Self::UNITS_BEFORE_PLACE)
+            .and(Mass::of(words.load(Self::UNITS_OF_PLACE)).times(1 + ties))
     }
-}
-
-#[inline(always)]
-fn load_mass(from: Shared<u64>, at: u32) -> Mass {
-    Mass([from.load(at), from.load(at + 1)])
-}
-
-#[inline(always)]
-fn store_mass(to: Shared<u64>, at: u32, Mass([high, low]): Mass) {
-    to.store(at, high);
-    to.store(at + 1, low);
 }

@@ -1,0 +1,41 @@
+//! The `k`, temperature, min-p and top-p of a row that is searched.
+//!
+//! One thread copies them to shared memory while the others begin the first pass. So these neither wait for
+//! them afterwards, nor each take the many instructions that the forms of a parameter need.
+
+use super::region::Region;
+use super::search::is_accountant;
+use super::{group, own};
+use crate::primitives::segment::read;
+use cluster_topk_abi::params::{DrawRule, RowParameter, ScalarSource, SearchMemory};
+
+pub(super) struct Parameters(Region<u32>);
+
+impl Parameters {
+    /// Those of this group's row. The `floats` are temperature, min-p and top-p.
+    ///
+    /// # Safety
+    ///
+    /// The launch provides [`SearchMemory`], and the arguments describe live device memory. Each thread calls
+    /// it once, and a barrier of the block follows.
+    #[inline(always)]
+    pub(super) unsafe fn fetch(floats: [&RowParameter; 3], k: &ScalarSource, max_k: u32) -> Self {
+        let mut region = Region::new(SearchMemory::PARAMETERS, 4);
+        if is_accountant() {
+            let [temperature, min_p, top_p] = floats.map(|of| own::<u32>(of));
+            // A negative one means the bound, too.
+            let k = (read(k, group::row().into()) as u64).min(max_k.into()) as u32;
+            let words = region.get_mut();
+            (0..).zip(&[temperature, min_p, top_p, k]).for_each(|(at, &word)| words.store(at, word));
+        }
+        Self(region)
+    }
+
+    /// The rule if the row has this `best` logit, and its `k`.
+    #[inline(always)]
+    pub(super) fn with(&self, best: f32) -> (DrawRule, i64) {
+        let words = self.0.get();
+        let [temperature, min_p, top_p] = [0, 1, 2].map(|at| f32::from_bits(words.load(at)));
+        (DrawRule { best, temperature, min_p, top_p }, words.load(3).into())
+    }
+}

@@ -1,0 +1,37 @@
+//! A part of shared memory, whose handle shows who writes it.
+
+use crate::arch::shared::Shared;
+use crate::arch::{Scalar, opaque};
+use core::marker::PhantomData;
+
+/// It is not `Copy`, so only a function that has it by `&mut` writes. It holds constants, and so takes no
+/// registers.
+pub(super) struct Region<T> {
+    offset: u32,
+    len: u32,
+    of: PhantomData<T>,
+}
+
+impl<T: Scalar> Region<T> {
+    /// # Safety
+    ///
+    /// That of [`Shared::carve`], for each use.
+    #[inline(always)]
+    pub(super) const unsafe fn new(offset: u32, len: u32) -> Self {
+        Self { offset, len, of: PhantomData }
+    }
+
+    /// The elements, to be read. The compiler does not compute their addresses ahead of a loop, where each
+    /// would take a register.
+    #[inline(always)]
+    pub(super) fn get(&self) -> Shared<T> {
+        // SAFETY: the promise made with the region.
+        unsafe { Shared::carve(opaque(self.offset), self.len) }
+    }
+
+    /// The same, to be written.
+    #[inline(always)]
+    pub(super) fn get_mut(&mut self) -> Shared<T> {
+        self.get()
+    }
+}

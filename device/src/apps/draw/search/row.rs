@@ -1,0 +1,60 @@
+//! What all steps of a [search](super) know about a row.
+
+use super::buckets::Buckets;
+use super::histogram::{Histogram, TAIL};
+use crate::apps::draw::anew;
+use crate::apps::draw::vocabulary::{Logits, Tiles};
+use crate::arch::Scalar;
+use cluster_topk_abi::logits::is_possible;
+use cluster_topk_abi::params::DrawRule;
+
+/// The tokens that top-k counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in super::super) enum Counted {
+    Possible,
+    /// Those that can be drawn.
+    WithUnits,
+}
+
+pub(super) struct Row<'l, 'p, K> {
+    pub(super) logits: &'l Logits<'p, K>,
+    pub(super) rule: DrawRule,
+    pub(super) buckets: Buckets,
+    pub(super) counted: Counted,
+    /// This thread's tiles that the coarse histogram has.
+    pub(super) tiles: Tiles,
+}
+
+impl<K: Scalar> Row<'_, '_, K> {
+    #[inline(always)]
+    pub(super) fn bucket(&self, logit: f32) -> u32 {
+        self.buckets.up_to(logit, TAIL)
+    }
+
+    /// The weight of a logit if min-p admits it, and else 0.
+    #[inline(always)]
+    pub(super) fn admitted_weight(&self, logit: f32) -> f32 {
+        let rule = anew(self.rule);
+        rule.admitted(rule.weight(logit))
+    }
+
+    /// Whether top-k counts a token. Its weight may be that before min-p or after.
+    #[inline(always)]
+    pub(super) fn counts(&self, logit: f32, weight: f32) -> bool {
+        if self.counted == Counted::Possible {
+            is_possible(logit)
+        } else {
+            weight >= anew(self.rule).lightest()
+        }
+    }
+
+    /// Adds a token to a bucket of the `fine` histogram, if it counts.
+    #[inline(always)]
+    pub(super) fn add(&self, fine: &mut Histogram, bucket: u32, logit: f32) {
+        let weight = self.admitted_weight(logit);
+        if self.counts(logit, weight) {
+            fine.add_tokens([bucket], [1]);
+            fine.add_units(bucket, DrawRule::units_of(weight));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The selections that a row takes, and their order:
+//!
+//! | top-p is a share of | steps, of which a row leaves out those that remove nothing |
+//! | --- | --- |
+//! | the survivors | [`TopK`](Step::TopK), [`TopP`](Step::TopP), [`Draw`](Step::Draw) |
+//! | the vocabulary | [`TopKAndTopP`](Step::TopKAndTopP), [`Draw`](Step::Draw) |
+//!
+//! A filter that keeps ties takes `TopP` after `TopKAndTopP`, too.
+//!
+//! They give what [`DrawRule::draw_unsorted`] does. The kernels take them in a loop, so that they have the
+//! code of a selection once: fetching it again would take a good part of a call with few rows.
+
+use super::apart;
+use super::search::Totals;
+use cluster_topk_abi::params::{DrawRule, Limit};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    TopK,
+    /// Top-p does not depend on top-k here, so one selection finds the filter that ends first.
+    TopKAndTopP,
+    TopP,
+    /// All filters are done.
+    Draw,
+}
+
+/// Which filters a row has, and so which steps. A search has no registers for them, so each step reads them
+/// anew.
+#[derive(Clone, Copy)]
+pub(super) struct Filters {
+    pub(super) rule: DrawRule,
+    /// The number of candidates, which is not 0.
+    pub(super) k: u32,
+    /// Whether top-p, if the row has one, is a share of the vocabulary.
+    pub(super) is_top_p_of_vocabulary: bool,
+}
+
+impl Filters {
+    #[inline(always)]
+    pub(super) fn has_top_p(self) -> bool {
+        self.rule.top_p < 1.0
+    }
+
+    /// Whether a search must weigh all tokens, however few top-k leaves.
+    #[inline(always)]
+    pub(super) fn needs_vocabulary(self) -> bool {
+        self.is_top_p_of_vocabulary & self.has_top_p()
+    }
+
+    /// The first step, if so many `tokens` count.
+    #[inline(always)]
+    pub(super) fn first_step(self, tokens: u32) -> Step {
+        match (self.k < tokens, self.needs_vocabulary()) {
+            (true, true) => Step::TopKAndTopP,
+            (true, false) => Step::TopK,
+            (false, _) if self.has_top_p() => Step::TopP,
+            (false, _) => Step::Draw,
+        }
+    }
+
+    /// The step after one of the filters. If that has let in ties of its last token, top-p may end among
+    /// these.
+    #[inline(always)]
+    pub(super) fn step_after(self, step: Step, has_kept_ties: bool) -> Step {
+        if ((step == Step::TopK) | has_kept_ties) & self.has_top_p() { Step::TopP } else { Step::Draw }
+    }
+
+    /// The limit of a filter's step. Only the thread that has the `totals` calls it.
+    #[inline(always)]
+    pub(super) fn limit(self, step: Step, totals: &Totals) -> Limit {
+        Limit {
+            tokens: if step == Step::TopP { Limit::NONE.tokens } else { self.k - 1 },
+            units: if apart(step == Step::TopK) { Limit::NONE.units } else { totals.nucleus(self.rule) },
+        }
+    }
+}
