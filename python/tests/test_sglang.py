@@ -49,7 +49,7 @@ from sglang.srt.sampling.sampling_batch_info import SamplingBatchInfo, SamplingF
 from sglang.srt.sampling.sampling_params import TOP_K_ALL
 from torch.testing import assert_close
 
-from cluster_topk import _native, sample, select
+from cluster_topk import _native, filter_logits, sample, select
 from cluster_topk.integrations import _draw, _indexer, _order, _replacement
 
 pytestmark = pytest.mark.only("torch")
@@ -604,8 +604,7 @@ def test_the_sampler_makes_no_pass_and_no_temporary_of_its_own(samplers, monkeyp
         getattr(jobs, name).side_effect = getattr(_native, name)
         monkeypatch.setattr(_native, name, getattr(jobs, name))
     assert not touches_the_vocabulary(samplers[0])
-    needs_two = min(top_ps) < 1 and (min(ks) < TOP_K_ALL or max(min_ps) > 0)
-    assert [call[0] for call in jobs.method_calls] == ["filter_logits"] * needs_two + ["sample"]
+    assert [call[0] for call in jobs.method_calls] == ["sample"]
 
 
 def test_a_row_without_any_token_gives_a_valid_one(samplers):
@@ -613,13 +612,26 @@ def test_a_row_without_any_token_gives_a_valid_one(samplers):
     assert tokens_of(samplers[0], logits, batch_of([2] * 3, [1] * 3, [0] * 3)).tolist() == [0, 0, 2]
 
 
-def test_the_original_never_gets_filtered_logits(samplers, monkeypatch):
+@pytest.mark.parametrize(("ks", "top_ps", "min_ps"), FILTERS)
+def test_the_sampler_draws_the_tokens_of_two_calls_and_leaves_the_logits(samplers, ks, top_ps, min_ps):
+    batch = batch_of(ks, top_ps, min_ps)
+    temperature = batch.temperatures.view(-1)
+    for seed in range(5):
+        logits = 3 * scores(3, 5000, seed=seed)
+        kept = filter_logits(logits, temperature=temperature, top_p=batch.top_ps)
+        torch.manual_seed(seed)
+        expected = _draw.drawn(kept, None, temperature=temperature, ks=batch.top_ks, min_p=batch.min_ps)
+        torch.manual_seed(seed)
+        assert tokens_of(samplers[0], logits, batch).equal(expected)
+        assert logits.equal(3 * scores(3, 5000, seed=seed))
+
+
+def test_a_refused_draw_goes_to_the_original(samplers, monkeypatch):
     monkeypatch.setattr(_draw, "sample", MagicMock(side_effect=RuntimeError("out of memory")))
     with logged() as lines:
-        tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [1] * 3, [0] * 3))
+        tokens = tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [1e-6] * 3, [0] * 3))
     assert lines == ["the sampler is left to the original: out of memory"]
-    with pytest.raises(_replacement.InputLostError, match="out of memory"):
-        tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [0.5] * 3, [0] * 3))
+    assert tokens.tolist() == scores(3, 5000).argmax(-1).tolist()
 
 
 def test_the_check_ignores_the_tail_of_a_row_without_a_filter(samplers, monkeypatch):

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import cluster_topk
-from cluster_topk import Accumulator, Options, merge, plan, route, sample, sparsify, topk, topk_packed
+from cluster_topk import Accumulator, Options, filter_logits, merge, plan, route, sample, sparsify, topk, topk_packed
 
 KEYS = np.float32([[1, 9, 3, 4], [8, 5, 6, 7]])
 REQUIRED = {
@@ -31,7 +31,8 @@ FUNCTIONS = [name for name in cluster_topk.__all__ if isfunction(getattr(cluster
 # Each with a call that passes its keywords on, and its parameters that take one of a few strings.
 CHOICES = {
     Options: (lambda **word: topk(KEYS, 2, **word), "nans determinism tie_break order"),
-    sample: (lambda **word: sample(KEYS, seed=0, position=0, **word), "log_probabilities"),
+    sample: (lambda **word: sample(KEYS, seed=0, position=0, **word), "log_probabilities top_p_among"),
+    filter_logits: (lambda **word: filter_logits(KEYS, **word), "top_p_among"),
     route: (lambda **word: route(KEYS, 2, **{"activation": "identity", **word}), "activation group_score"),
     merge: (lambda **word: merge([topk(KEYS, 2)], 2, **word), "nans"),
     Accumulator.__init__: (lambda **word: Accumulator(2, **word).add(KEYS), "nans"),

@@ -39,6 +39,8 @@ def everything(x, position, offsets):
     found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
     tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
     scored = tuple(sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary"))[:2]
+    joint = {"top_p": 0.1, "top_p_among": "vocabulary"}
+    scored += (sample(x, 9, seed=offsets, position=3, **joint).tokens, filter_logits(x, 9, **joint))
     # The compiler of torch 2.11 cannot add a named tuple to a tuple.
     scored += tuple(route(x, 2, activation="sqrt_softplus", select_by_logits=True))
     scored += tuple(topk(x[0], 2, offsets=offsets, mask=x[1] > 0.5))

@@ -7,6 +7,7 @@ from .._frameworks.conversions import plain_integer
 from .._frameworks.tracing import holds
 from .dispatch import run
 from .parameters import (
+    Among,
     check_for_zeros,
     checked_min_tokens,
     filter_arguments,
@@ -23,6 +24,7 @@ def filter_logits(
     temperature: Any = 1.0,
     min_p: Any = 0.0,
     top_p: Any = 1.0,
+    top_p_among: Among = "survivors",
     keep_ties: bool = False,
     mask: Any = None,
     min_tokens_to_keep: int | None = None,
@@ -46,6 +48,7 @@ def filter_logits(
         temperature: As for `sample`. With 0 a row keeps one token.
         min_p: As for `sample`. It applies before `top_p`.
         top_p: As for `sample`. If it ends among equal logits, it keeps the tokens with the smaller indices.
+        top_p_among: As for `sample`.
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
         mask: As for `topk`. It applies first, and takes a further pass over the logits.
         min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. A
@@ -53,7 +56,8 @@ def filter_logits(
         out: The array to write to. It may be `logits`.
     """
     k = plain_integer(k)
-    arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filter_arguments(ks, temperature, min_p, top_p)}
+    filters = filter_arguments(ks, temperature, min_p, top_p, top_p_among)
+    arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters}
     min_tokens = checked_min_tokens(min_tokens_to_keep)
     needs_no_token = holds(min_tokens == 0)
     if needs_no_token:
@@ -72,7 +76,7 @@ def filter_logits(
         arguments["k"], arguments["ks"] = with_at_least(framework, logits, min_tokens, k, ks)
     kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
     # Top-p may end among equal logits, so these come without their ties.
-    no_filters = filter_arguments(ks=None, temperature=None, min_p=None, top_p=None)
+    no_filters = filter_arguments(ks=None, temperature=None, min_p=None, top_p=None, top_p_among="survivors")
     only_top_k = {"k": min_tokens, "mask": mask, "keep_ties": False, "out": None, **no_filters}
     best = run("filter_logits", "logits", logits, only_top_k)
     with framework.working(logits):

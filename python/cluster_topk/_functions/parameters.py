@@ -1,11 +1,13 @@
 """Defaults and checks for the parameters of sampling and routing that other libraries interpret differently."""
 
-from typing import Any
+from typing import Any, Literal
 
 from .._frameworks import Framework, is_compiling
 from .._frameworks.conversions import is_bool, is_bool_tensor, is_symbol, leaves_of, plain_integer
 from .._frameworks.tracing import holds
 from .._warn import warn
+
+Among = Literal["survivors", "vocabulary"]
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
 _MISLEADING_BOOLS = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
@@ -50,7 +52,7 @@ def check_for_zeros(k: Any, ks: Any) -> None:
         _check_for_zero("ks", ks, "-1")
 
 
-def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
+def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any, top_p_among: Among) -> dict[str, Any]:
     """The arguments by name. In place of None stands the number that turns that filter off."""
     floats = {
         "temperature": 1.0 if temperature is None else temperature,
@@ -58,7 +60,7 @@ def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[
         "top_p": 1.0 if top_p is None else top_p,
     }
     check_for_bools(floats)
-    return {"ks": ks, **floats}
+    return {"ks": ks, "top_p_among": top_p_among, **floats}
 
 
 def checked_best_groups(groups: Any, best_groups: Any) -> Any:

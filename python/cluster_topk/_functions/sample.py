@@ -1,15 +1,14 @@
 """Draws tokens from logits."""
 
-from typing import Any, Literal, overload
+from typing import Any, overload
 
 from .._jobs import Sampled, Scored
 from .dispatch import run
 from .parameters import (
+    Among,
     check_for_zeros,
     filter_arguments,
 )
-
-Among = Literal["survivors", "vocabulary"]
 
 
 @overload
@@ -22,6 +21,7 @@ def sample(
     temperature: Any = 1.0,
     min_p: Any = 0.0,
     top_p: Any = 1.0,
+    top_p_among: Among = "survivors",
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
@@ -37,6 +37,7 @@ def sample(
     temperature: Any = 1.0,
     min_p: Any = 0.0,
     top_p: Any = 1.0,
+    top_p_among: Among = "survivors",
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
@@ -51,6 +52,7 @@ def sample(
     temperature: Any = 1.0,
     min_p: Any = 0.0,
     top_p: Any = 1.0,
+    top_p_among: Among = "survivors",
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
@@ -63,7 +65,9 @@ def sample(
 
     `seed`, `position`, `temperature`, `min_p` and `top_p` are each a number or an array without dimensions, for all
     rows, or an array or list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32;
-    other dtypes are converted. None turns temperature, min-p or top-p off.
+    other dtypes are converted. None turns temperature, min-p or top-p off. A value outside its range is a ValueError,
+    except in an array on a GPU, which is not checked: there a negative or NaN temperature counts as 0, a NaN for min-p
+    or top-p removes nothing, a min-p above 1 leaves one token, and other values count as the nearest valid one.
 
     A bool in place of a number gives a warning. It is a TypeError where the number would do the opposite of what the
     bool suggests: `top_p=False` is 0, which would leave one token instead of turning top-p off.
@@ -82,9 +86,12 @@ def sample(
         seed: The random number of a row depends only on its seed and position. With one seed for all rows, equal
             rows draw the same token. So give each sequence its own, as in the example.
         position: Which token of the sequence is drawn. Advance it with each token.
-        temperature: What the logits are divided by. With 0 a row gives its best token.
+        temperature: What the logits are divided by, from 0 to inf. With 0 a row gives its best token. With inf all
+            candidates are equally likely, unless some have a logit of inf.
         min_p: Removes the candidates that are less than `min_p` times as likely as the best.
-        top_p: Keeps the fewest candidates that have this share of the remaining probability.
+        top_p: Keeps the fewest candidates that have this share of the probability.
+        top_p_among: What `top_p` is a share of: the "survivors" of top-k and min-p, or, as in SGLang, the whole
+            "vocabulary" after mask and temperature. A token then survives if each filter on its own would keep it.
         ks: Integers of shape `rows`: a separate `k` for each row. One that is negative or above `k` means `k`.
             A 0 does not turn top-k off: it gives the token -1.
         mask: As for `topk`.
@@ -101,7 +108,7 @@ def sample(
         "position": position,
         "survivors": survivors,
         "log_probabilities": log_probabilities,
-        **filter_arguments(ks, temperature, min_p, top_p),
+        **filter_arguments(ks, temperature, min_p, top_p, top_p_among),
     }
     results = run("sample", "logits", logits, arguments)
     return Sampled(*results) if log_probabilities is None else Scored(*results)

@@ -28,7 +28,7 @@ from .operands import (
 
 # The parameters of sampling. An operator takes each either as a number or as an array.
 _INTEGERS = ("seed", "position")
-# With the largest value of each.
+# With the largest value of each that compiled code passes as an array.
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 
 
@@ -50,6 +50,7 @@ def _sample(
     top_p: float = 1.0,
     survivors: bool = False,
     log_probabilities: str | None = None,
+    top_p_among: str = "survivors",
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
     arguments = {
         "k": k,
@@ -60,6 +61,7 @@ def _sample(
         "temperature": _array_or(logits, temperature_array, temperature),
         "min_p": _array_or(logits, min_p_array, min_p),
         "top_p": _array_or(logits, top_p_array, top_p),
+        "top_p_among": top_p_among,
         "survivors": survivors,
         "log_probabilities": log_probabilities,
     }
@@ -79,6 +81,7 @@ def _filter_logits(
     min_p: float = 0.0,
     top_p: float = 1.0,
     keep_ties: bool = False,
+    top_p_among: str = "survivors",
 ) -> Tensor:
     arguments = {
         "k": k,
@@ -87,6 +90,7 @@ def _filter_logits(
         "temperature": _array_or(logits, temperature_array, temperature),
         "min_p": _array_or(logits, min_p_array, min_p),
         "top_p": _array_or(logits, top_p_array, top_p),
+        "top_p_among": top_p_among,
         "keep_ties": keep_ties,
         "out": None,
     }
@@ -205,7 +209,14 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
 
 
 def sample(
-    logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
+    logits: Tensor,
+    k: int | None,
+    ks: Any,
+    mask: Any,
+    survivors: bool,
+    log_probabilities: str | None,
+    top_p_among: str,
+    **parameters: Any,
 ) -> Any:
     ks = array("ks", ks, logits)
     mask = array("mask", mask, logits)
@@ -219,20 +230,20 @@ def sample(
             expect_no_tangent(name, parameters[name], "the probabilities")
     if k is not None:
         k = integer("k", k)
-    operator = torch.ops.cluster_topk.sample.default
-    return operator(logits, k, ks, mask, *arrays, survivors=survivors, log_probabilities=log_probabilities, **numbers)
+    options = {"survivors": survivors, "log_probabilities": log_probabilities, "top_p_among": word(top_p_among)}
+    return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, **options, **numbers)
 
 
 def filter_logits(
-    logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, out: Any, **parameters: Any
+    logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, top_p_among: str, out: Any, **parameters: Any
 ) -> Any:
     arrays, numbers = _parameters(logits, parameters)
     mask = array("mask", mask, logits)
     if k is not None:
         k = integer("k", k)
     ks = array("ks", ks, logits)
-    keep_ties = flag("keep_ties", keep_ties)
-    kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, keep_ties=keep_ties, **numbers)
+    options = {"keep_ties": flag("keep_ties", keep_ties), "top_p_among": word(top_p_among)}
+    kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, **options, **numbers)
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
     return written([kept], {"out": out})[0]

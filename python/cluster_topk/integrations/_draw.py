@@ -9,7 +9,8 @@ from .. import _native, sample
 from .._frameworks import looked_up
 from ._log import compile_once, steps
 
-# A small bound of k is fastest, and each has its own kernels. Beyond the last nothing is sorted.
+# A small bound of k is fastest, and each has its own kernels. Beyond the last nothing is sorted, and
+# neither with a top-p of the vocabulary.
 _BOUNDS = 64, 1024
 
 

@@ -4,8 +4,7 @@ import functools
 import importlib
 import inspect
 import pkgutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -41,10 +40,6 @@ class Served:
     reference: Callable[[Keys], Keys] | None = None
 
 
-class InputLostError(Exception):
-    """Ours has failed after it had overwritten what the original would need."""
-
-
 def indexer(ours: _Function) -> _Function:
     """Marks a function of ours whose results repeat, so that the log warns of their loss if the original runs."""
     vars(ours)["is_indexer"] = True
@@ -64,17 +59,6 @@ def expect(condition: Any, otherwise: str) -> None:
     """Leaves the call to the original, unless the condition holds."""
     if not condition:
         raise ValueError(otherwise)
-
-
-@contextmanager
-def without_fallback(*, has_overwritten: bool) -> Iterator[None]:
-    """Makes a refusal an error if the original would now give a wrong result."""
-    try:
-        yield
-    except REFUSALS as refusal:
-        if has_overwritten:
-            raise InputLostError(f"cluster_topk has overwritten its input, and then failed: {refusal}") from refusal
-        raise
 
 
 def _is_checking() -> bool:

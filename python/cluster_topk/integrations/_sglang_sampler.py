@@ -11,10 +11,12 @@ from ._comparison import Keys
 from ._draw import drawn, prepare_draw
 from ._filter import filtered, prepare_filter
 from ._log import warn_once
-from ._replacement import REFUSALS, Served, expect, fits, is_checking, serve, without_fallback
+from ._replacement import REFUSALS, Served, expect, fits, serve
 
 # Sums of float32 probabilities are no more exact. By so much a check lets a limit move.
 _ROUNDING = 1e-5
+# Their top-p does not depend on the other filters.
+_TOP_P_AMONG = "vocabulary"
 
 
 def register() -> bool:
@@ -66,36 +68,31 @@ def _forward(
         whole = logits if logprob_logits is None else logprob_logits
         logprobs = (whole if theirs.SGLANG_RETURN_ORIGINAL_LOGPROB else whole / batch.temperatures).log_softmax(-1)
 
-    kept = logits
     rule = {"temperature": batch.temperatures.view(-1)}
-    # Their top-p is a share of the whole vocabulary, and ours of what the other filters leave.
-    is_top_p_apart = facts.need_top_p and (facts.need_top_k or facts.need_min_p)
-    if is_top_p_apart:
-        # The original overwrites the logits, too.
-        kept = filtered(logits, top_p=batch.top_ps, out=None if is_checking() else logits, **rule)
-    elif facts.need_top_p:
-        rule["top_p"] = batch.top_ps
     if facts.need_top_k:
         rule["ks"] = batch.top_ks
+    if facts.need_top_p:
+        rule["top_p"] = batch.top_ps
     if facts.need_min_p:
         rule["min_p"] = batch.min_ps
 
-    with without_fallback(has_overwritten=is_top_p_apart and kept is logits):
-        tokens = drawn(kept, facts.max_top_k, **rule)
-        if return_logprob:
-            wanted = top_logprobs_nums, token_ids_logprobs
-            self.output_logprob_processor.compute_logprobs(logprobs, *wanted, tokens).write_output_to(logits_output)
-        self._sync_token_ids_across_tp(tokens, batch)
-        if (rows := batch.sampling_mask_batch_indices) is not None:
-            survivors = kept[rows]
-            filtered(survivors, out=survivors, **{name: each[rows] for name, each in rule.items()})
-            weights = survivors.div_(batch.temperatures[rows]).softmax(-1)
-            capture = theirs._SamplingMaskCapture(weights, None, None, rows)
-            with_logprobs = batch.sampling_support_logprobs_capture_indices
-            logits_output.sampling_mask_output = self._build_sampling_mask_output(tokens, capture, with_logprobs)
+    tokens = drawn(logits, facts.max_top_k, top_p_among=_TOP_P_AMONG, **rule)
+    if return_logprob:
+        wanted = top_logprobs_nums, token_ids_logprobs
+        self.output_logprob_processor.compute_logprobs(logprobs, *wanted, tokens).write_output_to(logits_output)
+    self._sync_token_ids_across_tp(tokens, batch)
+    if (rows := batch.sampling_mask_batch_indices) is not None:
+        # Indexing by a tensor makes a copy.
+        survivors = logits[rows]
+        of_rows = {name: each[rows] for name, each in rule.items()}
+        filtered(survivors, out=survivors, top_p_among=_TOP_P_AMONG, **of_rows)
+        weights = survivors.div_(batch.temperatures[rows]).softmax(-1)
+        capture = theirs._SamplingMaskCapture(weights, None, None, rows)
+        with_logprobs = batch.sampling_support_logprobs_capture_indices
+        logits_output.sampling_mask_output = self._build_sampling_mask_output(tokens, capture, with_logprobs)
 
     def keys(tokens: Tensor) -> Keys:
-        survives = filtered(kept, **rule) > -torch.inf
+        survives = filtered(logits, top_p_among=_TOP_P_AMONG, **rule) > -torch.inf
         # A token from elsewhere spoils its row.
         survives = survives & survives.gather(1, tokens.long()[:, None])
         return Keys(_probabilities(logits, batch).where(survives, 0).sort(descending=True).values)

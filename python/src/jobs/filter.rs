@@ -84,7 +84,8 @@ impl Call<'_> {
             Source::Apart(rows) => sampling::filter_logits(unsafe { rows.read::<K, M>() }.0, k, out),
             Source::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
         };
-        let call = call.temperature(temperature).min_p(min_p).top_p(top_p).output_pitch(self.pitch);
+        let call = call.temperature(temperature).min_p(min_p).top_p(top_p);
+        let call = call.top_p_among(self.filters.top_p_among).output_pitch(self.pitch);
         // SAFETY: as above.
         let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
         if self.keeps_ties { call.keep_ties() } else { call }

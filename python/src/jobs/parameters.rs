@@ -5,7 +5,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::error::raised;
 use crate::inputs::{Elements, Inputs, bounded, is_array};
 use cluster_topk::args::{Deferred, DeferredSequence, Lowered, Number};
-use cluster_topk::sampling::{IntoParameter, Parameter};
+use cluster_topk::sampling::{Among, IntoParameter, Parameter};
 use cluster_topk::{ArgumentName, Error};
 use pyo3::prelude::*;
 
@@ -15,6 +15,13 @@ pub(super) struct Filters {
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
     floats: [Given<f32>; 3],
+    pub(super) top_p_among: Among,
+}
+
+/// What a word of `log_probabilities` or `top_p_among` stands for.
+pub(super) fn among(argument: Argument<'_>) -> PyResult<Among> {
+    let words = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
+    Ok(argument.choice(&words, |(word, _)| word)?.1)
 }
 
 impl Filters {
@@ -37,7 +44,7 @@ impl Filters {
         let mut float = |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, single);
         let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, rows, Elements::INTEGERS))?;
-        Ok(Self { k, ks, floats })
+        Ok(Self { k, ks, floats, top_p_among: among(arguments.get("top_p_among")?)? })
     }
 
     /// # Safety

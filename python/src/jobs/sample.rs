@@ -1,6 +1,6 @@
 //! `sample`.
 
-use super::parameters::{Filters, Given};
+use super::parameters::{Filters, Given, among};
 use super::{LOGITS, MaskedRows, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
@@ -26,9 +26,7 @@ pub(crate) fn sample<'py>(
         let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
         let arguments = Arguments(arguments);
         let (shape, length) = split(&logits)?;
-        let words = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
-        let among =
-            arguments.optional("log_probabilities", |among| Ok(among.choice(&words, |(word, _)| word)?.1))?;
+        let among = arguments.optional("log_probabilities", among)?;
         let with_survivors = arguments.get("survivors")?.flag()?;
         let inputs = &mut Inputs::new(&framework);
         let filters = Filters::of(inputs, &arguments, &shape, length)?;
@@ -80,7 +78,8 @@ impl Call {
         let [seed, position] = self.integers.map(|given| unsafe { given.read::<M>() });
         // SAFETY: as above.
         let call = sampling::sample(rows, k, Draw { seed, position }, unsafe { M::written(self.tokens) });
-        let mut call = call.temperature(temperature).min_p(min_p).top_p(top_p);
+        let mut call =
+            call.temperature(temperature).min_p(min_p).top_p(top_p).top_p_among(self.filters.top_p_among);
         if let Some((among, out)) = self.log_probabilities {
             // SAFETY: as above.
             call = call.log_probabilities(among, unsafe { M::written(out) });
