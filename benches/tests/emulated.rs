@@ -150,8 +150,7 @@ fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "--fit-only=plain", "bf16,1,17000,10"]);
     let mut launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
-    let all = "cluster-radix-w4 delegates-workspace held-cluster-long-w1 held-cluster-long-w2 held-cluster-long-w4 held-cluster-long-w8 \
-               held-cluster-w2 held-cluster-w4 held-cluster-w8 held-workspace prefill-t128 prefill-t256 prefill-t32 prefill-t64 \
+    let all = "cluster-radix-w4 prefill-t128 prefill-t256 prefill-t32 prefill-t64 \
                sampled-cluster-w1 sampled-cluster-w2 sampled-cluster-w4 \
                sampled-cluster-w8 sampled-cooperative serving-cluster-t1024-w2 serving-cluster-t1024-w4 serving-cluster-t1024-w8 \
                serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 serving-cluster-t512-w2 serving-cluster-t512-w4 \

@@ -147,7 +147,7 @@ fn a_wrong_model_gets_better() {
     let slow = |costs| ReadCosts { fixed: 30_000, ..costs };
     let right = CostModel::H200;
     let wrong = CostModel {
-        delegates: slow(right.delegates),
+        sampled_cooperative: slow(right.sampled_cooperative),
         sampled_cluster: slow(right.sampled_cluster),
         serving: ServingCosts { handover: 0, ..right.serving },
         ..right

@@ -140,18 +140,12 @@ macro_rules! tiles_and {
 /// The function of each family of tiles.
 mod tiled {
     pub(super) use crate::select::block::{run as Block, run as BlockOfMoreThreads};
-    #[cfg(feature = "cluster")]
-    pub(super) use crate::select::gather::held_cluster::{run as HeldCluster, run as HeldClusterLong};
     pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
 }
 
 cluster_topk_abi::with_tiles!(tiles_and! {
     any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
-    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
-        | options: 32 => 1;
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams],

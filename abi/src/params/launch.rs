@@ -13,8 +13,8 @@ pub struct LaunchParams {
     /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
     /// if it does neither.
     pub listed: u32,
-    /// Which launch this is, if candidates go through the workspace.
-    pub step: Step,
+    /// No kernel reads it. Without it the fields behind it would move, and every kernel would change.
+    pub padding: u32,
     /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
     /// [lists](crate::policy::ClusterLists) of a cluster.
     pub selecting_bytes: u32,
@@ -39,7 +39,7 @@ impl LaunchParams {
         members: 1,
         candidates: 0,
         listed: 0,
-        step: Step::Find,
+        padding: 0,
         selecting_bytes: 0,
         warp_bytes: 0,
         list: 0,
@@ -47,14 +47,4 @@ impl LaunchParams {
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,
     };
-}
-
-/// One of the two launches of a kernel whose candidates go through the workspace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u32)]
-pub enum Step {
-    /// All blocks of a segment write their candidates.
-    Find = 0,
-    /// One block selects from the candidates of all.
-    Select = 1,
 }

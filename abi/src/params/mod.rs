@@ -49,7 +49,7 @@ pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;
 pub use join::{JoinParams, MarkParams};
 pub use kth::KthParams;
-pub use launch::{LaunchParams, Step};
+pub use launch::LaunchParams;
 pub use map::{IndexMap, MapParams, PageTable};
 pub use options::{Options, Rewrite, TableRows};
 pub use order::{GroupOrderParams, OrderParams};

@@ -78,8 +78,6 @@ pub struct Launch {
     pub block_keys: u32,
     /// Whether the blocks wait for each other, so that all must run at once.
     pub is_cooperative: bool,
-    /// The blocks of a second launch, for [`Step::Select`](crate::params::Step::Select).
-    pub second_blocks: Option<u32>,
     /// Bytes of its workspace.
     pub workspace_bytes: u64,
     /// How many at the front of these must be zero when it starts.
@@ -116,7 +114,6 @@ impl Launch {
             params,
             block_keys,
             is_cooperative: false,
-            second_blocks: None,
             workspace_bytes: 0,
             zeroed_bytes: 0,
             time,

@@ -94,13 +94,6 @@ impl Planner {
         if has_list(launch.family, demand) {
             time = percent_of(time, GUESSED.options_percent);
         }
-        // Short rows wait for a second launch, which clusters would spare them.
-        if lengths == RowLengths::MayBeShort
-            && launch.second_blocks.is_some()
-            && self.gathering_width(demand).is_some()
-        {
-            time = percent_of(time, GUESSED.short_rows_percent);
-        }
         if choice.warps.is_some() {
             time = percent_of(time, GUESSED.behind_warps_percent);
         }

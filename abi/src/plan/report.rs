@@ -9,14 +9,16 @@ pub enum GridMethod {
     /// They bound the k-th key by a sample, and keep the keys within the bound. Several blocks of a segment
     /// wait for each other, so all run at once.
     Sample,
-    /// They hold all keys in registers. A second launch selects from the best keys of each block.
+    /// No plan has this method.
+    #[deprecated(note = "no plan has this method")]
     Registers,
-    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these
-    /// delegates. A second launch selects from the keys of all blocks.
+    /// No plan has this method.
+    #[deprecated(note = "no plan has this method")]
     Prefilter,
 }
 
 impl fmt::Display for GridMethod {
+    #[allow(deprecated, reason = "programs may still name these")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Sample => "sample",
@@ -31,7 +33,8 @@ impl fmt::Display for GridMethod {
 pub enum WidthReason {
     /// The longest segment is short and fits one block.
     SingleBlock,
-    /// The blocks hold the longest segment in registers, and fewer could not.
+    /// No plan has this reason.
+    #[deprecated(note = "no plan has this reason")]
     Registers,
     /// The blocks read the keys once, which takes the least time by estimate.
     ReadsOnce,
@@ -43,6 +46,7 @@ pub enum WidthReason {
 }
 
 impl fmt::Display for WidthReason {
+    #[allow(deprecated, reason = "programs may still name these")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::SingleBlock => "the longest segment is short and fits one block",

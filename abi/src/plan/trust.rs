@@ -7,7 +7,6 @@
 use super::call::{Call, CallKind};
 use super::family::prefill;
 use super::{Family, Launch, Variant};
-use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::params::{Assignment, ServingPlan, Start};
 use crate::selector::Backend;
 
@@ -50,12 +49,6 @@ fn yields_to_serving(call: &Call, family: Family) -> bool {
         Family::Block | Family::BlockOfMoreThreads => {
             demand.len() > ServingPlan::WARP_LEN
                 && demand.num_segments <= planner.limits.multiprocessors.into()
-        }
-        // The widest clusters take its place, up to the length at which they draw level.
-        Family::HeldWorkspace => {
-            let has_widest = planner.gathering_width(demand).is_some()
-                && planner.limits.max_cluster_width == MAX_CLUSTER_WIDTH;
-            has_widest && demand.len() < 1 << 21
         }
         _ => false,
     }

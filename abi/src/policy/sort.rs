@@ -1,8 +1,7 @@
 //! Sorted output of the cluster and the grid backend: which kernel sorts the items, and in which memory.
 
 use crate::arith;
-use crate::key_order::KeyWidth;
-use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, HeldTile};
+use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 
 /// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel
 /// sorts more. In the portable launch of the cluster backend, which has no shared memory left for it, the
@@ -14,7 +13,6 @@ pub const CLUSTER_SORTS_UP_TO: u64 = 2048;
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
     assert!(GridPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
-    assert!(HeldTile::of(KeyWidth::W32).selection().order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
 };
 
 /// Which kernel sorts the selected items.

@@ -406,9 +406,9 @@ fn loads_go_by_the_stride() {
 #[test]
 fn reasons_are_told() {
     let widths =
-        [WidthReason::SingleBlock, WidthReason::Registers, WidthReason::LeastTime, WidthReason::Portable];
+        [WidthReason::SingleBlock, WidthReason::ReadsOnce, WidthReason::LeastTime, WidthReason::Portable];
     let told = widths.map(|reason| reason.to_string());
-    for (text, part) in told.iter().zip(["fits one block", "in registers", "least time", "portable"]) {
+    for (text, part) in told.iter().zip(["fits one block", "read once", "least time", "portable"]) {
         assert!(text.contains(part), "{text}");
     }
     for (reason, text) in [

@@ -216,23 +216,19 @@ fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
         large_k_wave,
         large_k_chunk,
         unit: _,
-        held_workspace,
-        held_cluster,
-        held_cluster_long,
         sampled_cluster,
         sampled_cooperative,
-        delegates,
         unlisted_kilo_item,
         overflow_kib,
         serving: _,
         prefill: _,
     } = model;
-    let mut numbers = vec![held_workspace, unlisted_kilo_item, overflow_kib];
+    let mut numbers = vec![unlisted_kilo_item, overflow_kib];
     let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave];
     for Time { alone, sharing } in times.into_iter().chain(large_k_chunk) {
         numbers.extend([alone, sharing]);
     }
-    for costs in [held_cluster, held_cluster_long, sampled_cluster, sampled_cooperative, delegates] {
+    for costs in [sampled_cluster, sampled_cooperative] {
         let ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean } = costs;
         numbers.extend([fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]);
     }

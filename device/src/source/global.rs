@@ -64,18 +64,6 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         Self { is_shuffled: true, ..self }
     }
 
-    /// The number of this block among those that divide the keys.
-    #[inline(always)]
-    pub fn rank(&self) -> u32 {
-        self.rank
-    }
-
-    /// The number of these blocks.
-    #[inline(always)]
-    pub fn members(&self) -> u32 {
-        self.members
-    }
-
     /// The number of vectors of the whole segment.
     #[inline(always)]
     pub fn vectors(&self) -> u32 {

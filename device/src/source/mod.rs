@@ -12,7 +12,6 @@ mod remaining;
 
 pub use global::{Keys, Loaded};
 pub use list::Candidates;
-pub use registers::Lines;
 pub use remaining::Remaining;
 
 /// The vectors of a thread that are loaded before the first is used.

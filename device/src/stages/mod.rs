@@ -3,7 +3,7 @@
 //!
 //! | stage | does |
 //! | --- | --- |
-//! | [`bound`] | finds a key that is a little worse than the k-th, by a sample or by delegates |
+//! | [`bound`] | finds a key that is a little worse than the k-th, by a sample |
 //! | [`filter`] | reads all keys once and keeps those within the bound |
 //! | [`select`] | selects and sorts the candidates of one block in a single pass; if it declines, the next three follow |
 //! | [`refine`] | finds the k-th item exactly, by histograms |

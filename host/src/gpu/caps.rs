@@ -40,9 +40,8 @@ pub struct ClusterCaps {
     /// − 1.
     pub single_block_max_seg_size: u32,
     /// The largest k for which the thread blocks of a cluster may read all keys once, instead of chunk by
-    /// chunk in every pass: up to 4,096, or 0 for never. They hold them in registers, if segments are
-    /// few, and otherwise keep those within a bound from a sample; unless other caps concern
-    /// chunks. With 0 the thread blocks of the grid backend always take a sample.
+    /// chunk in every pass: up to 4,096, or 0 for never. They then keep those within a bound from a
+    /// sample. Other caps that concern chunks turn this off.
     pub read_once_max_k: u32,
     /// The fewest chunks for which another thread block is used: at least 1.
     pub min_chunks_per_block: u32,

@@ -70,8 +70,8 @@ impl Gpu {
 
     #[doc(hidden)]
     #[must_use]
-    #[deprecated = "for this library's own measurements; `Request::tune` finds the fastest launch"]
+    #[deprecated = "it has no effect; `Request::tune` finds the fastest launch"]
     pub fn with_forced_prefilter(self) -> Self {
-        self.with_variant(Family::DelegatesWorkspace)
+        self
     }
 }

@@ -68,9 +68,8 @@ pub struct OrderPlan {
 
 /// The decisions of the cluster backend beyond those of every GPU launch.
 ///
-/// If `k` is small, the blocks of a cluster read all keys once: they hold them in registers, if segments are
-/// few, and otherwise keep those within a bound from a sample. `width_reason` says which, and the keys of a
-/// block are one chunk.
+/// If `k` is small, the blocks of a cluster read all keys once, and keep those within a bound from a sample.
+/// `width_reason` says so, and the keys of a block are one chunk.
 ///
 /// Otherwise a block owns at most `chunks_per_block` chunks of any segment. Chunks that stay in its shared
 /// memory are read once. The others are read once if the resident keys give a tight bound of the k-th key,
@@ -196,9 +195,6 @@ impl fmt::Display for ClusterPlan {
             None => f.write_str("\nwaves     unknown: the driver was not asked\nkeys      ")?,
         }
         match reread_chunks {
-            _ if self.width_reason == WidthReason::Registers => {
-                write!(f, "in registers: up to {chunk_bytes} bytes a block")
-            }
             _ if self.width_reason == WidthReason::ReadsOnce => {
                 write!(f, "read once: up to {chunk_bytes} bytes a block")
             }
@@ -228,12 +224,6 @@ impl fmt::Display for ClusterPlan {
 impl fmt::Display for GridPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\nsegments  up to {} at once", self.segments_at_once)?;
-        let second = "a second launch selects from the best of each block";
-        match self.method {
-            GridMethod::Sample => {}
-            GridMethod::Registers => write!(f, "\nkeys      in registers; {second}")?,
-            GridMethod::Prefilter => write!(f, "\nkeys      read once, without a sample; {second}")?,
-        }
         if self.sorted_items > 0 {
             write!(
                 f,
@@ -346,9 +336,6 @@ mod tests {
         let text = plan(Some(cluster.clone())).to_string();
         assert!(text.contains("waves     1 wave of"), "{text}");
         assert!(text.ends_with("resident: up to 16 chunks of 16384 bytes a block"), "{text}");
-        let text =
-            plan(Some(ClusterPlan { width_reason: WidthReason::Registers, ..cluster.clone() })).to_string();
-        assert!(text.ends_with("\nkeys      in registers: up to 16384 bytes a block"), "{text}");
         cluster = ClusterPlan { width_reason: WidthReason::Portable, waves: None, ..cluster };
         let text = plan(Some(cluster)).to_string();
         assert!(text.contains("; portable: ") && text.contains("waves     unknown: "), "{text}");
@@ -374,11 +361,6 @@ mod tests {
         );
         let order = "\norder     by one block of a segment, in shared memory: up to 1 items a segment";
         assert_eq!(grid(GridMethod::Sample, 1), grid(GridMethod::Sample, 0) + order);
-        assert_eq!(
-            grid(GridMethod::Registers, 0),
-            grid(GridMethod::Sample, 0)
-                + "\nkeys      in registers; a second launch selects from the best of each block"
-        );
     }
 
     #[test]

@@ -245,12 +245,11 @@ fn plans(device: &'static Device) -> Outcome {
             }
         }
     }
-    // Few segments and a small k: the blocks hold all keys in registers.
-    let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::Automatic, 1, 20_000);
-    assert_eq!(gpu.why, long);
-    let cluster = gpu.cluster.as_ref().expect("the segment is long");
-    assert_eq!((cluster.width_reason, gpu.cluster_width), (WidthReason::Registers, 2), "{plan}");
-    assert!(plan.to_string().contains("in registers: up to"), "{plan}");
+    // Few segments and a small k: the blocks read the keys once.
+    let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::ForceCluster, 1, 200_000);
+    let cluster = gpu.cluster.as_ref().expect("it is forced");
+    assert_eq!(cluster.width_reason, WidthReason::ReadsOnce, "{plan}");
+    assert!(plan.to_string().contains("read once: up to"), "{plan}");
     // A forced backend says that it was.
     let env = device.runner.env().clone().backend(BackendOverride::ForceCluster);
     let text = max_keys(&keys, 5, &mut out).plan(&env).expect("it is served").to_string();

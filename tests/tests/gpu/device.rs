@@ -57,12 +57,7 @@ impl Device {
         println!("# device 0: compute capability {}", gpu.compute_capability());
         let runner = GpuRunner::on(gpu);
         let mut device = Self {
-            forced: vec![
-                runner.on_grid(true),
-                runner.on_grid(false),
-                runner.prefiltering(),
-                runner.as_of_sm_80(),
-            ],
+            forced: vec![runner.on_grid(), runner.as_of_sm_80()],
             runner,
         };
         if device.has_clusters().is_ok() {

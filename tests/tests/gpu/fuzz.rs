@@ -241,7 +241,7 @@ impl Recipe {
         let row = pick(rng, &[16_385, 20_000, 32_768, 32_768, 40_000, 65_536, 131_072]);
         let row = row + pick(rng, &[0, 0, 1, 8]) * rng.random_range(0..1000);
         let serving = Family::ALL.iter().filter(|family| family.is_serving());
-        let for_long_rows = Family::ALL.iter().skip_while(|&&family| family != Family::HeldCluster);
+        let for_long_rows = Family::ALL.iter().skip_while(|&&family| family != Family::SampledCluster);
         let families: Vec<Family> =
             if rng.random_bool(0.6) { serving.copied().collect() } else { for_long_rows.copied().collect() };
         let (k, segments) = (threshold(rng, 4096).max(1), pick(rng, &[1, 1, 2, 3]).min(1 + 70_000 / row));

@@ -32,8 +32,6 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::Block, 4, 8192, 200, LARGER_SORTED), &["equal", "4 values", "masked"], [1.45, 1.1, 0.0]),
     ((Family::Block, 4, 8192, 2148, SORTED), &["equal", "4 values", "masked"], [1.25, 1.3, 0.0]),
     ((Family::Block, 4, 2000, 2100, ANY), &[], [1.0, 1.1, 0.0]),
-    ((Family::HeldCluster, 8, 20_000, 200, SORTED), &["equal", "ascending", "masked"], [1.6, 0.55, 3.0]),
-    ((Family::DelegatesWorkspace, 2, 65_536, 500, SORTED), &["in one thread"], [1.25, 0.25, 0.0]),
     ((Family::SampledCluster, 4, 131_072, 200, LARGER_SORTED), &["equal", "ascending", "masked"], [1.5, 0.35, 2.0]),
     ((Family::SampledCluster, 4, 131_072, 200, ANY), &["sampled lines"], [2.0, 0.7, 5.0]),
     ((Family::SampledCooperative, 4, 65_536, 50, SORTED), &["equal", "ascending", "descending", "masked"], [1.5, 1.1, 0.0]),

@@ -47,7 +47,6 @@ mod nccl;
 mod options;
 mod order;
 mod prefill;
-mod prefilter;
 mod routing;
 mod sanitizers;
 mod serving;
@@ -96,7 +95,6 @@ fn main() -> ExitCode {
     sparse::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
-    prefilter::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);

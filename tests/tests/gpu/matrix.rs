@@ -63,7 +63,7 @@ fn covered_on_clusters(device: &'static Device, step: usize) -> Outcome {
 
 /// Runs every `step`-th case with the grid backend forced.
 fn covered_on_the_grid(device: &'static Device, step: usize) {
-    let on_grid = |row: &[usize]| Some(device.runner.on_grid(row.iter().sum::<usize>() % 2 == 0));
+    let on_grid = |_: &[usize]| Some(device.runner.on_grid());
     cases(&Matrix::default(), step, on_grid, &device.runner);
 }
 

@@ -58,7 +58,6 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         (Family::ServingCluster(T256), 9000..=20_000),
         (Family::ServingCluster(T512), 9000..=20_000),
         (Family::ServingCluster(T1024), 16_500..=20_000),
-        (Family::DelegatesWorkspace, 16_500..=20_000),
         (Family::SampledCooperative, 16_500..=20_000),
     ]) {
         let gpu = device.runner.gpu().clone().with_variant(family);

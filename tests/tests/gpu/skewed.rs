@@ -64,9 +64,8 @@ fn segment<K: TestKey>(device: &Device, seed: u64, max_len: usize) {
 /// On each family that estimates the k-th key, as far as it serves the case.
 fn by_every_estimate(device: &Device) {
     use Family::*;
-    let long = [HeldCluster, HeldWorkspace, DelegatesWorkspace, SampledCluster];
-    let long = long.into_iter().chain([SampledCooperative, ClusterRadix]).map(|family| (family, 20_000));
-    for (nth, (family, len)) in (0..).zip(long.chain([(Warp, 1000), (Block, 4000)])) {
+    let long = [SampledCluster, SampledCooperative, ClusterRadix].map(|family| (family, 20_000));
+    for (nth, (family, len)) in (0..).zip(long.into_iter().chain([(Warp, 1000), (Block, 4000)])) {
         let runner = device.runner.with(device.runner.gpu().clone().with_variant(family));
         for case in (0..some(16)).map(|seed| skewed::<f32>(16 * nth + seed, len)) {
             run(&runner, &case.request, &case.keys);

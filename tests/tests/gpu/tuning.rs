@@ -40,7 +40,7 @@ pub(crate) fn add(tests: &mut Tests) {
         "serving_32_t256/1=9.8 serving_32_t512/1=5:5:5:5:5:5:10 serving_32_t1024/1=1:1:1:10:10:10:1:1:1:10 *=10"
     );
     add!(an_entry_counts_where_it_was_measured, "serving_32_t512/1=5 *=10");
-    add!(an_entry_needs_its_workspace, "delegates_workspace_32/1=2 *=10");
+    add!(an_entry_needs_its_workspace, "sampled_cooperative_32/1=2 *=10");
     add!(the_ascending_order_has_its_own_entries, "*=10");
     add!(a_winner_that_was_not_reached_again_competes_once, "serving_32_t512/1=5 *=10");
     add!(further_launches_compete_only_for_options_that_the_serving_kernel_lacks, "*=10");
@@ -281,7 +281,7 @@ fn an_entry_needs_its_workspace() {
     unsafe { std::env::remove_var("EMULATED_TIMES") };
     let mut workspace = gpu.stream().alloc_zeros::<u8>(bytes).unwrap();
     let request = call.of(K).workspace(&mut workspace);
-    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "delegates_workspace_32");
+    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "sampled_cooperative_32");
     request.prepare(&env).unwrap();
     begin(gpu.stream());
     // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.

@@ -23,9 +23,6 @@ pub(in crate::plan) struct Guessed {
     pub network_kilo_item: u64,
     /// A form with options beside the plain kernel, as in the mean on an H200.
     pub options_percent: u64,
-    /// Two launches beside one if rows may be short: the estimates are for full rows, and short ones gain
-    /// nothing from the second.
-    pub short_rows_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
     pub behind_warps_percent: u64,
     /// A launch of the serving kernel whose rows take the general path.
@@ -78,7 +75,6 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     more_threads_wave: 1500,
     network_kilo_item: 12_000,
     options_percent: 140,
-    short_rows_percent: 200,
     behind_warps_percent: 50,
     general_launch: 596,
     general_division: 1200,

@@ -38,18 +38,10 @@ pub struct CostModel {
     pub large_k_chunk: [Time; 3],
     /// How many nanoseconds the unit of the above takes.
     pub unit: u64,
-    /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
-    pub held_workspace: u64,
-    /// The clusters that hold all keys in registers.
-    pub held_cluster: ReadCosts,
-    /// Those whose threads hold twice as many.
-    pub held_cluster_long: ReadCosts,
     /// The clusters that sample.
     pub sampled_cluster: ReadCosts,
     /// The blocks that sample, and may cooperate.
     pub sampled_cooperative: ReadCosts,
-    /// The blocks that keep delegates.
-    pub delegates: ReadCosts,
     /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one
     /// block writes them, in nanoseconds.
     pub unlisted_kilo_item: u64,

@@ -3,9 +3,6 @@
 
 mod block;
 mod cluster_radix;
-mod delegates_workspace;
-mod held_cluster;
-mod held_workspace;
 pub(super) mod prefill;
 mod sampled_cluster;
 mod sampled_grid;
@@ -37,14 +34,6 @@ pub enum Family {
     Block,
     /// The same with more threads, for few segments.
     BlockOfMoreThreads,
-    /// A cluster holds a segment in registers.
-    HeldCluster,
-    /// The same, with twice as many keys in each thread.
-    HeldClusterLong,
-    /// Several blocks hold a segment in registers, and a second launch selects from their candidates.
-    HeldWorkspace,
-    /// Several blocks bound their best keys by delegates, and a second launch selects from their candidates.
-    DelegatesWorkspace,
     /// A cluster keeps the keys within a bound from a sample.
     SampledCluster,
     /// One block does that, or several in a cooperative launch.
@@ -66,10 +55,6 @@ impl Family {
         Self::Warp,
         Self::Block,
         Self::BlockOfMoreThreads,
-        Self::HeldCluster,
-        Self::HeldClusterLong,
-        Self::HeldWorkspace,
-        Self::DelegatesWorkspace,
         Self::SampledCluster,
         Self::SampledCooperative,
         Self::ClusterRadix,
@@ -110,11 +95,6 @@ impl Variant {
             Family::Warp => warp::launch(planner, demand),
             Family::Block => block::of_few_threads(planner, demand),
             Family::BlockOfMoreThreads => block::of_more_threads(planner, demand),
-            Family::HeldCluster | Family::HeldClusterLong => {
-                held_cluster::launch(self.family, self.width, planner, demand)
-            }
-            Family::HeldWorkspace => held_workspace::launch(planner, demand),
-            Family::DelegatesWorkspace => delegates_workspace::launch(planner, demand),
             Family::SampledCluster => sampled_cluster::launch(self.width, planner, demand),
             Family::SampledCooperative => Some(sampled_grid::launch(demand, &planner.limits)),
             Family::ClusterRadix => cluster_radix::launch(self, planner, demand),

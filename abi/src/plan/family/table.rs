@@ -74,14 +74,12 @@ impl Family {
                 ..BASELINE
             },
             Self::Block | Self::BlockOfMoreThreads => &BASELINE,
-            Self::HeldCluster | Self::HeldClusterLong | Self::SampledCluster => &CLUSTER,
+            Self::SampledCluster => &CLUSTER,
             Self::ClusterRadix => {
                 &Traits { widths: &CLUSTER_WIDTHS, forms: &[Form::Usual, Form::Half], ..CLUSTER }
             }
-            Self::HeldWorkspace => &GRID,
-            // Without the second's options form a call that forces this backend would need a workspace.
-            // Without the first's, LLVM makes other code of the second's, since they share functions.
-            Self::DelegatesWorkspace | Self::SampledCooperative => {
+            // Without its options form a call that forces this backend would need a workspace.
+            Self::SampledCooperative => {
                 &Traits { has_options_form: true, trusted_for: &[Plain, UsualRows, Options], ..GRID }
             }
             Self::Serving(_) => &Traits {
@@ -113,10 +111,6 @@ impl Family {
             Self::Warp => "warp",
             Self::Block => "block",
             Self::BlockOfMoreThreads => "block-more-threads",
-            Self::HeldCluster => "held-cluster",
-            Self::HeldClusterLong => "held-cluster-long",
-            Self::HeldWorkspace => "held-workspace",
-            Self::DelegatesWorkspace => "delegates-workspace",
             Self::SampledCluster => "sampled-cluster",
             Self::SampledCooperative => "sampled-cooperative",
             Self::ClusterRadix => "cluster-radix",

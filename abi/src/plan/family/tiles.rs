@@ -43,11 +43,6 @@ macro_rules! with_tiles {
                 BlockOfMoreThreads any "block" "x4096_t256", 256: 16 / 2 x 256, 16 => 4, 32 => 4;
                 BlockOfMoreThreads any "block" "x8192_t1024", 1024: 8 / 2 x 1024, 16 => 1, 32 => 1;
                 BlockOfMoreThreads any "block" "x16384_t1024", 1024: 16 / 4 x 1024, 16 => 1, 32 => 1;
-
-                // The keys of a thread.
-                HeldCluster cluster "held_cluster" "x32", 512: 32 / 8 x 512, 8 => 1, 16 => 1, 32 => 1;
-                HeldClusterLong cluster "held_cluster" "x64", 512: 64 / 8 x 512, 16 => 1, 32 => 1;
-                HeldCluster cluster "held_cluster" "x16", 512: 16 / 8 x 512, 64 => 1;
             ]
             $($rest)*
         }

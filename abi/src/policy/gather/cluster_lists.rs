@@ -1,7 +1,7 @@
 //! The shared memory in which the blocks of a cluster bring their candidates together.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
-use crate::policy::{ClusterFilter, HeldTile, SegmentLines};
+use crate::policy::ClusterFilter;
 
 /// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for
 /// each.
@@ -21,36 +21,12 @@ impl ClusterLists {
     /// Words of eight bytes in the header of a row.
     pub const HEADER_WORDS: u32 = 2;
 
-    /// How many of its best keys a block that holds these lines in registers takes as candidates: up to 128
-    /// even if that is more than it is likely to have of the `k` best. There are so few blocks that it
-    /// costs little, and then none of the k best is missing if one block has most of them.
-    #[must_use]
-    #[inline(always)]
-    pub const fn candidates(lines: SegmentLines, k: u32, len: u32) -> u32 {
-        let (candidates, least) = (lines.candidates(k, len), if k < 128 { k } else { 128 });
-        if candidates > least { candidates } else { least }
-    }
-
-    /// Room for the candidates of a block that wants `candidates`: the bound of the last lets some more pass.
-    #[must_use]
-    pub const fn row_len(candidates: u32) -> u32 {
-        candidates + candidates / 4 + 32
-    }
-
-    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all
-    /// keys as `tile` says.
-    #[must_use]
-    #[inline(always)]
-    pub const fn of_tile(tile: HeldTile, rows: u32, row_len: u32, selected: u32) -> Self {
-        Self::at(tile.shared_bytes(row_len, selected).next_multiple_of(16), tile.word_bytes, rows, row_len)
-    }
-
-    /// The same if the blocks filter the keys.
+    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected.
     #[must_use]
     #[inline(always)]
     pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
         let ClusterFilter { threads, word_bytes } = filter;
-        let selection = HeldTile::selection_memory(threads, word_bytes, selected);
+        let selection = ClusterFilter::selection_memory(threads, word_bytes, selected);
         Self::at(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
     }
 
@@ -72,23 +48,15 @@ mod tests {
     #[test]
     fn areas_are_aligned_and_apart() {
         for width in KeyWidth::ALL {
-            let (tile, filter) = (HeldTile::of(width), ClusterFilter::of(width));
+            let filter = ClusterFilter::of(width);
             for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
-                let row_len = ClusterLists::row_len(selected);
-                let front = tile.shared_bytes(row_len, selected);
-                let of_filter = ClusterLists::of_filter(filter, rows, row_len, selected);
-                for (memory, front) in
-                    [(ClusterLists::of_tile(tile, rows, row_len, selected), front), (of_filter, 8192)]
-                {
-                    let ClusterLists { headers, candidates, indices, bytes } = memory;
-                    assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));
-                    assert!(headers >= front);
-                    assert!(
-                        candidates >= headers + 8 * ClusterLists::HEADER_WORDS * 16
-                            && indices >= candidates + 8 * rows * row_len
-                    );
-                    assert!(bytes >= indices && row_len > selected);
-                }
+                let row_len = 2 * selected;
+                let ClusterLists { headers, candidates, indices, bytes } =
+                    ClusterLists::of_filter(filter, rows, row_len, selected);
+                assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));
+                assert!(headers >= 8192);
+                assert!(candidates >= headers + 8 * ClusterLists::HEADER_WORDS * 16);
+                assert!(indices >= candidates + 8 * rows * row_len && bytes >= indices);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::key_order::KeyWidth;
 use crate::policy::tunables::SAMPLED_CLUSTER_THREADS;
-use crate::policy::{GridPolicy, HeldTile, word_bytes};
+use crate::policy::{GridMemory, GridPolicy, word_bytes};
 
 /// What the kernel is compiled with for a key width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -17,16 +17,27 @@ impl ClusterFilter {
     /// Threads of a block.
     pub const THREADS: u32 = SAMPLED_CLUSTER_THREADS;
 
+    /// Buckets of the histograms with which a block samples and selects.
+    pub const BUCKETS: u32 = 2048;
+
     /// The most items of a segment that a block sorts.
     pub const SORTS_UP_TO: u32 = Self::SAMPLING.order().capacity();
 
     /// The policy of a block's sample.
-    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: HeldTile::BUCKETS };
+    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: Self::BUCKETS };
 
     /// That of the kernel for keys of this width.
     #[must_use]
     pub const fn of(width: KeyWidth) -> Self {
         Self { threads: Self::THREADS, word_bytes: word_bytes(width) }
+    }
+
+    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the
+    /// candidates of all, at its front.
+    #[must_use]
+    #[inline(always)]
+    pub const fn selection_memory(threads: u32, word_bytes: u32, selected: u32) -> GridMemory {
+        GridMemory::of(GridPolicy { threads, buckets: Self::BUCKETS }, word_bytes, 0, selected)
     }
 
     /// Room for the candidates of each of `blocks` blocks, for the `k` best of `len` keys of `width`: as many

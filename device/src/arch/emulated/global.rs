@@ -84,12 +84,6 @@ impl<T: Scalar> Global<T> {
         self.load(index)
     }
 
-    /// [`load_once`](Self::load_once) of element `A × B × C`.
-    #[track_caller]
-    pub fn load_once_at<const A: u32, const B: u32, const C: u32>(self) -> T {
-        self.load((A * B * C).into())
-    }
-
     /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`. Any
     /// thread.
     #[track_caller]

@@ -69,8 +69,8 @@ pub trait LoadOnce: Copy {
     ///
     /// # Safety
     ///
-    /// An aligned value of the type lies `A × B × C` elements behind `address`.
-    unsafe fn load_once<const A: u32, const B: u32, const C: u32>(address: u64) -> Self;
+    /// An aligned value of the type lies at `address`.
+    unsafe fn load_once(address: u64) -> Self;
 }
 
 /// Loads under a condition, without a branch.
@@ -153,10 +153,10 @@ macro_rules! load_once {
         impl Access for $t {}
         impl LoadOnce for $t {
             #[inline(always)]
-            unsafe fn load_once<const A: u32, const B: u32, const C: u32>(address: u64) -> Self {
+            unsafe fn load_once(address: u64) -> Self {
                 let value: Self;
-                asm!(concat!("ld.global.L1::no_allocate.", $suffix, " {}, [{}+{}];"), out($class) value, in(reg64) address,
-                         const A * B * C * size_of::<$t>() as u32, options(pure, readonly, nostack, preserves_flags));
+                asm!(concat!("ld.global.L1::no_allocate.", $suffix, " {}, [{}+0];"), out($class) value, in(reg64) address,
+                         options(pure, readonly, nostack, preserves_flags));
                 value
             }
         }

@@ -89,14 +89,7 @@ impl<T: Scalar> Global<T> {
     #[inline(always)]
     pub fn load_once(self, index: u64) -> T {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as LoadOnce>::load_once::<0, 0, 0>(self.address(index)) }
-    }
-
-    /// [`load_once`](Self::load_once) of element `A × B × C`, whose offset is a part of the instruction.
-    #[inline(always)]
-    pub fn load_once_at<const A: u32, const B: u32, const C: u32>(self) -> T {
-        // SAFETY: the promise made with the handle.
-        unsafe { <T as LoadOnce>::load_once::<A, B, C>(self.address(0)) }
+        unsafe { <T as LoadOnce>::load_once(self.address(index)) }
     }
 
     /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`, without

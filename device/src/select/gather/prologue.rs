@@ -1,10 +1,8 @@
-//! How each block of a gather kernel starts, by finding its place in its group and its segment, and how it
-//! ends.
+//! How each block of a gather kernel starts: it finds its place in its group, and its segment.
 
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
 use crate::arch::thread;
-use crate::output::list::write_of_block;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
@@ -51,18 +49,6 @@ impl Member {
             segment.fill(self.rank * THREADS + thread::index(), self.size * THREADS);
         }
         segment
-    }
-
-    /// The leader writes the row from its list, if the kernel has options.
-    ///
-    /// # Safety
-    ///
-    /// As for [`write_of_block`].
-    #[inline(always)]
-    pub(super) unsafe fn end<K: Key, const THREADS: u32>(self, params: &KernelParams) {
-        if self.rank == 0 {
-            write_of_block::<K, THREADS>(params, self.number);
-        }
     }
 }
 

@@ -1,10 +1,8 @@
-//! Gather by a cluster that bounds the k-th key by a sample. It serves batches of segments that do not fit
-//! the registers of their clusters.
+//! Gather by a cluster that bounds the k-th key by a sample.
 
-use super::deliver::Deliver;
-use super::deliver::cluster::Lists;
-use super::find::sampled::find;
+use super::find::find;
 use super::finish::{BUCKETS, finish};
+use super::lists::Lists;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, begin_stage, block, cluster, opaque, thread};
 use crate::group::Block;
@@ -14,9 +12,8 @@ use crate::primitives::strided;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
 use crate::stages::bound::sample::sample;
-use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::HeldTile;
+use cluster_topk_abi::policy::ClusterFilter;
 
 /// The most keys for each thread of a block in segments that the leader selects from alone. With more, a
 /// cluster takes less time.
@@ -58,7 +55,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let candidates = are_complete(&segment, member, lists).then(|| lists.source::<THREADS>(member.size));
     // The filter leaves no item out that is better than one that it keeps.
     // SAFETY: as above, and all lists are complete.
-    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Best) };
+    unsafe { finish::<K, THREADS>(&segment, candidates) };
 }
 
 /// Whether the lists hold all items within the bound, and these are enough.
@@ -92,7 +89,7 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     let keys = if is_second { keys.shuffled() } else { keys };
     let preference = Preference::of(segment.flags(), segment.len());
     lists.start();
-    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    let memory = ClusterFilter::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = Block::<THREADS, BUCKETS>::new(&memory);
     // The sample would leave the memory idle.
     let prefetch = || {

@@ -202,7 +202,7 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
 ///
 /// All threads of the block call it together with the same `rank`.
 #[inline(always)]
-pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
+unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
     let mut reached = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {

@@ -9,9 +9,9 @@ use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
-    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
+    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Form, Launch, SortLaunch};
+use cluster_topk_abi::plan::{Choice, FamilyWords, Form, SortLaunch};
 use cluster_topk_abi::policy::OrderPolicy;
 
 impl Gpu {
@@ -80,11 +80,7 @@ impl Gpu {
         GridPlan {
             blocks_per_segment: launch.params.members,
             segments_at_once: launch.params.groups.min(self.planner.limits.multiprocessors),
-            method: match launch.family {
-                Family::HeldWorkspace => GridMethod::Registers,
-                Family::DelegatesWorkspace => GridMethod::Prefilter,
-                _ => GridMethod::Sample,
-            },
+            method: GridMethod::Sample,
             sorted_items: demand.sorted(),
             workspace_bytes: choice.workspace_bytes(),
         }
@@ -93,14 +89,11 @@ impl Gpu {
     #[allow(deprecated, reason = "programs may read `why`")]
     fn describe_clusters(&self, choice: &Choice) -> ClusterPlan {
         let Choice { launch, demand, why, .. } = *choice;
-        let Launch { family, block_keys, .. } = launch;
-        // Clusters that hold their keys all run at once.
-        let holds = matches!(family, Family::HeldCluster | Family::HeldClusterLong);
         let gathering = ClusterPlan {
             why,
-            width_reason: if holds { WidthReason::Registers } else { WidthReason::ReadsOnce },
-            waves: holds.then_some(Waves { clusters: demand.num_segments as u32, count: 1 }),
-            chunk_bytes: block_keys.saturating_mul(demand.key_width.bytes()),
+            width_reason: WidthReason::ReadsOnce,
+            waves: None,
+            chunk_bytes: launch.block_keys.saturating_mul(demand.key_width.bytes()),
             chunks_per_block: 1,
             resident_chunks: 1,
             reread_chunks: 0,
@@ -139,7 +132,7 @@ fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
     for (job, kernel, _) in steps.launches() {
         let is_named = match job {
             // If there are warps, the plan describes these.
-            Job::Select(Part::Items, _) => items.warps.is_none(),
+            Job::Select(Part::Items) => items.warps.is_none(),
             Job::SelectShort(Part::Items) | Job::Sort(Part::Items) => true,
             _ => false,
         };

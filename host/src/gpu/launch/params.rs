@@ -8,7 +8,7 @@ use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
 use cluster_topk_abi::params::{
     CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
-    PrefillParams, ServingParams, Step, WriteParams,
+    PrefillParams, ServingParams, WriteParams,
 };
 use cluster_topk_abi::plan::{Choice, Launch};
 
@@ -64,13 +64,13 @@ impl<'p> LoweredCall<'p> {
     pub(super) fn params(&self, job: Job, address: u64) -> Option<Params> {
         let Planned { numbers, shape, compact, .. } = self.planned;
         Some(match job {
-            Job::Select(part, step) => {
+            Job::Select(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, &choice.launch, step, address)?
+                self.select(call, choice, &choice.launch, address)?
             }
             Job::SelectShort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, choice.warps.as_ref()?, Step::Find, address)?
+                self.select(call, choice, choice.warps.as_ref()?, address)?
             }
             Job::Sort(part) => {
                 let (Selection { choice, shape }, call) = self.selection(part)?;
@@ -94,7 +94,6 @@ impl<'p> LoweredCall<'p> {
         mut call: KernelParams,
         choice: &Choice,
         launch: &Launch,
-        step: Step,
         workspace: u64,
     ) -> Option<Params> {
         if let Some(sort) = choice.sort {
@@ -114,7 +113,7 @@ impl<'p> LoweredCall<'p> {
         if has_options {
             call = call.with_options();
         }
-        call.launch = LaunchParams { workspace, step, ..launch.params };
+        call.launch = LaunchParams { workspace, ..launch.params };
         Some(Params::Select(call))
     }
 

@@ -4,7 +4,6 @@ use super::planned::Planned;
 use super::{compact, map_indices};
 use crate::gpu::lower::compact::WorkspaceLayout;
 use arrayvec::ArrayVec;
-use cluster_topk_abi::params;
 use cluster_topk_abi::plan::{Around, Choice, KernelName, Launch, LaunchShape, SortLaunch};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
@@ -34,7 +33,7 @@ pub(super) enum Work {
 /// What a launch does, which decides its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
-    Select(Part, params::Step),
+    Select(Part),
     /// The [warps](Choice::warps) that take the short rows.
     SelectShort(Part),
     /// Sorts what has been selected.
@@ -125,7 +124,7 @@ impl Planned {
 
     /// The steps of a selection whose workspace starts at `start`.
     fn add_selection(&self, steps: &mut Steps, part: Part, choice: &Choice, start: u64) {
-        let Launch { family, kernel, shape, is_cooperative, second_blocks, .. } = choice.launch;
+        let Launch { family, kernel, shape, is_cooperative, .. } = choice.launch;
         let Launch { workspace_bytes, zeroed_bytes, .. } = choice.launch;
         let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
         let own_start =
@@ -140,13 +139,8 @@ impl Planned {
         if let Some(warps) = choice.warps {
             steps.launch(Job::SelectShort(part), warps.kernel, warps.shape, 0..0);
         }
-        let job = Job::Select(part, params::Step::Find);
-        let work = Work::Launch { job, kernel, shape, is_cooperative };
-        steps.0.push(Step { work, workspace: workspace.clone() });
-        if let Some(blocks) = second_blocks {
-            let job = Job::Select(part, params::Step::Select);
-            steps.launch(job, kernel, LaunchShape { blocks, ..shape }, workspace);
-        }
+        let work = Work::Launch { job: Job::Select(part), kernel, shape, is_cooperative };
+        steps.0.push(Step { work, workspace });
         if let Some(sort) = choice.sort {
             add_sort(steps, part, sort, start);
         }

@@ -129,13 +129,9 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
         Family::Block | Family::BlockOfMoreThreads => {
             holds(covers && has_groups && shape.shared_bytes <= 96 << 10)
         }
-        Family::HeldCluster | Family::HeldClusterLong | Family::SampledCluster => {
+        Family::SampledCluster => {
             holds(covers && has_groups && shape.cluster_width == params.members);
             holds(params.candidates > 0 && params.listed == demand.items());
-        }
-        Family::HeldWorkspace | Family::DelegatesWorkspace => {
-            holds(has_groups && shape.blocks <= limits.multiprocessors && params.listed == demand.items());
-            holds(launch.second_blocks.is_some() && (covers || family == Family::DelegatesWorkspace));
         }
         Family::SampledCooperative => {
             holds(

@@ -4,7 +4,6 @@ use super::call::Call;
 use super::counts::stream;
 use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
-use cluster_topk_abi::policy::SegmentLines;
 
 /// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would
 /// have there.
@@ -16,8 +15,6 @@ pub(super) fn no_keys_are_slow() {
     };
     let general = |call| Call { mode: ServingMode::General, ..call };
     for (call, most, most_on_plateaus) in [
-        (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
-        (Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 1 << 20, 1024) }, 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
         (general(of_batch(Family::ServingCluster(T512), 1, 132)), 1.65, 2.0),
         (of_batch(Family::ServingCluster(T512), 1, 132), 1.6, 2.0),
@@ -64,53 +61,6 @@ pub(super) fn no_keys_are_slow() {
             let has_left = work.stages.contains("general");
             let normal = on_general_path.as_ref().filter(|_| has_left).unwrap_or(&normal);
             assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
-        }
-    }
-}
-
-/// The best keys are those of one block, whose list cannot hold them.
-pub(super) fn second_attempts() {
-    let stream = &stream();
-    for (call, lines, reads, most) in [
-        (
-            Call { forced: Some((Family::HeldCluster, 132)), ..Call::plain(1, 131_072, 2048) },
-            SegmentLines::shuffled(131_072, 3, 8, 16),
-            3.0..5.1,
-            4.0,
-        ),
-        (
-            Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 300_000, 256) },
-            SegmentLines::short(300_000, 3, 19, 4),
-            1.05..1.1,
-            4.0,
-        ),
-    ] {
-        let mut is_high = vec![false; call.pitch];
-        (0..lines.keys).step_by(5).for_each(|key| is_high[lines.index(key) as usize] = true);
-        let (normal, work) =
-            (call.of_normal_keys(stream), call.work(stream, |i, z| if is_high[i] { z + 2.0 } else { z }));
-        assert!(
-            reads.contains(&(work.read as f64 / normal.read as f64)) && work.busiest <= most * normal.busiest,
-            "{work:?}, {normal:?}"
-        );
-    }
-}
-
-/// A second attempt of these families is the leader's alone, so no period may put the best keys into few
-/// blocks.
-pub(super) fn no_period_is_slow() {
-    let stream = &stream();
-    for (family, multiprocessors, len, k) in
-        [(Family::DelegatesWorkspace, 8, 1 << 20, 1024), (Family::HeldWorkspace, 132, 300_000, 256)]
-    {
-        let call = Call { forced: Some((family, multiprocessors)), ..Call::plain(1, len, k) };
-        let normal = call.of_normal_keys(stream);
-        // Multiples of the keys that all blocks take in one turn and in one load, and their neighbours.
-        let blocks = if family == Family::HeldWorkspace { 19 * 8 } else { 8 * 32 };
-        for period in [64, blocks, 4 * blocks, 8 * blocks + 1, 64 * blocks, 64 * blocks + 8, 64 * blocks + 32]
-        {
-            let work = call.work(stream, |i, z| if i % period < 1 + period / 1000 { z + 10.0 } else { z });
-            assert!(work.busiest <= 2.0 * normal.busiest, "{period}: {work:?}, {normal:?}");
         }
     }
 }

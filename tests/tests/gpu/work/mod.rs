@@ -30,8 +30,6 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(lengths::short_rows_in_wide_buffers, "132");
     add!(lengths::ragged_segments_by_their_mean, "2");
     add!(hard_keys::no_keys_are_slow, "132");
-    add!(hard_keys::no_period_is_slow, "132");
-    add!(hard_keys::second_attempts, "132");
     add!(paths::the_usual_path, "132");
     add!(paths::plain_calls_take_the_usual_path, "132");
     add!(paths::the_longest_path, "132");

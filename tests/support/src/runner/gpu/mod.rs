@@ -125,25 +125,10 @@ impl GpuRunner {
         Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
-    /// A runner on this one's stream that forces the grid backend, whose blocks hold or prefilter the keys if
-    /// they can and `may_read_once`.
-    ///
-    /// # Panics
-    ///
-    /// Never: the caps are usable.
+    /// A runner on this one's stream that forces the grid backend.
     #[must_use]
-    pub fn on_grid(&self, may_read_once: bool) -> Self {
-        let read_once_max_k = if may_read_once { ClusterCaps::NONE.read_once_max_k } else { 0 };
-        let caps = ClusterCaps { read_once_max_k, ..ClusterCaps::NONE };
-        let gpu = self.gpu.clone().with_cluster_caps(caps).expect("the caps are usable");
-        self.forcing(gpu, BackendOverride::ForceGrid)
-    }
-
-    /// A runner on this one's stream that forces the grid backend, whose blocks prefilter the keys if they
-    /// can.
-    #[must_use]
-    pub fn prefiltering(&self) -> Self {
-        self.forcing(self.gpu.clone().with_variant(Family::DelegatesWorkspace), BackendOverride::ForceGrid)
+    pub fn on_grid(&self) -> Self {
+        self.forcing(self.gpu.clone(), BackendOverride::ForceGrid)
     }
 
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.

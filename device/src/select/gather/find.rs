@@ -6,13 +6,22 @@ use crate::group::Block;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
-use crate::select::gather::deliver::Header;
 use crate::source::Keys;
 use crate::stages::cutoff::Cutoff;
 use crate::stages::filter::filter;
 
 /// Where the number of the block's candidates lies among its words.
 const COUNT: u32 = 2;
+
+/// What a block says of its candidates.
+#[derive(Clone, Copy)]
+pub(super) struct Header<W> {
+    /// All items of the block within this are candidates.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only the lists of a cluster hold it"))]
+    pub(super) last: Cutoff<W>,
+    /// How many it has found, which may be more than its list holds.
+    pub(super) count: u32,
+}
 
 /// Reads the block's keys, and keeps those within `last` in `list`, a buffer in its own shared memory with
 /// its length. Returns the header.
@@ -21,7 +30,7 @@ const COUNT: u32 = 2;
 ///
 /// As for [`filter`].
 #[inline(always)]
-pub(in super::super) unsafe fn find<K: Key, const THREADS: u32, const BUCKETS: u32>(
+pub(super) unsafe fn find<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
     last: Cutoff<K::Ordered>,

@@ -1,13 +1,12 @@
 //! Lists in the shared memory of a cluster's leader.
 
-use super::{Deliver, HEADER_WORDS, Header};
+use super::find::Header;
+use super::prologue::Member;
 use crate::arch::shared::Shared;
-use crate::arch::{begin_stage, block, cluster, fence, opaque, thread};
+use crate::arch::{begin_stage, cluster, fence, opaque, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::strided;
-use crate::select::gather::finish::Missing;
-use crate::select::gather::prologue::Member;
 use crate::source::Source;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
@@ -15,10 +14,28 @@ use cluster_topk_abi::params::LaunchParams;
 use cluster_topk_abi::policy::ClusterLists;
 use core::marker::PhantomData;
 
+/// Words of a [`Header`] in memory.
+const HEADER_WORDS: u32 = ClusterLists::HEADER_WORDS;
+
+impl<W: OrderedKey> Header<W> {
+    #[inline(always)]
+    fn words(self) -> [u64; HEADER_WORDS as usize] {
+        [self.last.ordered.widen(), u64::from(self.last.preference) << 32 | u64::from(self.count)]
+    }
+
+    #[inline(always)]
+    fn of_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> Self {
+        Self {
+            last: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 },
+            count: rest as u32,
+        }
+    }
+}
+
 /// The lists of a cluster, as one of its blocks sees them. Their memory lies at the same place in every
 /// block.
 #[derive(Clone, Copy)]
-pub(in super::super) struct Lists<'p, W> {
+pub(super) struct Lists<'p, W> {
     launch: &'p LaunchParams,
     member: Member,
     of: PhantomData<W>,
@@ -31,7 +48,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// [`LaunchParams::candidates`], which nobody else uses. The leader does not exit before all blocks
     /// that write have arrived at [`sync`](Self::sync).
     #[inline(always)]
-    pub(in super::super) unsafe fn of(launch: &'p LaunchParams, member: Member) -> Self {
+    pub(super) unsafe fn of(launch: &'p LaunchParams, member: Member) -> Self {
         Self { launch, member, of: PhantomData }
     }
 
@@ -50,7 +67,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
 
     /// This block's memory for all lists, and its length.
     #[inline(always)]
-    pub(in super::super) fn all(&self) -> (Items<W, u32>, u32) {
+    pub(super) fn all(&self) -> (Items<W, u32>, u32) {
         let (memory, len) = (self.memory(), self.room() * self.member.size);
         // SAFETY: the promise made with the lists.
         (unsafe { Items::carve(memory.candidates, memory.indices, len) }, len)
@@ -58,17 +75,17 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
 
     /// This block's memory for its own list, and its length.
     #[inline(always)]
-    pub(in super::super) fn own(&self) -> (Items<W, u32>, u32) {
+    pub(super) fn own(&self) -> (Items<W, u32>, u32) {
         (self.all().0.skip(self.member.rank * self.room()), self.room())
     }
 
-    /// Says that this block has started. All blocks that go on have, once [`Deliver::wait`] returns.
+    /// Says that this block has started. All blocks that go on have, once [`wait`](Self::wait) returns.
     ///
     /// # Safety
     ///
     /// All threads of the cluster that have not exited call it, once.
     #[inline(always)]
-    pub(in super::super) unsafe fn start(&self) {
+    pub(super) unsafe fn start(&self) {
         cluster::arrive_relaxed();
     }
 
@@ -76,24 +93,25 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     ///
     /// # Safety
     ///
-    /// As for [`start`](Self::start), after [`Deliver::seal`].
+    /// As for [`start`](Self::start), after [`seal_in_all`](Self::seal_in_all).
     #[inline(always)]
-    pub(in super::super) unsafe fn sync(&self) {
+    pub(super) unsafe fn sync(&self) {
         begin_stage!("barrier");
         cluster::arrive_relaxed();
         // SAFETY: as above, and each thread has just arrived.
         unsafe { cluster::wait() };
     }
 
-    /// Writes the header of block `rank`. One thread, of the leader or after [`Deliver::wait`].
+    /// Writes the header of block `rank`. One thread, of the leader or after [`wait`](Self::wait).
     #[inline(always)]
-    pub(in super::super) fn set_header(&self, rank: u32, header: Header<W>) {
+    fn set_header(&self, rank: u32, header: Header<W>) {
         self.set_header_in(0, rank, header);
     }
 
-    /// [`Deliver::seal`], but every block gets the header. None has exited.
+    /// Completes this block's list, and gives every block its header. All threads of the block; no block has
+    /// exited.
     #[inline(always)]
-    pub(in super::super) fn seal_in_all(&self, header: Header<W>) {
+    pub(super) fn seal_in_all(&self, header: Header<W>) {
         if thread::index() < self.member.size {
             self.set_header_in(thread::index(), self.member.rank, header);
         }
@@ -116,7 +134,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// Writes the headers of `count` candidates that lie in the lists one after another, and include the k
     /// best. All threads of one block.
     #[inline(always)]
-    pub(in super::super) fn seal_as_one(&self, count: u32) {
+    pub(super) fn seal_as_one(&self, count: u32) {
         let rank = thread::index();
         if rank < self.member.size {
             let count = count.saturating_sub(rank * self.room()).min(self.room());
@@ -124,54 +142,16 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
         }
     }
 
-    /// Prepares for the [`verdict`](Self::verdict), which goes where the leader has the headers. The block's
-    /// first thread, before [`Deliver::seal`].
-    #[inline(always)]
-    pub(in super::super) fn expect_nothing(&self) {
-        self.headers().store(1, 0);
-    }
-
-    /// Tells the other blocks what the leader has found `missing`. If that is nothing, it just passes the
-    /// barrier, or exits.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the leader call it together, after [`sync`](Self::sync). No block has exited.
-    #[inline(always)]
-    pub(in super::super) unsafe fn report(&self, Missing { least, bound }: Missing<W>) {
-        if (1..self.member.size).contains(&thread::index()) {
-            let words = self.headers().at(thread::index());
-            let [ordered, rest] = Header { last: bound, count: 1 }.words();
-            words.store(0, ordered);
-            words.store(1, rest);
-            words.store(2, least.widen());
-        }
-        cluster::sync();
-    }
-
-    /// Waits for what the leader may [`report`](Self::report).
-    ///
-    /// # Safety
-    ///
-    /// All threads of the other blocks call it together, after [`sync`](Self::sync).
-    #[inline(always)]
-    pub(in super::super) unsafe fn verdict(&self) -> Option<Missing<W>> {
-        self.sync();
-        let words = self.headers();
-        (words.load(1) != 0)
-            .then(|| Missing { least: W::truncate(words.load(2)), bound: self.header(0).last })
-    }
-
     /// The header of block `rank`. Any thread of the leader.
     #[inline(always)]
-    pub(in super::super) fn header(&self, rank: u32) -> Header<W> {
+    pub(super) fn header(&self, rank: u32) -> Header<W> {
         let headers = self.headers();
         Header::of_words(core::array::from_fn(|nth| headers.load(rank * HEADER_WORDS + nth as u32)))
     }
 
     /// This thread's part of the candidates of the first `blocks` blocks. Any thread of the leader.
     #[inline(always)]
-    pub(in super::super) fn source<const THREADS: u32>(&self, blocks: u32) -> Part<W> {
+    pub(super) fn source<const THREADS: u32>(&self, blocks: u32) -> Part<W> {
         // As many threads for each list.
         let threads = THREADS >> self.member.size.trailing_zeros();
         let (rank, at) = (thread::index() >> threads.trailing_zeros(), thread::index() & (threads - 1));
@@ -179,47 +159,34 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
         let start = rank.wrapping_mul(self.room());
         Part { candidates: self.all().0, next: start + at, end: start + count, threads }
     }
-}
 
-impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
+    /// The candidates that fit the list of a block.
     #[inline(always)]
-    fn room(&self) -> u32 {
+    pub(super) fn room(&self) -> u32 {
         self.launch.candidates
     }
 
+    /// Waits until the lists may be written.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, once after each [`start`](Self::start).
     #[inline(always)]
-    unsafe fn wait(&self) {
-        // SAFETY: each thread has arrived, by `start`.
-        unsafe { cluster::wait() };
+    pub(super) unsafe fn wait(&self) {
+        cluster::wait();
     }
 
+    /// Writes candidate `at` of this block's list: an ordered key, and its index in the segment. Any thread,
+    /// after [`wait`](Self::wait).
     #[inline(always)]
-    fn write(&self, at: u32, (ordered, index): (W, u32)) {
+    pub(super) fn write(&self, at: u32, (ordered, index): (W, u32)) {
         // SAFETY: the leader has started, and the promise made with the lists.
         unsafe { self.all().0.set_in(0, self.member.rank * self.room() + at, ordered, index) };
-    }
-
-    #[inline(always)]
-    unsafe fn written_by_any(&self) {
-        // The fences of the first threads then cover the writes of the others.
-        block::sync();
-    }
-
-    #[inline(always)]
-    fn seal(&self, header: Header<W>) {
-        if thread::index() == 0 {
-            self.set_header(self.member.rank, header);
-        }
-        // The leader sees what this thread has written once it has passed the barrier that follows. Its own
-        // list takes a barrier of the block.
-        if self.member.rank > 0 && thread::index() < header.count.max(1) {
-            fence::cluster();
-        }
     }
 }
 
 /// A thread's candidates: some of one list.
-pub(in super::super) struct Part<W> {
+pub(super) struct Part<W> {
     candidates: Items<W, u32>,
     next: u32,
     end: u32,
