@@ -2,13 +2,17 @@
 //! not CUDA's cooperative groups.)
 //!
 //! Through the trait [`Group`] they add up their histograms and reserve output offsets. The
-//! [`stages`](crate::stages) use only this trait, so that the same code runs for one block and for any
-//! number of blocks.
+//! [`stages`](crate::stages) use only this trait, so that the same code runs for one block, for a cluster and
+//! for any number of blocks.
 
 mod block;
+#[cfg(feature = "cluster")]
+mod cluster;
 mod grid;
 
 pub use block::Block;
+#[cfg(feature = "cluster")]
+pub use cluster::Cluster;
 pub use grid::{Counter, Grid};
 
 use crate::primitives::Bucket;

@@ -3,7 +3,7 @@
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::Block;
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Remaining, Source};

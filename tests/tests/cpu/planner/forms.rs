@@ -32,10 +32,7 @@ fn calls() -> impl Iterator<Item = (Planner, Demand)> {
 }
 
 fn steps(Choice { launch, sort, .. }: &Choice) -> usize {
-    [true, launch.zeroed_bytes > 0, sort.is_some()]
-        .into_iter()
-        .filter(|&is| is)
-        .count()
+    [true, launch.zeroed_bytes > 0, sort.is_some()].into_iter().filter(|&is| is).count()
 }
 
 #[test]

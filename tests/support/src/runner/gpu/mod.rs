@@ -13,7 +13,6 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, GpuPlan, Plan};
 use cluster_topk::requirement::{NotGuaranteed, Unsorted, Unspecified};
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::Family;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
