@@ -227,9 +227,9 @@ beside() (
 minimal_versions() (
     local copy=$PWD/target/minimal
     rm -rf "$copy" && mkdir -p "$copy"
-    cp -R .cargo Cargo.toml abi host "$copy"
+    cp -R .cargo Cargo.toml abi cubins host "$copy"
     cd "$copy"
-    sed -i 's/^members = .*/members = ["abi", "host"]/' Cargo.toml
+    sed -i 's/^members = .*/members = ["abi", "cubins\/*", "host"]/' Cargo.toml
     sed -i '/^\[dev-dependencies\]/,/^$/d' abi/Cargo.toml host/Cargo.toml
     DOCS_RS=1 cargo check -Z direct-minimal-versions --package cluster-topk --all-features --target-dir ../checked
 )

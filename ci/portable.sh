@@ -31,11 +31,13 @@ generated=$(cargo check --quiet --locked --package cluster-topk --features nccl,
 modules=(host/prebuilt/modules/*)
 embedded=$(grep --count 'Embedded {' "$generated/modules.rs" || true)
 [[ $embedded == "${#modules[@]}" ]] || fail "$embedded of ${#modules[@]} device modules are embedded"
+cubins=(cubins/*/modules/*)
+[[ $(grep --count 'Cubin {' "$generated/modules.rs") == "${#cubins[@]}" ]] || fail "not all of the ${#cubins[@]} cubins are embedded"
 
 links=$(git ls-files --stage | sed -n 's/^120000.*\t//p')
 [[ -z $links ]] || fail "these are symbolic links: $links"
 # So each published package has copies.
-for file in {abi,candle,host,python}/LICENSE-{APACHE,MIT}; do
-    cmp "${file#*/}" "$file"
+for file in {abi,candle,cubins/sm_{80,90},host,python}/LICENSE-{APACHE,MIT}; do
+    cmp "${file##*/}" "$file"
 done
 echo "without symbolic links the library compiles for $target, with $embedded device modules"

@@ -1,13 +1,19 @@
-//! Embeds the device modules under `prebuilt`, which are in git and in the published package.
+//! Embeds the device modules under `prebuilt` and their cubins, which are in git and in the published
+//! packages.
 //!
 //! They are taken only if they are whole and were built from the sources that are there: those of `device`
 //! and `abi` in the workspace; in a package, which has no sources of device code, those of the `abi` crate of
 //! this build. Else the library builds without them, and a GPU call says so.
+//!
+//! Beside each module it embeds the cubins that were made from that very PTX. Without such a cubin the driver
+//! compiles the PTX.
 
 use std::env;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+const RENEW: &str = "run `cargo xtask device build`";
 
 fn main() -> std::io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
@@ -28,7 +34,7 @@ fn main() -> std::io::Result<()> {
     };
     let mut text =
         String::from("/// The device modules of this build.\npub(super) static MODULES: &[Embedded] = &[\n");
-    for path in modules {
+    for path in &modules {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let name = file.trim_end_matches(".zst");
         writeln!(text, "    Embedded {{ name: {name:?}, compressed: include_bytes!({path:?}) }},")
@@ -37,7 +43,44 @@ fn main() -> std::io::Result<()> {
     let hash = source_hash::hash_of(&prebuilt, &["modules"]).unwrap_or_default();
     writeln!(text, "];\n/// Their hash.\npub(in crate::gpu) const MODULES_HASH: &str = {hash:?};")
         .expect("a string takes it");
-    fs::write(out, text)
+    text += "/// Their cubins.\npub(super) static CUBINS: &[Cubin] = &[\n";
+    if !modules.is_empty() {
+        text.extend(cubin_folders()?.iter().map(|(arch, folder)| cubins(&root, arch, folder)));
+    }
+    fs::write(out, text + "];\n")
+}
+
+/// The folders of cubins, each with its architecture.
+fn cubin_folders() -> std::io::Result<Vec<(String, PathBuf)>> {
+    let of_package = |variable| PathBuf::from(env::var_os(variable).expect("that package's script sets it"));
+    let mut folders = vec![
+        ("sm_80".to_owned(), of_package("DEP_CLUSTER_TOPK_SM80_ROOT")),
+        ("sm_90".to_owned(), of_package("DEP_CLUSTER_TOPK_SM90_ROOT")),
+    ];
+    println!("cargo::rerun-if-env-changed={}", cubin_index::FURTHER_FOLDERS);
+    if let Some(further) = env::var_os(cubin_index::FURTHER_FOLDERS) {
+        for folder in files(&std::path::absolute(further)?)? {
+            folders.push((folder.file_name().unwrap_or_default().to_string_lossy().into_owned(), folder));
+        }
+    }
+    Ok(folders)
+}
+
+/// The lines of `CUBINS` for those in `folder` that belong to the PTX of the library in `root`.
+fn cubins(root: &Path, arch: &str, folder: &Path) -> String {
+    println!("cargo::rerun-if-changed={}", folder.display());
+    println!("cargo::rerun-if-changed=src/gpu/driver/empty.ptx");
+    let (own, stale): (Vec<_>, Vec<_>) =
+        cubin_index::read(folder).into_iter().partition(|entry| entry.holds(root, folder));
+    if !stale.is_empty() {
+        let count = stale.len();
+        println!("cargo::warning=built without {count} cubins for {arch}, which are of other PTX; {RENEW}");
+    }
+    let line = |cubin_index::Entry { module, .. }| {
+        let path = cubin_index::cubin_path(folder, &module);
+        format!("    Cubin {{ arch: {arch:?}, module: {module:?}, compressed: include_bytes!({path:?}) }},\n")
+    };
+    own.into_iter().map(line).collect()
 }
 
 /// The workspace around a checkout. What surrounds a package, such as the folder of vendored crates, is not
@@ -50,7 +93,6 @@ fn workspace(root: &Path) -> Option<&Path> {
 
 /// Why the modules are not to be used.
 fn mismatch(prebuilt: &Path, workspace: Option<&Path>) -> Option<String> {
-    const RENEW: &str = "run `cargo xtask device build`";
     let Ok(manifest) = fs::read_to_string(prebuilt.join("manifest.json")) else {
         return Some(format!("there are no modules; {RENEW}"));
     };
@@ -78,4 +120,5 @@ fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+mod cubin_index;
 mod source_hash;

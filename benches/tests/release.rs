@@ -24,7 +24,7 @@ fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     emulated_driver::place(&folder.join("driver")).unwrap();
     fs::hard_link(env!("CARGO_BIN_EXE_gpu"), folder.join("gpu-bench")).unwrap();
     fs::write(folder.join("commit.txt"), "1234567\n").unwrap();
-    fs::write(folder.join("modules.txt"), "0123  a.zst\n").unwrap();
+    fs::write(folder.join("modules.txt"), "0123  a.zst\n4567  sm_80/a.zst\n89ab  sm_90/a.zst\n").unwrap();
     let own = [
         ("run-gpu.sh", include_str!("../../xtask/src/gather/run-gpu.sh").to_owned()),
         ("release.sh", include_str!("../../xtask/src/gather/release.sh").to_owned()),
@@ -114,10 +114,11 @@ fn the_parts_survive_each_other_and_give_tables() {
 fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     let tests = "case $* in
         *--list*) printf '%s::a: test\\n' hangs limits one;;
-        *--exact*) echo 'cluster-topk: compiling b_t1 of b';;
-        *limits::) printf 'cluster-topk: compiling %s of %s\\n' a a b_t1 b
+        *--exact*) echo 'cluster-topk: loading b_t1 of b: the cubin for sm_90';;
+        *limits::) printf 'cluster-topk: loading %s of %s: the cubin for sm_90\\n' a a b_t1 b
+            echo 'cluster-topk: loading d of d: PTX that the driver compiles, since it has refused the cubin'
             printf 'failures:\\n    limits::a\\ntest result: FAILED\\n'; exit 1;;
-        *) echo 'test hangs::a ... cluster-topk: compiling c of c'; exec sleep 1000;;
+        *) echo 'test hangs::a ... cluster-topk: loading c of c: the cubin for sm_90'; exec sleep 1000;;
     esac";
     let folder = gathered(
         "passed",
@@ -125,7 +126,7 @@ fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     );
     assert!(!release(&folder, "release", "--results out --only tests --seconds warm=0,tests=4").0);
     let left = |name| fs::read_to_string(folder.join("work/release").join(name)).unwrap();
-    assert_eq!(left("tested.txt"), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n");
+    assert_eq!(left("tested.txt"), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n89ab  sm_90/a.zst\n");
     assert_eq!(left("verdicts.txt"), "open hangs c\nended limits a b\nopen one \nfailed limits::a b\n");
 }
 

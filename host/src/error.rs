@@ -18,7 +18,9 @@ macro_rules! names {
     };
 }
 
+mod fallback;
 mod shard;
+pub use fallback::Fallback;
 pub use shard::{ShardError, ShardTerm};
 
 /// Why a request was refused. An error of validation means that nothing was written.
@@ -344,7 +346,7 @@ pub enum Error {
         /// The oldest that is enough.
         required: u32,
     },
-    /// The driver's compiler for PTX is missing, disabled or too old, or has failed.
+    /// No cubin runs, and the driver's compiler for PTX is missing, disabled or too old, or has failed.
     #[error(
         "the driver cannot compile PTX ({code}): it needs its library `libnvidia-ptxjitcompiler`, and \
          `CUDA_DISABLE_PTX_JIT` and `CUDA_DISABLE_JIT` unset"
@@ -367,6 +369,18 @@ pub enum Error {
     /// The segments of a call with [packed](crate::packing) results are not ragged.
     #[error("packed results are those of ragged segments: write `Segments::ragged(&keys, &offsets)`")]
     NotRagged,
+    /// The driver would have to compile the kernels for sm_90, and supports no CUDA 12.5. Such a driver makes
+    /// machine code that gives wrong results. Nothing is written.
+    #[error(
+        "the driver for CUDA {} compiles the kernels wrongly for this GPU, and would have to compile them, since {fallback}: {}",
+        cuda(*.found), .fallback.remedy()
+    )]
+    FaultyCompiler {
+        /// The newest CUDA that the driver supports: 12040 for 12.4.
+        found: u32,
+        /// Why no cubin runs.
+        fallback: Fallback,
+    },
 }
 
 /// Why a pool of threads could not be started. Two are equal if they read the same.

@@ -151,7 +151,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// What [`run`](Self::run) would do, and why, without doing it.
     ///
     /// This may load kernels, as [`prepare`](Self::prepare) does: the cluster backend asks the driver how
-    /// many clusters run at once, and [`Env::best_available`] whether it can compile them.
+    /// many clusters run at once, and [`Env::best_available`] whether it can load them.
     ///
     /// # Errors
     ///
@@ -169,7 +169,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
 
     /// Loads what [`run`](Self::run) would need, so that the call can be captured into a CUDA graph.
     ///
-    /// Otherwise the first call that needs a kernel waits until the driver has compiled it. Which kernels a
+    /// Otherwise the first call that needs a kernel waits until the driver has loaded it. Which kernels a
     /// call needs depends on the key type, the number and length of the segments, `k`, the order of the
     /// output and the workspace: prepare one request of each kind that you will run.
     ///

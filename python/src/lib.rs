@@ -56,7 +56,9 @@ mod _native {
     #[pymodule_export]
     use crate::trial::jobs::{trial_of_filter, trial_of_router, trial_of_sampler};
     #[pymodule_export]
-    use crate::trial::{describe, families, indexer::trial_of_indexer, multiprocessors, selection::trial};
+    use crate::trial::{
+        describe, falls_back_to_ptx, families, indexer::trial_of_indexer, multiprocessors, selection::trial,
+    };
     #[pymodule_export]
     use crate::tuning::{
         Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,

@@ -205,16 +205,12 @@ def test_an_old_cupy_is_named(kind, monkeypatch):
         topk(x, 1)
 
 
-def test_dependent_launches_have_kernels_of_their_own(kind, request):
-    # Each run of this test takes a kernel that no other has loaded as a dependent one.
-    x = keys((2, 100), ("int16", "int8")[request.node.callspec.params["protocol"] is _frameworks.CuPy])
+def test_dependent_launches_need_no_further_kernel(kind):
+    x = keys((2, 100), "int16")
     on_device = kind.put(x)
     topk(on_device, 5)
     assert set_dependent_launches(True) is False
     try:
-        with emulated.graph(), pytest.raises(RuntimeError, match="these kernels are not loaded yet"):
-            topk(on_device, 5)
-        topk(on_device, 5)
         with emulated.graph() as replay:
             results = topk(on_device, 5)
     finally:

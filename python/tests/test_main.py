@@ -36,6 +36,7 @@ raise SystemExit(main.main())
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"cluster-topk {__version__}" in done.stdout
     assert "GPU 0: emulated GPU, compute capability 9.0" in done.stdout
+    assert "it runs PTX that the driver compiles, since the driver has refused the cubin" in done.stdout
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
     names = list(dict.fromkeys(line.split()[0] for line in lines))
     launches = ["serving-t256", "serving-cluster-t256-w2", "serving-t256-divided"]
@@ -141,8 +142,8 @@ def test_the_nan_lies_behind_every_sample_and_is_selected(dtype):
 
 
 @pytest.mark.only("emulated")
-def test_the_checks_load_the_kernels_of_dependent_launches():
-    """These are other kernels than the usual ones, and a capture refuses to load any."""
+def test_the_checks_load_the_kernels_of_a_server():
+    """These are the kernels of all launches. A capture refuses to load any."""
     program = """
 import emulated as e, cluster_topk as c
 from cluster_topk._commands import servers
@@ -160,7 +161,7 @@ for is_dependent in (True, False):
     except RuntimeError as error:
         print("not loaded yet" in str(error))
 """
-    assert run(program) == "loaded\nTrue\n"
+    assert run(program) == "loaded\nloaded\n"
 
 
 @pytest.mark.only("emulated")
@@ -193,6 +194,51 @@ def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
     monkeypatch.setattr(_native, f"trial_of_{job}", wrong)
     first = next(each for each in servers.of_sampler_and_router(0) if each.name == job)
     assert first.run(0)[1] is False
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize("logits", ["equal", "nearly equal", "bfloat16"])
+def test_a_draw_that_is_wrong_only_for_some_logits_is_found(monkeypatch, logits):
+    def kind_of(case):
+        if case.dtype == "bfloat16":
+            assert len(case.logits) == 2 * case.rows * case.vocabulary
+            return "bfloat16"
+        spread = np.ptp(np.frombuffer(case.logits, "float32"))
+        return "equal" if spread == 0 else "nearly equal" if spread < 0.02 else "normal"
+
+    def wrong(case, ordinal, trial=_native.trial_of_sampler):
+        kernels, tokens = trial(case, ordinal)
+        return kernels, tokens[::-1] if ordinal is not None and kind_of(case) == logits else tokens
+
+    monkeypatch.setattr(servers, "VOCABULARY", 200)
+    monkeypatch.setattr(_native, "trial_of_sampler", wrong)
+    verdicts = [each.run(0)[1] for each in servers.of_sampler_and_router(0) if each.name == "sampler"]
+    assert verdicts.count(False) == 1
+
+
+@pytest.mark.only("emulated")
+@pytest.mark.parametrize(("gpu", "arch"), [("RTX-4090", "sm_80"), ("H200", "sm_90")])
+def test_the_package_holds_cubins(gpu, arch):
+    program = """
+import emulated as e, cluster_topk as c
+c.prepare("float32", 0)
+print(c._native.describe(0))
+c.plan(e.empty((2, 100_000), "float32"), 50)
+"""
+    machine = {"EMULATED_GPU": gpu, "EMULATED_LOADS_CUBINS": "1", "EMULATED_JIT_FAILS": ".version"}
+    done = python("-c", program, **machine, CLUSTER_TOPK_LOG_KERNELS="1")
+    assert done.returncode == 0, done.stderr
+    assert f"; it runs the cubin for {arch}\n" in done.stdout
+    assert f"\ncode      the cubin for {arch}\n" in done.stdout
+    assert f"cluster-topk: loading serving_32_t512 of serving_32: the cubin for {arch}\n" in done.stderr
+
+
+@pytest.mark.only("emulated")
+def test_a_driver_that_would_compile_wrongly_fails_the_check():
+    done = python("-m", "cluster_topk", "--gpu", "0", EMULATED_DRIVER_VERSION="12040", CUDA_FORCE_PTX_JIT="1")
+    assert done.returncode == 1
+    assert "CUDA 12.4 compiles the kernels wrongly" in done.stdout
+    assert "install driver 555 or newer" in done.stdout
 
 
 @pytest.mark.only("emulated")

@@ -2,6 +2,8 @@
 #![forbid(unsafe_code)]
 
 mod api;
+#[path = "../../host/cubin_index.rs"]
+mod cubin_index;
 mod device;
 mod fuzz;
 mod gather;

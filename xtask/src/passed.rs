@@ -4,6 +4,8 @@
 //! A run leaves a line `VERDICT GROUP MODULE…` for each group of tests, and one for each test that has
 //! failed. What a group reaches that has not ended is known from the last run in which it did. Without such a
 //! run it may reach anything.
+//!
+//! The record has a line for the PTX of such a module, and one for the cubin that has run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,9 +71,9 @@ fn is_comment(line: &str) -> bool {
     line.starts_with('#')
 }
 
-/// The module in a line of `sha256sum`.
+/// The module in a line of `sha256sum`, which is for its PTX or a cubin.
 fn module_of(line: &str) -> &str {
-    line.split_whitespace().last().unwrap_or_default().trim_end_matches(".zst")
+    line.rsplit([' ', '/']).next().unwrap_or_default().trim_end_matches(".zst")
 }
 
 /// The text of these lines, without the comments of runs that have no module.
@@ -135,6 +137,8 @@ mod tests {
         let cut = Record { passed: String::new(), reached: first.reached.clone() }
             .after(&tested("cut", 2), "ended one a b\nopen two\n");
         assert_eq!(cut.passed, "# cut\n1  a.zst\n");
+        let with_cubins = "# cubins\n1  a.zst\n2  b.zst\n5  sm_90/a.zst\n6  sm_90/b.zst\n";
+        assert_eq!(none.after(with_cubins, "ended one a\n").passed, "# cubins\n1  a.zst\n5  sm_90/a.zst\n");
         // A changed module leaves the record of the others, and a failure takes one away.
         assert_eq!(
             first.after(&tested("second", 5), "open one\nended two b c\n").passed,

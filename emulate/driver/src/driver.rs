@@ -1,6 +1,7 @@
 //! The device's state.
 
 use crate::capture::Capture;
+use crate::image::Image;
 use crate::launch::Function;
 use crate::mutation::Tries;
 use crate::stream::{Event, Op, Stream};
@@ -60,8 +61,7 @@ pub(crate) struct Driver {
     pub(crate) recorded: HashMap<usize, f64>,
     /// How often each graph has been launched.
     pub(crate) replays: HashMap<usize, usize>,
-    /// The text of each loaded module.
-    pub(crate) modules: HashMap<usize, Arc<str>>,
+    pub(crate) modules: HashMap<usize, Image>,
     pub(crate) functions: HashMap<usize, Function>,
     pub(crate) captures: HashMap<usize, Capture>,
     pub(crate) graphs: HashMap<usize, Arc<[Op]>>,

@@ -2,7 +2,7 @@
 
 use crate::device::Device;
 use crate::driver::{Driver, Refused, hang, setting};
-use crate::{mutation, work};
+use crate::{image, mutation, work};
 use cluster_topk_emulate::{self as emulate, Mode, Options, Schedule, launch};
 use cluster_topk_emulated_ptx::{Kernel, Module, profile};
 use core::ffi::c_void;
@@ -21,6 +21,8 @@ pub(crate) enum Body {
     Kernel(&'static Kernel),
     /// A test's own kernel, which keeps a stream busy and touches no memory.
     Slow,
+    /// A kernel of a cubin. It answers as the empty kernel would, and cannot be launched.
+    MachineCode,
 }
 
 /// A function of a loaded module.
@@ -52,6 +54,14 @@ impl Function {
         };
         Ok(Self { module, body, shared_bytes: SHARED_BYTES_ALLOWED, non_portable: false })
     }
+
+    /// The function `name` of a cubin.
+    pub(crate) fn of_cubin(module: usize, cubin: &[u8], name: &str) -> Refused<Self> {
+        if !image::has_kernel(cubin, name) {
+            return Err(CUresult::CUDA_ERROR_NOT_FOUND);
+        }
+        Ok(Self { module, body: Body::MachineCode, shared_bytes: SHARED_BYTES_ALLOWED, non_portable: false })
+    }
 }
 
 /// The shape that a launch asks for.
@@ -69,19 +79,35 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// Blocks of this shape that the device runs at once.
-    fn resident(&self, kernel: &Kernel) -> u32 {
+    /// Blocks of this shape that the device runs at once, if the registers of a multiprocessor allow
+    /// `min_blocks`.
+    fn resident(&self, min_blocks: u32) -> u32 {
         let (shared, threads) = Device::get().multiprocessor();
         let by_shared = shared / (self.shared + 1024);
         let by_threads = threads / self.threads.next_multiple_of(32).max(1);
-        Device::get().multiprocessors * by_shared.min(by_threads).min(kernel.min_blocks)
+        Device::get().multiprocessors * by_shared.min(by_threads).min(min_blocks)
     }
 
     /// Clusters of this shape that the device runs at once.
     pub(crate) fn resident_clusters(&self, function: &Function) -> Refused<u32> {
-        let Body::Kernel(kernel) = function.body else { return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED) };
+        let min_blocks = match function.body {
+            Body::Kernel(kernel) => kernel.min_blocks,
+            Body::MachineCode => 1,
+            Body::Slow => return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED),
+        };
         self.check(function)?;
-        Ok(self.resident(kernel) / self.width)
+        self.check_width(function)?;
+        Ok(self.resident(min_blocks) / self.width)
+    }
+
+    /// Whether the device launches clusters of this width.
+    fn check_width(&self, function: &Function) -> Refused {
+        let most = if function.non_portable { 16 } else { PORTABLE_WIDTH };
+        let has_clusters = Device::get().capability >= 90;
+        if self.width > most.min(Device::get().cluster_width) || self.width > 1 && !has_clusters {
+            return Err(CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE);
+        }
+        Ok(())
     }
 
     pub(crate) fn check(&self, function: &Function) -> Refused {
@@ -92,14 +118,10 @@ impl Shape {
         if !fits {
             return Err(CUresult::CUDA_ERROR_INVALID_VALUE);
         }
+        self.check_width(function)?;
         let clusters = Device::get().capability >= 90;
-        let most = if function.non_portable { 16 } else { PORTABLE_WIDTH };
         let fixed = kernel.cluster_width.is_none_or(|width| width == self.width);
-        if self.width > most.min(Device::get().cluster_width)
-            || self.width > 1 && !clusters
-            || !fixed
-            || !self.blocks.is_multiple_of(self.width)
-        {
+        if !fixed || !self.blocks.is_multiple_of(self.width) {
             return Err(CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE);
         }
         if self.dependent && (!clusters || self.cooperative || !kernel.waits_first()) {
@@ -109,7 +131,7 @@ impl Shape {
         if self.cooperative && setting("EMULATED_COOPERATIVE_LAUNCH", 1) == 0 {
             return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
         }
-        if self.cooperative && self.blocks > self.resident(kernel) {
+        if self.cooperative && self.blocks > self.resident(kernel.min_blocks) {
             return Err(CUresult::CUDA_ERROR_COOPERATIVE_LAUNCH_TOO_LARGE);
         }
         Ok(())
@@ -146,6 +168,10 @@ impl Launch {
     ///
     /// `params` leads to a pointer to the kernel's one parameter.
     pub(crate) unsafe fn new(function: Function, shape: Shape, params: *mut *mut c_void) -> Refused<Self> {
+        if matches!(function.body, Body::MachineCode) {
+            eprintln!("emulated driver: it cannot run machine code; leave EMULATED_LOADS_CUBINS unset");
+            return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
+        }
         // A kernel that was compiled for a width has it, whatever the launch says.
         let fixed = if let Body::Kernel(kernel) = function.body { kernel.cluster_width } else { None };
         let shape = Shape { width: fixed.unwrap_or(shape.width), ..shape };

@@ -22,6 +22,9 @@
 //! | `EMULATED_MUTATED` | all | a text that names the kernels whose launches do |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
 //! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |
+//! | `EMULATED_LOADS_CUBINS` | 0 | it refuses every cubin, so that the library falls back to PTX. With 1 it loads those that fit the device, but cannot launch their kernels |
+//! | `EMULATED_CUBIN_FAILS` | | the name of a kernel: a cubin that has it is refused even so |
+//! | `EMULATED_IMAGES` | | a file that gets a line for each cubin or PTX that a program offers |
 //! | `EMULATED_TIMES` | | how long the launches of a graph take: `times.rs` |
 //! | `EMULATED_NAME` | emulated GPU | the name of the devices |
 //! | `EMULATED_PEERS` | | how the other ranks of NCCL fail: `api/nccl.rs` |
@@ -40,6 +43,7 @@
 //! | --- | --- |
 //! | `api` | the exported functions |
 //! | `device`, `driver` | what the device allows; its state: memory, modules, contexts |
+//! | `image` | the PTX and the cubins that it takes |
 //! | `stream` | streams, events, and when work is done |
 //! | `capture` | captures into graphs |
 //! | `launch`, `mutation` | checks of a launch, and the launch itself; the same without a barrier |
@@ -58,6 +62,7 @@ mod api;
 mod capture;
 mod device;
 mod driver;
+mod image;
 mod launch;
 mod mutation;
 mod place;

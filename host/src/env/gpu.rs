@@ -100,7 +100,7 @@ impl BestAvailable {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
         let planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
         match gpu.load(&planned) {
-            Err(why_not @ Error::Jit { .. }) => Err(why_not.to_string()),
+            Err(why_not) if why_not.is_of_compiler() => Err(why_not.to_string()),
             // Any other error comes again, to a caller who returns it.
             _ => Ok((gpu, planned)),
         }
@@ -108,6 +108,11 @@ impl BestAvailable {
 }
 
 impl Error {
+    /// Whether the driver would have had to compile a kernel, and cannot or must not.
+    pub(crate) const fn is_of_compiler(&self) -> bool {
+        matches!(self, Self::Jit { .. } | Self::FaultyCompiler { .. })
+    }
+
     /// Whether the device had no memory left.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         matches!(self, Self::Driver { source, .. } if source.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY)

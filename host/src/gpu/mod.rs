@@ -36,6 +36,7 @@ pub use lower as lowering;
 
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
+use crate::plan::KernelCode;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::{Planner, Variant};
 use cudarc::driver::sys::CUresult;
@@ -87,8 +88,9 @@ impl Gpu {
     /// # Errors
     ///
     /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`],
-    /// [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`], or [`Error::Driver`]
-    /// if the driver does not initialise or the context cannot be made.
+    /// [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`],
+    /// [`Error::FaultyCompiler`], or [`Error::Driver`] if the driver does not initialise or the context
+    /// cannot be made.
     pub fn new(ordinal: usize) -> Result<Self, Error> {
         let context = Self::primary_context(ordinal)?;
         default_stream::guard_new(&context)?;
@@ -117,7 +119,7 @@ impl Gpu {
     /// # Errors
     ///
     /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`],
-    /// [`Error::Jit`], [`Error::PerThreadStream`], or [`Error::Driver`].
+    /// [`Error::Jit`], [`Error::FaultyCompiler`], [`Error::PerThreadStream`], or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
         if !embedded::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
@@ -126,8 +128,9 @@ impl Gpu {
             return Err(Error::PerThreadStream { buffer: None });
         }
         let context = stream.context();
-        let capability = probe::capability(context)?;
-        let modules = Modules::of(context);
+        let machine = probe::machine(context)?;
+        let capability = machine.capability;
+        let modules = Modules::of(context, machine);
         let limits = probe::limits(context, capability, &modules)?;
         let model: Arc<str> = context.name().map_err(driver::failed("cuDeviceGetName"))?.into();
         default_stream::guard(&stream)?;
@@ -199,8 +202,7 @@ impl Gpu {
     /// in the stream still runs. The kernel accesses no memory until that one has completed, so the order
     /// of all work is the same. For short calls that follow one another.
     ///
-    /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other. The
-    /// kernels are compiled once more on first use.
+    /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
         let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));
@@ -228,7 +230,7 @@ impl Gpu {
         self,
         edit: impl Fn(&str) -> String + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
-        let modules = Modules::new(self.stream.context(), Some(Edit(Box::new(edit))));
+        let modules = self.modules.edited(Edit(Box::new(edit)));
         modules.launchers.add(&self.launcher);
         Self { modules, ..self }
     }
@@ -240,11 +242,18 @@ impl Gpu {
     ///
     /// # Errors
     ///
-    /// [`Error::Capturing`], [`Error::Jit`] or [`Error::Driver`].
+    /// [`Error::Capturing`], [`Error::Jit`], [`Error::FaultyCompiler`] or [`Error::Driver`].
     pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
         self.check_capture(Lifetimes::Ordered)?;
         let has_clusters = self.planner.capability.at_least(ComputeCapability::new(9, 0));
-        self.modules.load_all(K::TYPE.width(), has_clusters, self.dependent_launches)
+        self.modules.load_all(K::TYPE.width(), has_clusters)
+    }
+
+    /// Whether the kernels run as the library's machine code, or the driver compiles them. A
+    /// [plan](crate::plan::GpuPlan::code) says the same of one kernel.
+    #[must_use]
+    pub fn kernel_code(&self) -> KernelCode {
+        self.modules.code(embedded::EMPTY.module)
     }
 
     /// The stream that calls are enqueued on.

@@ -1,6 +1,6 @@
 //! The GPU part of a plan.
 
-use super::{Backend, GridMethod, Waves, WidthReason};
+use super::{Backend, GridMethod, KernelCode, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
@@ -43,6 +43,9 @@ pub struct GpuPlan {
     /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected
     /// to be faster: [`Request::workspace`](crate::Request::workspace).
     pub wanted_workspace: Option<u64>,
+    /// Whether [`kernel`](Self::kernel) runs as the library's machine code, or the driver compiles it. A
+    /// serialized plan leaves this out, so that it keeps its form.
+    pub code: KernelCode,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -138,6 +141,7 @@ impl fmt::Display for GpuPlan {
                 writeln!(f, "{}, up to {} keys each ({})", self.worker, self.keys_per_worker, self.why)?;
             }
         }
+        writeln!(f, "code      {}", self.code)?;
         write!(
             f,
             "launch    {} x {} threads, {} bytes of shared memory a block, kernel {}",
@@ -262,6 +266,7 @@ mod tests {
             further_kernels: Vec::new(),
             workspace_bytes: 0,
             wanted_workspace: None,
+            code: KernelCode::Cubin { arch: "sm_90" },
         }
     }
 
@@ -283,6 +288,7 @@ mod tests {
             plan(Some(cluster.clone())).to_string(),
             "backend   cluster: a cluster of 16 thread blocks per segment (longer segments than the baseline covers; \
              least time by estimate, of all widths)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              waves     2 waves of up to 8 clusters at once\n\
              keys      up to 16 chunks of 16384 bytes a block: 13 resident, 3 read from global memory"
@@ -356,6 +362,7 @@ mod tests {
         assert_eq!(
             grid(GridMethod::Sample, 0),
             "backend   grid: 33 thread blocks per segment (forced)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              segments  up to 4 at once"
         );
@@ -370,6 +377,7 @@ mod tests {
         assert_eq!(
             plan.to_string(),
             "backend   baseline: a warp per segment, up to 64 keys each (forced)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32"
         );
     }

@@ -4,12 +4,15 @@ use crate::key::{Direction, KeyType};
 use crate::requirement::Contract;
 use core::fmt;
 
+mod code;
 mod gpu;
 #[cfg(feature = "serde")]
 mod serialize;
 
+pub use crate::error::Fallback;
 pub use cluster_topk_abi::plan::{GridMethod, Waves, WidthReason};
 pub use cluster_topk_abi::selector::Backend;
+pub use code::KernelCode;
 pub use gpu::{ClusterPlan, GpuPlan, GridPlan, OrderPlan};
 
 /// The decisions made for one request.

@@ -27,12 +27,12 @@ impl Serialize for WavesOf<'_> {
 }
 
 macro_rules! structures {
-    ($($type:ident $(without $left_out:ident)? { $($field:ident $(=> $value:expr)?,)* })*) => {$(
+    ($($type:ident $(without $($left_out:ident),+)? { $($field:ident $(=> $value:expr)?,)* })*) => {$(
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 // Names every field, so that none is forgotten.
                 #[allow(deprecated, reason = "such fields are left out")]
-                let Self { $($left_out: _,)? $($field),* } = self;
+                let Self { $($($left_out: _,)+)? $($field),* } = self;
                 let mut out = serializer.serialize_struct(stringify!($type), [$(stringify!($field)),*].len())?;
                 $(
                     $(let $field = &$value;)?
@@ -57,7 +57,7 @@ structures! {
         reason,
     }
     CpuPlan { threads, splits_segments, strategy, scratch_bytes_per_worker, }
-    GpuPlan {
+    GpuPlan without code {
         compute_capability => Text(compute_capability),
         backend => Text(backend),
         why,
@@ -126,7 +126,7 @@ impl Serialize for CpuStrategy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Backend, WidthReason};
+    use crate::plan::{Backend, KernelCode, WidthReason};
     use crate::prelude::*;
     use cluster_topk_abi::arch::ComputeCapability;
     use serde_json::{json, to_value};
@@ -173,6 +173,7 @@ mod tests {
             further_kernels: Vec::new(),
             workspace_bytes: 0,
             wanted_workspace: None,
+            code: KernelCode::Cubin { arch: "sm_90" },
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

@@ -4,7 +4,7 @@ import random
 import struct
 from array import array
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 
 from .. import _native
@@ -144,14 +144,21 @@ class LogitsCase:
     vocabulary: int
     k: int | None
     top_p: float = 0.9
+    dtype: str = "float32"
+    # The standard deviation of the logits. With a small one they share a bucket of the search, and with 0 they tie.
+    deviation: float = 1.0
 
     @property
     def logits(self) -> bytes:
-        return _normal(self.rows * self.vocabulary)
+        floats = _normal(self.rows * self.vocabulary)
+        if self.deviation != 1:
+            floats = array("f", [1 + self.deviation * each for each in array("f", floats)]).tobytes()
+        return _as_dtype(floats, self.dtype)
 
     def __str__(self) -> str:
         top_k = "no top-k" if self.k is None else f"k = {self.k}"
-        return f"{self.rows} x {self.vocabulary:,}, {top_k}, top-p {self.top_p}"
+        logits = {1.0: "", 0.0: " equal logits"}.get(self.deviation, " nearly equal logits")
+        return f"{self.rows} x {self.vocabulary:,}{logits}, {top_k}, top-p {self.top_p}"
 
 
 @dataclass(frozen=True)
@@ -161,6 +168,7 @@ class RouterCase:
     groups: int
     best_groups: int
     k: int
+    dtype = "float32"
 
     @property
     def logits(self) -> bytes:
@@ -180,7 +188,10 @@ class JobCheck:
 
     name: str
     case: LogitsCase | RouterCase
-    dtype = "float32"
+
+    @property
+    def dtype(self) -> str:
+        return self.case.dtype
 
     def run(self, gpu: int | None) -> tuple[str, bool]:
         """What has run and whether it was right."""
@@ -230,6 +241,9 @@ def of_sampler_and_router(gpu: int) -> list[JobCheck]:
     """The logits have few rows, or so many that they fill the GPU."""
     many = _native.multiprocessors(gpu)
     cases = [LogitsCase(2, VOCABULARY, k=64), LogitsCase(2, VOCABULARY, k=None), LogitsCase(many, VOCABULARY, k=None)]
+    # Ties and crowded buckets take further steps of the search, which normal float32 logits do not reach.
+    whole_rows = LogitsCase(4, VOCABULARY, k=None)
+    cases += [replace(whole_rows, deviation=0), replace(whole_rows, deviation=0.001), replace(whole_rows, dtype="bfloat16")]
     routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]
     return [
         *(JobCheck("sampler", case) for case in cases),

@@ -1,4 +1,4 @@
-"""Which kernels calls use, and their compilation ahead of the calls."""
+"""Which kernels calls use, and their loading ahead of the calls."""
 
 import sys
 from typing import Any
@@ -30,16 +30,16 @@ def set_dependent_launches(enabled: bool) -> bool:
     """Turns programmatic dependent launch on or off for all later calls of the process, and returns what it was.
 
     From sm_90 on a GPU then sets a kernel up while the one before it in the stream still runs. The order of all work
-    is the same. These kernels are compiled apart from the others, so turn it on before `prepare` or a warm-up.
+    is the same.
     """
     return _native.set_dependent_launches(enabled)
 
 
 def prepare(dtype: Any, device: Any) -> None:
-    """Compiles every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
+    """Loads every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
 
-    No later call on that device then waits for the driver's compiler, and any can be captured into a CUDA graph
-    without a warm-up. With a cold driver cache expect it to take minutes; a warm-up call compiles only its own kernels.
+    Any later call on that device can then be captured into a CUDA graph without a warm-up. Where the driver must
+    compile the kernels, as `plan` tells, expect it to take minutes; a warm-up call loads only its own kernels.
     On the CPU it starts the threads.
 
     Args:

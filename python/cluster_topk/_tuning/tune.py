@@ -134,7 +134,7 @@ class _Call:
 
     @contextmanager
     def launched_as_by_its_callers(self) -> Iterator[None]:
-        """The plugins turn on dependent launches, whose kernels are compiled apart from the others."""
+        """The plugins turn on dependent launches."""
         before = set_dependent_launches(self.case.form is not None)
         try:
             yield
@@ -189,16 +189,16 @@ def _begin_worker() -> None:
 
 def _compile(calls: list[_Call], processes: int) -> None:
     """Fills the driver's cache on disk, from which the tuner then loads the kernels."""
-    # For each kernel, and whether it is an indexer's, a call that has it.
-    users: dict[tuple[str, bool], _Call] = {}
+    # For each kernel, a call that has it.
+    users: dict[str, _Call] = {}
     for call in calls:
         for kernel in call.kernels() if call.is_small else []:
-            users.setdefault((kernel, call.case.form is not None), call)
+            users.setdefault(kernel, call)
     say(f"Compiling {len(users)} kernels in {processes} processes")
     # CUDA does not survive a fork.
     pool = ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin_worker)
     try:
-        loads = [(kernel, pool.submit(call.kernels, kernel)) for (kernel, _), call in users.items()]
+        loads = [(kernel, pool.submit(call.kernels, kernel)) for kernel, call in users.items()]
         for place, (kernel, load) in enumerate(loads):
             progress(place / len(loads), kernel)
             if error := load.exception():
@@ -274,7 +274,7 @@ def _tune_all(calls: list[_Call], given: argparse.Namespace) -> Counter[_Result]
     bookmark = Bookmark(given.table, calls) if given.again else None
     if bookmark and bookmark.begun:
         say(f"This goes on with an earlier run of --again. To start over, delete {bookmark.path}")
-    if given.processes > 1:
+    if given.processes > 1 and _native.falls_back_to_ptx(given.gpu):
         _compile(calls, given.processes)
     say(f"\nMicroseconds for {given.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
     say(f"  {'rows x length, k':36}{'lengths':8}{'planner':>12}{'tuned':>12}{'torch.topk':>12}  launch")
@@ -315,7 +315,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--gpu", type=int, default=0, metavar="N", help="default: 0")
     add("--minutes", type=float, default=15, help="after so long no further shape is begun (default: 15)")
     add("--seconds", type=float, default=30, help="after so long a shape tries no further launch (default: 30)")
-    add("--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile")
+    add("--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile PTX")
     add("--again", action="store_true", help="also tune what has an entry")
     return parser
 

@@ -81,8 +81,7 @@ def tuning(path: str | os.PathLike[str], *, seconds: float = 30) -> Iterator[lis
     Args:
         path: The table. It is made if it is missing, and written only when a call was tuned. Several processes may
             share it.
-        seconds: After so long, a call tries no further launch; a later block goes on with the others. Most of the
-            time goes into compiling kernels.
+        seconds: After so long, a call tries no further launch; a later block goes on with the others.
 
     Yields:
         A list that gets the text of a report for each call that is tuned.

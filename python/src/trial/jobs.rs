@@ -6,6 +6,7 @@ use crate::engine::default_gpu;
 use crate::error::without_panic;
 use bytemuck::cast_slice;
 use cluster_topk::args::DeferredSequence;
+use cluster_topk::half::bf16;
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::sampling::{Draw, filter_logits, sample};
 use cluster_topk::{Gpu, Segments};
@@ -25,6 +26,7 @@ pub(crate) struct LogitsCase {
     vocabulary: usize,
     k: Option<usize>,
     top_p: f32,
+    dtype: String,
     logits: PyBackedBytes,
 }
 
@@ -52,13 +54,26 @@ fn as_in_a_server(
     })
 }
 
+/// Evaluates `$body` with `$logit` as the type that `$dtype` names.
+macro_rules! with_logit {
+    ($dtype:expr, $logit:ident => $body:expr) => {
+        if $dtype == "bfloat16" {
+            type $logit = bf16;
+            $body
+        } else {
+            type $logit = f32;
+            $body
+        }
+    };
+}
+
 /// Draws a token from each row.
 #[pyfunction]
 pub(crate) fn trial_of_sampler(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<Answer> {
-    let LogitsCase { rows, vocabulary, k, top_p, logits } = case;
+    let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     as_in_a_server(py, ordinal, |gpu| {
-        on_machine!(gpu, machine => {
-            let logits = machine.put(&elements_of::<f32>(&logits))?;
+        with_logit!(dtype, L => on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<L>(&logits))?;
             let seeds = machine.put(&Vec::from_iter(0..rows as u64))?;
             let mut tokens = machine.put(&vec![UNWRITTEN; rows])?;
             let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
@@ -66,23 +81,23 @@ pub(crate) fn trial_of_sampler(py: Python<'_>, case: LogitsCase, ordinal: Option
             let job = sample(logits, k.unwrap_or(vocabulary), draw, &mut tokens);
             let plan = run_job!(machine, &machine.env(), job.top_p(top_p));
             Ok((kernels_of(&plan), cast_slice(&machine.take(tokens)?).to_vec()))
-        })
+        }))
     })
 }
 
 /// Filters the logits of each row.
 #[pyfunction]
 pub(crate) fn trial_of_filter(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<Answer> {
-    let LogitsCase { rows, vocabulary, k, top_p, logits } = case;
+    let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     as_in_a_server(py, ordinal, |gpu| {
-        on_machine!(gpu, machine => {
-            let logits = machine.put(&elements_of::<f32>(&logits))?;
-            let mut out = machine.put(&vec![f32::NAN; rows * vocabulary])?;
+        with_logit!(dtype, L => on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<L>(&logits))?;
+            let mut out = machine.put(&vec![L::NAN; rows * vocabulary])?;
             let logits = Segments::rows(&logits, rows, vocabulary);
             let job = filter_logits(logits, k.unwrap_or(vocabulary), &mut out);
             let plan = run_job!(machine, &machine.env(), job.top_p(top_p));
             Ok((kernels_of(&plan), cast_slice(&machine.take(out)?).to_vec()))
-        })
+        }))
     })
 }
 

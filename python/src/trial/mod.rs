@@ -8,6 +8,7 @@ pub(crate) mod selection;
 use crate::engine::default_gpu;
 use crate::error::without_panic;
 use cluster_topk::cudarc::driver::sys;
+use cluster_topk::plan::KernelCode;
 use cluster_topk_abi::plan::Family;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
@@ -17,7 +18,7 @@ pub(crate) fn families() -> Vec<&'static str> {
     Family::ALL.iter().map(|family| family.words().name).collect()
 }
 
-/// The name of a GPU, its compute capability, and the CUDA of its driver.
+/// The name of a GPU, its compute capability, the CUDA of its driver, and the code that it runs.
 #[pyfunction]
 pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
     without_panic(|| {
@@ -28,10 +29,19 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
         // SAFETY: the place is there to be written. The engine has made the same call.
         unsafe { sys::cuDriverGetVersion(&raw mut version) };
         let capability = gpu.compute_capability();
+        let code = gpu.kernel_code();
         let major = version / 1000;
         let minor = version % 1000 / 10;
-        Ok(format!("{name}, compute capability {capability}, driver for CUDA {major}.{minor}"))
+        Ok(format!(
+            "{name}, compute capability {capability}, driver for CUDA {major}.{minor}; it runs {code}"
+        ))
     })
+}
+
+/// Whether the driver compiles the kernels for a GPU.
+#[pyfunction]
+pub(crate) fn falls_back_to_ptx(py: Python<'_>, ordinal: usize) -> PyResult<bool> {
+    without_panic(|| Ok(matches!(default_gpu(py, ordinal)?.kernel_code(), KernelCode::Ptx(_))))
 }
 
 #[pyfunction]

@@ -9,7 +9,9 @@ use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::ForceCluster;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
+use cluster_topk::sampling::{Draw, filter_logits, sample_all};
 use cluster_topk::{ArgumentName, Error};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::request::{Direction, Order, Requirement, Tie};
 
@@ -23,6 +25,7 @@ pub(crate) fn add(tests: &mut Tests) {
         many::<u8>(device, 70_000, 65_536, [0, 1])?;
         many::<f32>(device, 2200, 500_000, [0.0, 1.0])
     });
+    tests.add_skippable("limits::more_than_two_to_the_24_clusters", many_clusters);
     tests.add_skippable("limits::sizes_beyond", sizes);
     tests.add_skippable("limits::numbers_beyond", numbers);
 }
@@ -96,6 +99,40 @@ fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, pl
     let ragged = Segments::ragged(&keys, &offsets).max_length(len as i64);
     max_indices(ragged, 1, &mut out).output_pitch(1).run(&env).expect("it is served");
     check(&mut out, 1, "ragged segments");
+    Ok(())
+}
+
+/// More blocks than an `f32` counts exactly, in the kernels that find their row by their cluster. One key
+/// stands out in each row, and the outputs have room for a further row, which nothing may write.
+fn many_clusters(device: &'static Device) -> Outcome {
+    const ROWS: usize = (1 << 24) + 64;
+    const LEN: usize = 3;
+    const UNWRITTEN: i32 = 77;
+    has_room(device, 8 * (ROWS + 1) * LEN)?;
+    let (stream, gpu) = (device.stream(), device.runner.gpu());
+    let logits =
+        Vec::from_iter((0..ROWS * LEN).map(|at| if at % LEN == at / LEN % LEN { 0.0f32 } else { -99.0 }));
+    let on_device = stream.clone_htod(&logits).expect("the GPU has room");
+    let rows = || Segments::rows(&on_device, ROWS, LEN);
+    let check = |name: &str, run: &dyn Fn(&mut CudaSlice<i32>) -> Result<(), Error>| {
+        let mut out = stream.clone_htod(&vec![UNWRITTEN; ROWS + 1]).expect("the GPU has room");
+        run(&mut out).expect("it is served");
+        let found = stream.clone_dtoh(&out).expect("the GPU failed");
+        let wrong = (0..ROWS).find(|&row| found[row] as usize != row % LEN);
+        assert_eq!((wrong, found[ROWS]), (None, UNWRITTEN), "{name}");
+    };
+    let radix = Env::gpu(gpu.clone().with_variant(Family::ClusterRadix));
+    let radix = radix.require((GpuToGpu, PreferSmallerIndex, Unsorted)).backend(ForceCluster);
+    check("cluster radix", &|out| max_indices(rows(), 1, out).run(&radix));
+    let env = Env::gpu(gpu.clone());
+    check("the draw", &|out| sample_all(rows(), Draw { seed: 1, position: 0 }, out).top_p(0.5).run(&env));
+
+    let mut filtered = stream.clone_htod(&vec![1.0f32; (ROWS + 1) * LEN]).expect("the GPU has room");
+    filter_logits(rows(), 1, &mut filtered).run(&env).expect("it is served");
+    let found = stream.clone_dtoh(&filtered).expect("the GPU failed");
+    let expected = logits.iter().map(|&logit| if logit == 0.0 { logit } else { f32::NEG_INFINITY });
+    let wrong = expected.chain([1.0; LEN]).zip(found).position(|(expected, found)| expected != found);
+    assert_eq!(wrong.map(|at| at / LEN), None, "the filter");
     Ok(())
 }
 

@@ -56,10 +56,7 @@ impl Device {
         let gpu = Gpu::on(stream).expect("the engine was there before");
         println!("# device 0: compute capability {}", gpu.compute_capability());
         let runner = GpuRunner::on(gpu);
-        let mut device = Self {
-            forced: vec![runner.on_grid(), runner.as_of_sm_80()],
-            runner,
-        };
+        let mut device = Self { forced: vec![runner.on_grid(), runner.as_of_sm_80()], runner };
         if device.has_clusters().is_ok() {
             // As it comes; and with every chunk on a block of its own as far as there are blocks, one stage
             // each, and dependent launches.

@@ -34,6 +34,7 @@ mod hard_keys;
 mod harness;
 mod host_memory;
 mod hostile;
+mod images;
 mod jobs;
 mod kernels;
 mod large_k;
@@ -127,6 +128,7 @@ fn main() -> ExitCode {
     sharded::add(&mut tests);
     gpus::add(&mut tests);
     machines::add(&mut tests);
+    images::add(&mut tests);
     nccl::add(&mut tests);
 
     let filters = take_filters(&mut arguments);

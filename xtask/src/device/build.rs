@@ -1,4 +1,4 @@
-//! `device build`.
+//! From Rust to PTX.
 
 use super::manifest::{Manifest, Module};
 use super::prebuilt;
@@ -17,11 +17,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
-
-/// Compiles the modules, unless those there are current, and puts them where the library takes them from.
-pub(crate) fn build(force: bool, features: &[&str]) -> Result<()> {
-    prebuilt::write(&compile_all(force, features)?)
-}
 
 /// Compiles the modules of every target with `features` of the device crate beside the target's own, unless
 /// those there are current.

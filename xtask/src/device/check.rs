@@ -1,15 +1,16 @@
 //! `device check`: prints what every kernel uses, and fails with its faults.
 
+use super::cubins::Folder;
+use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_faults};
-use super::form::Form;
 use super::job::{Extent, Job};
+use super::kernel_text::PORTABLE;
 use super::manifest::Manifest;
 use super::ptx::Ptx;
 use super::record::{self, Record, Report};
-use super::target::TARGETS;
-use super::{build, prebuilt, reports, sites};
-use anyhow::{Context, Result, bail};
+use super::{build, form, prebuilt, reports, sites};
+use anyhow::{Result, bail};
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,9 +21,8 @@ pub(crate) struct Check {
     /// stopped goes on where it was.
     #[arg(long)]
     bless: bool,
-    /// Judge the spills of every kernel on every architecture, and check every kernel in its form for
-    /// dependent launches. Otherwise the first holds for the serving and prefill kernels and the plain ones
-    /// for 32-bit keys, and for the others on sm_90; the second for the serving and prefill kernels.
+    /// Also look for abandoned barriers in what ptxas 12.8, 13.0 and 13.5 make of the PTX, as a driver does
+    /// if no cubin runs. That takes four times as long.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
@@ -63,22 +63,20 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
         }
     };
     faults.extend(text_faults("the example", &build::example()?));
-    let extent = if arguments.all { Extent::All } else { Extent::Usual };
+    let extent = if arguments.all { Extent::All } else { Extent::Shipped };
     let mut found = Expected::new();
     let mut jobs = Vec::new();
     for module in &manifest.modules {
-        let target = TARGETS.iter().find(|target| target.name == module.target);
-        let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
         let text = fs::read_to_string(module.path())?;
         faults.extend(text_faults(&module.name, &text));
         let ptx = Ptx::parse(&text)?;
         for entry in &module.entries {
             // With the functions that it calls, if any were not inlined.
             let alone = ptx.module(&[(entry, String::new())])?;
-            found.entry(target.name.to_owned()).or_default().insert(entry.clone(), sites::count(&alone));
+            found.entry(module.target.clone()).or_default().insert(entry.clone(), sites::count(&alone));
         }
         if arguments.covers(&module.name) {
-            jobs.extend(Job::all_of(module, target, &text, extent)?);
+            jobs.extend(Job::all_of(module, &text, extent)?);
         }
     }
     if jobs.is_empty() {
@@ -90,6 +88,9 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
         faults.extend(expected::changes(&expected::read()?, &found));
     }
     let record = completed_record(arguments, &jobs, &mut faults)?;
+    for folder in Folder::in_git() {
+        faults.extend(folder.faults(&manifest, &record, |module| arguments.covers(module))?);
+    }
     println!(
         "{:<28} {:>7} {:>5} {:>6} {:>6} {:>6} {:>6} {:>6} {:>9}",
         "kernel", "arch", "regs", "shared", "stack", "spills", "block", "clus", "abandoned"
@@ -104,12 +105,12 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
 }
 
 /// The modules of `host/prebuilt`, if they are current and the record has the text of each.
-fn recorded_modules() -> Result<Option<Manifest>> {
+pub(super) fn recorded_modules() -> Result<Option<Manifest>> {
     let Some(manifest) = build::unpack_prebuilt()? else { return Ok(None) };
     let hashes: BTreeSet<String> = record::read()?.into_keys().map(|assembly| assembly.hash).collect();
     for module in &manifest.modules {
-        let text = Form::Plain.text(module, &fs::read_to_string(module.path())?)?;
-        if !hashes.contains(&record::hash(text.as_bytes())) {
+        let job = Job::of(module, &fs::read_to_string(module.path())?, Assembler::SHIPPED, "sm_90")?;
+        if !hashes.contains(&job.assembly.hash) {
             println!("the record lacks {}", module.name);
             return Ok(None);
         }
@@ -141,7 +142,7 @@ fn completed_record(arguments: &Check, jobs: &[Job<'_>], faults: &mut Vec<String
     save(&record)?;
     for Job { module, assembly, .. } in jobs {
         let report = &record[assembly];
-        let entries: BTreeSet<_> = module.entries.iter().map(|entry| assembly.form.entry(entry)).collect();
+        let entries: BTreeSet<_> = form::entries(module).collect();
         let differs = !arguments.bless && recorded.get(assembly).is_some_and(|recorded| recorded != report);
         if differs || !report.kernels.keys().eq(&entries) {
             faults.push(format!("{assembly}: the record is wrong; `--reassemble --bless` renews it"));
@@ -150,17 +151,18 @@ fn completed_record(arguments: &Check, jobs: &[Job<'_>], faults: &mut Vec<String
     Ok(record)
 }
 
-/// The faults of a job's kernels. Prints the rows of those that have limits.
+/// The faults of a job's kernels. Prints the rows of those that ship.
 fn judge(job: &Job<'_>, report: &Report, found: &Expected) -> Vec<String> {
     let arch = &job.assembly.arch;
     let mut faults = Vec::new();
     for (name, (usage, verdict)) in &report.kernels {
         faults.extend(convergence_fault(name, &job.assembly, verdict));
-        if !job.has_limits() {
+        if !job.ships() {
             continue;
         }
         faults.extend(usage_faults(name, arch, *usage));
-        let of_ptx = found.get(&job.module.target).and_then(|kernels| kernels.get(name));
+        let of_ptx =
+            found.get(&job.module.target).and_then(|kernels| kernels.get(name.trim_end_matches(PORTABLE)));
         let (block, cluster) = of_ptx.map(sites::barriers).unwrap_or_default();
         let copies = of_ptx.and_then(|sites| sites.get(sites::COPY)).copied().unwrap_or(0);
         if usage.bulk_copies != copies {

@@ -16,9 +16,11 @@ pub(crate) struct Assembler {
 }
 
 impl Assembler {
+    /// The one that makes the cubins: the last whose output loads on every driver for CUDA 12. The limits on
+    /// spills are for it.
+    pub(crate) const SHIPPED: Self = Self { package: "nvidia-cuda-nvcc-cu12", version: "12.9.86" };
     pub(crate) const V12_8: Self = Self { package: "nvidia-cuda-nvcc-cu12", version: "12.8.93" };
     pub(crate) const V13_0: Self = Self { package: "nvidia-cuda-nvcc", version: "13.0.88" };
-    /// The one that the limits on spills are for.
     pub(crate) const NEWEST: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
 }
 

@@ -6,8 +6,8 @@ use super::ptxas::Usage;
 use super::record::Assembly;
 use std::collections::BTreeMap;
 
-/// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how
-/// many.
+/// Faults that show in the PTX: local memory, what panics leave, and `%clusterid`. Of each kind the first
+/// line, and how many.
 pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
@@ -18,6 +18,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
             "a panic path"
         } else if code.trim_end_matches(';').ends_with("trap") {
             "a trap"
+        } else if code.contains("%clusterid") {
+            "`%clusterid`, which ptxas computes wrongly from 2^24 blocks on,"
         } else {
             continue;
         };
@@ -118,5 +120,6 @@ mod tests {
         assert_eq!(faults("\t.local .align 4 .b8 __local_depot0[32];\n\tst.local.b32 [%rd1], 3;\n"), 1);
         assert_eq!(faults("\tcall.uni _RNvNtC4core9panicking18panic_bounds_check, (param0);\n\ttrap;\n"), 2);
         assert_eq!(faults("@%p1 trap;\n"), 1);
+        assert_eq!(faults("\tmov.u32 %r1, %clusterid.x;\n"), 1);
     }
 }

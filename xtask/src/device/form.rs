@@ -1,76 +1,52 @@
-//! The forms in which the library hands a module's kernels to the driver. ptxas makes other machine code of
-//! each.
+//! The text of a module as ptxas gets it for one architecture. The library gives the driver the same text of
+//! each kernel, if it falls back to PTX.
 
-use super::kernel_text::{ENTRY, PORTABLE, alone, dependent};
+use super::kernel_text::{ENTRY, PORTABLE, alone, waiting};
 use super::manifest::Module;
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Form {
-    /// As it is stored.
-    Plain,
-    /// For dependent launches.
-    Dependent,
-    /// With the width of its clusters compiled in.
-    Portable,
-    PortableDependent,
+/// The stored kernels that also have a form with the width of its clusters compiled in.
+fn with_portable_form(module: &Module) -> &[String] {
+    // The planner asks for no other portable kernel: see `radix_launch`.
+    if module.name.starts_with("radix_resident_") { &module.entries } else { &[] }
 }
 
-impl Form {
-    pub(super) const ALL: [Self; 4] = [Self::Plain, Self::Dependent, Self::Portable, Self::PortableDependent];
+/// The kernels of a module's [`text`].
+pub(super) fn entries(module: &Module) -> impl Iterator<Item = String> {
+    let portable = with_portable_form(module).iter().map(|entry| format!("{entry}{PORTABLE}"));
+    module.entries.iter().cloned().chain(portable)
+}
 
-    pub(super) fn is_dependent(self) -> bool {
-        matches!(self, Self::Dependent | Self::PortableDependent)
+/// All kernels of `module`, whose text is `stored`, and their portable forms, for `arch`.
+pub(super) fn text(module: &Module, stored: &str, arch: &str) -> Result<String> {
+    let mut text = stored.to_owned();
+    for entry in with_portable_form(module) {
+        let kernel = alone(stored, &format!("{entry}{PORTABLE}")).with_context(|| format!("no {entry}"))?;
+        // It comes with the module's head, which must stand only once.
+        text += &kernel[kernel.find(ENTRY).context("no entry point")?..];
     }
-
-    fn is_portable(self) -> bool {
-        matches!(self, Self::Portable | Self::PortableDependent)
-    }
-
-    /// Whether the library can load `module` in this form on `arch`.
-    pub(super) fn exists(self, module: &Module, arch: &str) -> bool {
-        // The planner asks for no other portable kernel: see `radix_launch`.
-        let has_portable = module.name.starts_with("radix_resident_");
-        (has_portable || !self.is_portable()) && (arch != "sm_80" || !self.is_dependent())
-    }
-
-    /// The name of a kernel in this form.
-    pub(super) fn entry(self, stored: &str) -> String {
-        if self.is_portable() { format!("{stored}{PORTABLE}") } else { stored.to_owned() }
-    }
-
-    /// All kernels of `module`, whose text is `stored`, in this form.
-    pub(super) fn text(self, module: &Module, stored: &str) -> Result<String> {
-        if self == Self::Plain {
-            return Ok(stored.to_owned());
-        }
-        let mut text = String::new();
-        for entry in &module.entries {
-            let kernel = alone(stored, &self.entry(entry)).with_context(|| format!("no kernel {entry}"))?;
-            let kernel = if self.is_dependent() { dependent(&kernel) } else { kernel };
-            // Each comes with the module's head, which must stand only once.
-            let start = if text.is_empty() { 0 } else { kernel.find(ENTRY).context("no entry point")? };
-            text += &kernel[start..];
-        }
-        Ok(text)
-    }
+    Ok(if arch == "sm_80" { text } else { waiting(&text) })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Form, Module};
+    use super::{Module, text};
 
     #[test]
-    fn every_kernel_of_a_module_takes_the_form() {
+    fn every_kernel_waits_from_sm_90_on_and_some_have_a_portable_form() {
         let stored = ".version 7.4\n.target sm_80\n.visible .entry k1()\n{\n}\n.visible .entry k2()\n{\n}\n";
-        let module =
-            Module { target: "sm_80".into(), name: "m".into(), entries: vec!["k1".into(), "k2".into()] };
-        let count = |form: Form, part| form.text(&module, stored).unwrap().matches(part).count();
-        assert_eq!(count(Form::Dependent, "griddepcontrol.wait"), 2);
-        assert_eq!(count(Form::Dependent, ".target sm_90"), 1);
-        assert_eq!(count(Form::Portable, "_portable()\n.reqnctapercluster"), 2);
-        assert_eq!(count(Form::Portable, "griddepcontrol.wait"), 0);
+        let count = |name: &str, arch, part| {
+            let module =
+                Module { target: "sm_80".into(), name: name.into(), entries: vec!["k1".into(), "k2".into()] };
+            text(&module, stored, arch).unwrap().matches(part).count()
+        };
+        assert_eq!(
+            ["sm_80", "sm_90", "sm_120"].map(|arch| count("m", arch, "griddepcontrol.wait")),
+            [0, 2, 2]
+        );
+        assert_eq!(count("m", "sm_90", ".target sm_90"), 1);
+        assert_eq!(count("m", "sm_90", "_portable"), 0);
+        assert_eq!(count("radix_resident_8", "sm_90", "_portable()\n.reqnctapercluster"), 2);
+        assert_eq!(count("radix_resident_8", "sm_90", "griddepcontrol.wait"), 4);
     }
 }

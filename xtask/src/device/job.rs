@@ -1,17 +1,23 @@
-//! What the check has assembled: which form of a module, for which architecture, by which ptxas.
+//! What is assembled: which module, for which architecture, by which ptxas.
 
-use super::cuda_tools::Assembler;
-use super::form::Form;
+use super::cuda_tools::{Assembler, CudaTools};
+use super::form;
 use super::manifest::Module;
+use super::ptxas::{self, Usage};
 use super::record::{self, Assembly};
-use super::target::Target;
-use anyhow::Result;
-use std::sync::Arc;
+use super::target::TARGETS;
+use crate::workspace;
+use anyhow::{Context, Result};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 
 /// How much is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    Usual,
+    /// The cubins that ship.
+    Shipped,
+    /// Also what drivers make of the PTX.
     All,
 }
 
@@ -20,99 +26,92 @@ pub(super) struct Job<'a> {
     pub(super) module: &'a Module,
     pub(super) assembler: Assembler,
     pub(super) assembly: Assembly,
-    /// The PTX, in the form that `assembly` names.
-    pub(super) text: Arc<str>,
+    /// The PTX that is assembled.
+    text: String,
 }
 
-/// A user's driver compiles the PTX, so the assemblers are those of drivers in use.
-const ASSEMBLERS: [Assembler; 3] = [Assembler::V13_0, Assembler::V12_8, Assembler::NEWEST];
+/// The compilers of drivers in use, for the fallback.
+const OF_DRIVERS: [Assembler; 3] = [Assembler::V12_8, Assembler::V13_0, Assembler::NEWEST];
 
 impl<'a> Job<'a> {
-    /// Those for `module`, whose text is `stored`.
-    pub(super) fn all_of(
-        module: &'a Module,
-        target: &Target,
-        stored: &str,
-        extent: Extent,
-    ) -> Result<Vec<Self>> {
-        let mut jobs = Vec::new();
-        for form in Form::ALL {
-            let cases = cases(module, target, form, extent);
-            if cases.is_empty() {
-                continue;
-            }
-            let text: Arc<str> = form.text(module, stored)?.into();
-            let hash = record::hash(text.as_bytes());
-            for (assembler, arch) in cases {
-                let assembly = Assembly {
-                    module: module.name.clone(),
-                    form,
-                    arch: arch.into(),
-                    ptxas: assembler.version.into(),
-                    hash: hash.clone(),
-                };
-                jobs.push(Self { module, assembler, assembly, text: text.clone() });
-            }
-        }
-        Ok(jobs)
+    /// `stored` is the text of `module`.
+    pub(super) fn of(module: &'a Module, stored: &str, assembler: Assembler, arch: &str) -> Result<Self> {
+        let text = form::text(module, stored, arch)?;
+        let assembly = Assembly {
+            module: module.name.clone(),
+            arch: arch.into(),
+            ptxas: assembler.version.into(),
+            hash: record::hash(text.as_bytes()),
+        };
+        Ok(Self { module, assembler, assembly, text })
     }
 
-    /// Whether the limits on spills apply. They were found with one assembler, for the kernels as they are
-    /// stored.
-    pub(super) fn has_limits(&self) -> bool {
-        self.assembler == Assembler::NEWEST && self.assembly.form == Form::Plain
+    /// Those for `module`, on each architecture that can run it.
+    pub(super) fn all_of(module: &'a Module, stored: &str, extent: Extent) -> Result<Vec<Self>> {
+        let cases = cases(module, extent)?.into_iter();
+        cases.map(|(assembler, arch)| Self::of(module, stored, assembler, arch)).collect()
+    }
+
+    /// Whether its cubin ships. The limits on spills apply to these.
+    pub(super) fn ships(&self) -> bool {
+        self.assembler == Assembler::SHIPPED
     }
 
     /// The lower, the sooner it is done: a long run shows first what is wrong where the kernels are run most.
     pub(super) fn rank(&self) -> impl Ord + use<> {
-        let assembler = ASSEMBLERS.iter().position(|&assembler| assembler == self.assembler);
-        (assembler, self.assembly.arch != "sm_90")
+        (!self.ships(), self.assembly.arch != "sm_90", self.assembly.arch != "sm_80")
+    }
+
+    /// The cubin's file, and what each kernel uses. Both stay under `target/device`, so that the build and
+    /// the check assemble a text once, and for whoever wants to look at the place of a fault.
+    pub(super) fn assemble(&self, tools: &CudaTools) -> Result<(PathBuf, BTreeMap<String, Usage>)> {
+        let Assembly { module, arch, ptxas, hash } = &self.assembly;
+        let directory = workspace::device_dir().join("cubin").join(ptxas).join(arch);
+        let [source, cubin, report] =
+            ["ptx", "cubin", "json"].map(|kind| directory.join(format!("{module}.{kind}")));
+        let kept = fs::read(&report).ok().and_then(|json| serde_json::from_slice::<(String, _)>(&json).ok());
+        if let Some((_, usages)) = kept.filter(|(of_text, _)| of_text == hash && cubin.exists()) {
+            return Ok((cubin, usages));
+        }
+        fs::create_dir_all(&directory)?;
+        // If this run is stopped, the old report must not speak for the new cubin.
+        fs::write(&report, "")?;
+        fs::write(&source, &self.text)?;
+        let usages = ptxas::assemble(tools, &source, arch, &cubin)?;
+        fs::remove_file(source)?;
+        fs::write(report, serde_json::to_vec(&(hash, &usages))?)?;
+        Ok((cubin, usages))
     }
 }
 
-/// The assemblers and architectures for one form of a module.
-fn cases(module: &Module, target: &Target, form: Form, extent: Extent) -> Vec<(Assembler, &'static str)> {
-    let is_all = extent == Extent::All;
-    let is_for_servers = target.serving || target.prefill;
-    if form.is_dependent() && !is_for_servers && !is_all {
-        return Vec::new();
-    }
-    let is_common = is_for_servers || module.name.contains("32") && !target.options;
-    let has_limits_everywhere = form == Form::Plain && (is_common || is_all);
-    let mut cases = Vec::new();
-    for &arch in target.assembled_for.iter().filter(|arch| form.exists(module, arch)) {
-        cases.push((Assembler::V13_0, arch));
-        if arch == "sm_90" {
-            cases.push((Assembler::V12_8, arch));
-        }
-        if arch == "sm_90" || has_limits_everywhere {
-            cases.push((Assembler::NEWEST, arch));
-        }
-    }
-    cases
+/// The assemblers and architectures for a module.
+fn cases(module: &Module, extent: Extent) -> Result<Vec<(Assembler, &'static str)>> {
+    let target = TARGETS.iter().find(|target| target.name == module.target);
+    let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
+    let others: &[Assembler] = if extent == Extent::All { &OF_DRIVERS } else { &[] };
+    let assemblers = [Assembler::SHIPPED].into_iter().chain(others.iter().copied());
+    Ok(assemblers
+        .flat_map(|assembler| target.assembled_for.iter().map(move |&arch| (assembler, arch)))
+        .collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Extent, Form, Module, cases};
-    use crate::device::target::TARGETS;
+    use super::{Extent, Module, cases};
 
-    fn listed(name: &str, target: &str, form: Form) -> String {
-        let module = Module { target: target.into(), name: name.into(), entries: Vec::new() };
-        let target = TARGETS.iter().find(|one| one.name == target).unwrap();
-        let cases = cases(&module, target, form, Extent::Usual);
-        let cases = cases.iter().map(|(assembler, arch)| format!("{}/{arch}", &assembler.version[..4]));
-        cases.collect::<Vec<_>>().join(" ")
+    fn listed(target: &str, extent: Extent) -> String {
+        let module = Module { target: target.into(), name: "m".into(), entries: Vec::new() };
+        let cases = cases(&module, extent).unwrap();
+        Vec::from_iter(cases.iter().map(|(assembler, arch)| format!("{}/{arch}", &assembler.version[..4])))
+            .join(" ")
     }
 
     #[test]
-    fn each_form_is_assembled_where_it_can_run() {
-        let from_sm_90 = "13.0/sm_90 12.8/sm_90 13.5/sm_90 13.0/sm_100 13.0/sm_120";
-        assert_eq!(listed("warp_8", "sm_80", Form::Plain), format!("13.0/sm_80 {from_sm_90}"));
-        assert_eq!(listed("serving_16", "sm_80-serving", Form::Dependent), from_sm_90);
-        assert_eq!(listed("prefill_16", "sm_80-prefill", Form::Dependent), from_sm_90);
-        assert_eq!(listed("radix_resident_32", "sm_90", Form::Portable), from_sm_90);
-        assert_eq!(listed("radix_ring_32", "sm_90", Form::Portable), "");
-        assert!(listed("radix_ring_32", "sm_90", Form::Plain).ends_with("13.5/sm_120"));
+    fn each_module_is_assembled_where_it_can_run() {
+        let from_sm_90 = "12.9/sm_90 12.9/sm_100 12.9/sm_120";
+        assert_eq!(listed("sm_80", Extent::Shipped), format!("12.9/sm_80 {from_sm_90}"));
+        assert_eq!(listed("sm_90", Extent::Shipped), from_sm_90);
+        assert!(listed("sm_90", Extent::All).starts_with(&format!("{from_sm_90} 12.8/sm_90")));
+        assert!(listed("sm_90", Extent::All).ends_with("13.5/sm_120"));
     }
 }

@@ -1,4 +1,4 @@
-//! The device code: from Rust to PTX, and from PTX to numbers.
+//! The device code: from Rust to PTX, and from PTX to cubins and numbers.
 //!
 //! One cargo build per target gives one PTX file with every entry point; it is then split into modules, one
 //! per agent family and key width, as the device crate's table says. Compiling each module by itself would
@@ -8,6 +8,7 @@ mod build;
 mod check;
 mod compare;
 mod convergence;
+mod cubins;
 mod cuda_tools;
 mod debian;
 mod expected;
@@ -33,17 +34,19 @@ mod target;
 mod toolchain;
 
 use crate::source_hash;
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
+use cubins::Folder;
+pub(crate) use cubins::IN_GIT as ARCHITECTURES_IN_GIT;
 pub(crate) use prebuilt::is_current;
 pub(crate) use rust_src::{OVERRIDE as RUST_SRC_VARIABLE, find as rust_src};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 pub(crate) use toolchain::Toolchain;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Compile the device crate to PTX, and write the modules, compressed, to `host/prebuilt`, which is in
-    /// git.
+    /// Compile the device crate to PTX, and write the modules, compressed, to `host/prebuilt`, and their
+    /// cubins to `cubins`. Both are in git.
     ///
     /// The PTX stays under `target/device`. Nothing is compiled when it was made from these sources by this
     /// compiler.
@@ -55,12 +58,16 @@ pub(crate) enum Command {
         /// measured.
         #[arg(long)]
         bounded_waits: bool,
+        /// Make no cubins, for quick trials on the emulated driver. The library leaves out those of changed
+        /// modules.
+        #[arg(long)]
+        ptx_only: bool,
     },
     /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules
     /// that `device/assembled.csv` lacks.
     ///
-    /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, a
-    /// harmful abandoned convergence barrier, or a count of barrier sites that
+    /// Fails if `host/prebuilt` or `cubins` holds other modules, and on a spill, local memory, a panic path
+    /// or trap, a harmful abandoned convergence barrier, or a count of barrier sites that
     /// `device/expected-barriers.toml` does not have.
     Check(check::Check),
     /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names
@@ -78,12 +85,32 @@ pub(crate) enum Command {
 
 pub(crate) fn run(command: Command) -> Result<()> {
     match command {
-        Command::Build { force, bounded_waits } => {
+        Command::Build { force, bounded_waits, ptx_only } => {
             let features: &[&str] = if bounded_waits { &["bounded-waits"] } else { &[] };
-            build::build(force, features)
+            let manifest = build::compile_all(force, features)?;
+            prebuilt::write(&manifest)?;
+            if ptx_only {
+                return Ok(());
+            }
+            Folder::in_git().iter().try_for_each(|folder| folder.renew(&manifest))
         }
         Command::Check(arguments) => check::check(&arguments),
         Command::Compare { before, arch } => compare::compare(&before, &arch),
         Command::Lint => build::lint(),
     }
+}
+
+/// Makes the cubins that only the wheels of a release have, in `out`. They must be the very ones on which
+/// `device/assembled.csv` reports.
+pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
+    let manifest =
+        check::recorded_modules()?.context("run `cargo xtask device build`, and `check --bless`")?;
+    let record = record::read()?;
+    for arch in cubins::IN_WHEELS {
+        let folder = Folder { path: out.join(arch), arch };
+        folder.renew(&manifest)?;
+        let faults = folder.faults(&manifest, &record, |_| true)?;
+        ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    }
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! `host/prebuilt`: the modules as the library embeds them, compressed, and what they were built from. They
 //! are in git: whoever builds the library needs no compiler for device code.
 
+use super::cubins::Folder;
 use super::manifest::Manifest;
 use super::numbering;
 use super::source_hash::{hash_of, source_hash};
@@ -13,7 +14,7 @@ use std::fs;
 use std::path::PathBuf;
 
 /// How hard zstd tries: the least bytes that a decoder with its usual window unpacks.
-const LEVEL: i32 = 19;
+pub(super) const LEVEL: i32 = 19;
 
 /// What `host/prebuilt/manifest.json` states. `host/build.rs` compares the first three with what it finds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,10 +58,11 @@ impl Statement {
     }
 }
 
-/// Whether the modules were built from the sources as they are now.
+/// Whether the modules were built from the sources as they are now, and the cubins from these modules.
 pub(crate) fn is_current() -> Result<bool> {
     let hash = source_hash(workspace::root())?;
-    Ok(Statement::read().is_some_and(|statement| statement.source_hash == hash))
+    let are_cubins_current = Folder::in_git().iter().all(Folder::is_current);
+    Ok(are_cubins_current && Statement::read().is_some_and(|statement| statement.source_hash == hash))
 }
 
 /// The modules by file name, as they are stored, but not yet compressed.

@@ -2,7 +2,6 @@
 //! same report, so the check assembles only what the file lacks.
 
 use super::convergence::Verdict;
-use super::form::Form;
 use super::ptxas::Usage;
 use crate::workspace;
 use anyhow::{Context, Result};
@@ -17,16 +16,15 @@ use std::{fmt, fs};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Assembly {
     pub(super) module: String,
-    pub(super) form: Form,
     pub(super) arch: String,
     pub(super) ptxas: String,
-    /// The [`hash`] of the module's text in that form.
+    /// The [`hash`] of the module's text for that architecture.
     pub(super) hash: String,
 }
 
 impl fmt::Display for Assembly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {:?} form, ptxas {}, {}", self.module, self.form, self.ptxas, self.arch)
+        write!(f, "{}, ptxas {}, {}", self.module, self.ptxas, self.arch)
     }
 }
 
@@ -46,7 +44,7 @@ pub(super) fn hash(bytes: &[u8]) -> String {
 }
 
 const HEADER: &str = "# Written by `cargo xtask device check --bless`.\n\
-                      # module,form,arch,ptxas,hash,kernel,cubin,\
+                      # module,arch,ptxas,hash,kernel,cubin,\
                       registers,shared,stack,spill_stores,spill_loads,bulk_copies,abandoned,harmful\n";
 
 pub(super) fn path() -> PathBuf {
@@ -93,26 +91,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_counts_only_for_its_text_form_architecture_and_assembler() {
+    fn a_report_counts_only_for_its_text_architecture_and_assembler() {
         let usage = Usage { registers: 64, spill_loads: 12, bulk_copies: 2, ..Usage::default() };
         let verdict = Verdict { abandoned: 2, harmful: "B1 of 10; B0 of 20".into() };
         let kernels = [("warp_32x8".into(), (usage, verdict)), ("warp_32x2".into(), Default::default())];
         let report = Report { cubin: hash(b"code"), kernels: kernels.into() };
-        let of = |form, [text, arch, ptxas]: [&str; 3]| Assembly {
+        let of = |[text, arch, ptxas]: [&str; 3]| Assembly {
             module: "warp_32".into(),
-            form,
             arch: arch.into(),
             ptxas: ptxas.into(),
             hash: hash(text.as_bytes()),
         };
         let same = ["ret;", "sm_90", "13.3.1"];
-        let file = text(&Record::from([(of(Form::Plain, same), report.clone())])).unwrap();
+        let file = text(&Record::from([(of(same), report.clone())])).unwrap();
         let record = parse(&file).unwrap();
-        assert_eq!(record.get(&of(Form::Plain, same)), Some(&report));
-        assert_eq!(record.get(&of(Form::Dependent, same)), None);
+        assert_eq!(record.get(&of(same)), Some(&report));
         for other in [["ret; ", "sm_90", "13.3.1"], ["ret;", "sm_80", "13.3.1"], ["ret;", "sm_90", "13.3.2"]]
         {
-            assert_eq!(record.get(&of(Form::Plain, other)), None);
+            assert_eq!(record.get(&of(other)), None);
         }
         assert!(parse(&file[..file.len() - 24]).is_err());
         assert_eq!(parse(&file.replace(",harmful", "")).unwrap(), Record::new());

@@ -5,9 +5,9 @@ use super::cuda_tools::CudaTools;
 use super::faults::convergence_fault;
 use super::job::Job;
 use super::listing::{self, Operation};
-use super::ptxas::{Usage, assemble};
+use super::ptxas::Usage;
 use super::record::{self, Record, Report};
-use crate::{process, workspace};
+use crate::process;
 use anyhow::{Context, Result};
 use rayon::prelude::*;
 use std::collections::BTreeMap;
@@ -60,15 +60,7 @@ pub(super) fn complete(
 
 /// `seen` gives the report on a cubin, by its hash, if there is one.
 fn report(tools: &CudaTools, job: &Job<'_>, seen: impl Fn(&str) -> Option<Report>) -> Result<Report> {
-    let assembly = &job.assembly;
-    let directory = workspace::device_dir().join("cubin").join(&assembly.ptxas).join(&assembly.arch);
-    fs::create_dir_all(&directory)?;
-    let source = directory.join(format!("{}.{:?}.ptx", assembly.module, assembly.form).to_lowercase());
-    // It stays, for whoever wants to look at the place of a fault.
-    let cubin = source.with_extension("cubin");
-    fs::write(&source, job.text.as_bytes())?;
-    let usages = assemble(tools, &source, &assembly.arch, &cubin)?;
-    fs::remove_file(source)?;
+    let (cubin, usages) = job.assemble(tools)?;
     let hash = record::hash(&fs::read(&cubin)?);
     // To disassemble takes nearly as long as to assemble.
     seen(&hash).map_or_else(|| inspect(tools, &cubin, hash, usages), Ok)

@@ -20,7 +20,7 @@ pub(crate) struct Target {
     pub(crate) ascending: bool,
     /// Whether they are the prefill kernels.
     pub(crate) prefill: bool,
-    /// The architectures that the check assembles the modules for.
+    /// The architectures that get cubins of its modules.
     pub(crate) assembled_for: &'static [&'static str],
 }
 

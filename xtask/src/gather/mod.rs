@@ -64,7 +64,7 @@ const PROFILE: [&str; 5] = [
 
 pub(crate) fn run(arguments: &Gather) -> Result<()> {
     if !device::is_current()? {
-        device::run(device::Command::Build { force: false, bounded_waits: false })?;
+        device::run(device::Command::Build { force: false, bounded_waits: false, ptx_only: false })?;
     }
     let commit = commit()?;
     let programs = build()?;
@@ -77,9 +77,7 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
         fs::set_permissions(out.join(name), fs::Permissions::from_mode(0o755))?;
     }
     fs::write(out.join("commit.txt"), commit)?;
-    let modules = workspace::root().join("host/prebuilt/modules");
-    let hashes = process::stdout(Command::new("sh").args(["-c", "sha256sum -- *"]).current_dir(modules))?;
-    fs::write(out.join("modules.txt"), hashes)?;
+    fs::write(out.join("modules.txt"), hashes_of_modules()?)?;
     fs::create_dir_all(out.join("examples"))?;
     // An example holds the data set, whose licence asks for credit.
     fs::copy(workspace::root().join("host/examples/data/README.md"), out.join("examples/data.md"))?;
@@ -102,6 +100,20 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     if arguments.pack { pack::pack(out) } else { Ok(()) }
 }
 
+/// The lines of `sha256sum` for the modules' PTX, and for their cubins, whose names begin with the
+/// architecture, as `sm_90/warp_32.zst`.
+fn hashes_of_modules() -> Result<String> {
+    let of_folder = |folder: &str| {
+        let folder = workspace::root().join(folder).join("modules");
+        process::stdout(Command::new("sh").args(["-c", "sha256sum -- *"]).current_dir(folder))
+    };
+    let mut lines = of_folder("host/prebuilt")?;
+    for arch in device::ARCHITECTURES_IN_GIT {
+        lines += &of_folder(&format!("cubins/{arch}"))?.replace("  ", &format!("  {arch}/"));
+    }
+    Ok(lines)
+}
+
 /// The commit that is checked out, and whether files differ from it. The compiled kernels follow from the
 /// other files, and are committed less often.
 fn commit() -> Result<String> {
@@ -110,7 +122,7 @@ fn commit() -> Result<String> {
     };
     // Sources without a repository can be gathered, too.
     let Ok(hash) = git(&["rev-parse", "--short", "HEAD"]) else { return Ok(String::new()) };
-    let is_changed = !git(&["status", "--porcelain", "--", ".", ":!host/prebuilt"])?.is_empty();
+    let is_changed = !git(&["status", "--porcelain", "--", ".", ":!host/prebuilt", ":!cubins"])?.is_empty();
     Ok(format!("{}{}\n", hash.trim(), if is_changed { " with changes" } else { "" }))
 }
 

@@ -131,13 +131,16 @@ part_warm() {
 
 # Leaves what `cargo xtask results` makes the record of passed modules from, even if it runs out of time.
 part_tests() {
-    local cores status groups=$work/logs/tests/groups one
+    local cores status groups=$work/logs/tests/groups one arch
     cores=$(nproc)
     LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))"
     status=$?
-    { echo "# $machine, commit $(cat commit.txt)"; cat modules.txt; } >"$work/tested.txt"
+    # Of the cubins only those count that this GPU has run. Without any, the driver has compiled the PTX.
+    arch=$(cat "$groups"/*.log 2>/dev/null | sed -n 's/.*cluster-topk: loading .*: the cubin for //p' | head -n 1)
+    { echo "# $machine, commit $(cat commit.txt)"; grep -E "  ($arch/)?[^/]*$" modules.txt; } >"$work/tested.txt"
     verdict() {
-        echo "$1 $2 $(grep -os 'cluster-topk: compiling [a-z0-9_]* of [a-z0-9_]*' "$3" | sed 's/.* //' | sort -u | paste -s -d ' ')"
+        local loaded="cluster-topk: loading [a-z0-9_]* of [a-z0-9_]*: ${arch:+the cubin}"
+        echo "$1 $2 $(grep -os "$loaded" "$3" | sed 's/.* of //; s/:.*//' | sort -u | paste -s -d ' ')"
     }
     {
         for one in $(cat "$groups.txt"); do

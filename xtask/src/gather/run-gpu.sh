@@ -80,14 +80,14 @@ sanitize() { # sanitize TOOL CANARY
     result "$tool" "$?" "$((SECONDS - begin))"
 }
 
-# This test compiles all kernels in one process. It comes last, so that it finds most of them in the driver's cache, and delays no other.
+# This test loads all kernels in one process. It comes last: if the driver must compile them, it then finds most in its cache, and delays no other.
 last=graphs::prepare_all_
 
 # A group of tests in a process of its own. A test that fails runs again in another, which shows the kernels that it reaches.
 group() {
     local log=$logs/groups/$1 name status=0
     ./gpu-tests --require-gpu --skip "$last" "$1::" >"$log.log" 2>&1 || status=1
-    grep -v '^cluster-topk: compiling' "$log.log"
+    grep -v '^cluster-topk: loading' "$log.log"
     for name in $(sed -n 's/^    \([^ ]*::[^ ]*\)$/\1/p' "$log.log"); do
         ./gpu-tests --require-gpu --exact "$name" >"$logs/groups/$name.failed" 2>&1
     done

@@ -2,13 +2,14 @@
 
 mod trial;
 
-use crate::{device, process, workspace};
+use crate::{cubin_index, device, process, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use trial::Embedded;
 
 #[derive(Args)]
 pub(crate) struct Package {
@@ -24,10 +25,11 @@ pub(crate) struct Package {
 }
 
 /// In the order of publication.
-pub(crate) const PACKAGES: [&str; 2] = ["cluster-topk-abi", "cluster-topk"];
+pub(crate) const PACKAGES: [&str; 4] =
+    ["cluster-topk-abi", "cluster-topk-sm80", "cluster-topk-sm90", "cluster-topk"];
 
 /// What crates.io accepts, in bytes.
-const LARGEST: u64 = 10 << 20;
+const LARGEST: u64 = 10_000_000;
 
 pub(crate) fn run(arguments: &Package) -> Result<()> {
     fs::create_dir_all(&arguments.out)?;
@@ -37,8 +39,17 @@ pub(crate) fn run(arguments: &Package) -> Result<()> {
     for file in &files {
         println!("{}: {:.2} MB", file.display(), fs::metadata(file)?.len() as f64 / 1e6);
     }
-    trial::run(&files, modules, &arguments.toolchain, arguments.trial_target.as_deref())?;
-    println!("{modules} device modules");
+    let mut cubins = 0;
+    for arch in device::ARCHITECTURES_IN_GIT {
+        cubins += cubin_index::read(&workspace::root().join("cubins").join(arch)).len();
+    }
+    trial::run(
+        &files,
+        Embedded { modules, cubins },
+        &arguments.toolchain,
+        arguments.trial_target.as_deref(),
+    )?;
+    println!("{modules} device modules, {cubins} cubins");
     print_publication(&arguments.toolchain);
     Ok(())
 }

@@ -18,9 +18,16 @@ struct Trial<'a> {
     target: PathBuf,
 }
 
-/// Unpacks `files`, and builds and runs a program with them, which must find exactly `modules` modules; then
-/// twice more with a fault, which must keep all of them out.
-pub(super) fn run(files: &[PathBuf], modules: usize, toolchain: &str, target: Option<&Path>) -> Result<()> {
+/// How much device code a build of the library has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Embedded {
+    pub(super) modules: usize,
+    pub(super) cubins: usize,
+}
+
+/// Unpacks `files`, and builds and runs a program with them, which must find `all`; then again with faults,
+/// each of which must keep out what it concerns.
+pub(super) fn run(files: &[PathBuf], all: Embedded, toolchain: &str, target: Option<&Path>) -> Result<()> {
     let scratch = Scratch::new()?;
     let target = match target {
         Some(target) => std::path::absolute(target)?,
@@ -30,14 +37,32 @@ pub(super) fn run(files: &[PathBuf], modules: usize, toolchain: &str, target: Op
     scratch.copy_program("ci/packaged")?;
     let trial = Trial { scratch, unpacked, toolchain, target };
     trial.unpacked.iter().try_for_each(|package| check_licences(package))?;
-    trial.expect("the packages as they are", modules)?;
+    trial.expect("the packages as they are", all)?;
     trial.examples()?;
-    let [abi, host] = &trial.unpacked[..] else { bail!("there are {} packages", trial.unpacked.len()) };
-    // Without the first fault the second would not show.
-    let module = some_module(&host.join("prebuilt/modules"))?;
-    trial.with_fault("a module that is not whole", &module, "// one line more\n")?;
-    trial.with_fault("another `abi`", &abi.join("src/lib.rs"), "// one line more\n")?;
-    trial.expect("both put right", modules)
+    let [abi, _, sm_90, host] = &trial.unpacked[..] else {
+        bail!("there are {} packages", trial.unpacked.len())
+    };
+    let (none, one_cubin_less) =
+        (Embedded { modules: 0, cubins: 0 }, Embedded { cubins: all.cubins - 1, ..all });
+    // Without the fault before it, that of `abi` would not show.
+    let longer = |bytes: &[u8]| [bytes, b"// one line more\n"].concat();
+    trial.with_fault(
+        "a cubin that is not whole",
+        &some_module(&sm_90.join("modules"))?,
+        longer,
+        one_cubin_less,
+    )?;
+    let of_other_ptx =
+        |index: &[u8]| String::from_utf8_lossy(index).replace("\nwarp_32 ", "\nwarp_32 0").into_bytes();
+    trial.with_fault("a cubin of other PTX", &sm_90.join("index.txt"), of_other_ptx, one_cubin_less)?;
+    trial.with_fault(
+        "a module that is not whole",
+        &some_module(&host.join("prebuilt/modules"))?,
+        longer,
+        none,
+    )?;
+    trial.with_fault("another `abi`", &abi.join("src/lib.rs"), longer, none)?;
+    trial.expect("all put right", all)
 }
 
 fn some_module(directory: &Path) -> Result<PathBuf> {
@@ -67,15 +92,15 @@ impl Trial<'_> {
 
     /// The library and its examples, of the unpacked package.
     fn examples(&self) -> Result<()> {
-        let [abi, host] = &self.unpacked[..] else { bail!("there are {} packages", self.unpacked.len()) };
+        let (host, others) = self.unpacked.split_last().context("there is no package")?;
         let mut cargo = cargo(self.toolchain);
         cargo.current_dir(host).args(["check", "--quiet", "--lib", "--examples"]);
-        cargo.args(patch(PACKAGES[0], abi));
+        cargo.args(PACKAGES.iter().zip(others).flat_map(|(name, path)| patch(name, path)));
         process::run(cargo.env("CARGO_TARGET_DIR", &self.target))
     }
 
-    /// Builds the program and runs it; fails unless exactly `modules` modules are embedded.
-    fn expect(&self, what: &str, modules: usize) -> Result<()> {
+    /// Builds the program and runs it; fails unless exactly so much is embedded.
+    fn expect(&self, what: &str, wanted: Embedded) -> Result<()> {
         let mut cargo = self.cargo();
         cargo.current_dir(self.scratch.join("program")).args(["build", "--quiet"]);
         cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
@@ -87,24 +112,33 @@ impl Trial<'_> {
             message.reason == "build-script-executed"
                 && id.contains("cluster-topk")
                 && !id.contains("cluster-topk-abi")
+                && !id.contains("cluster-topk-sm")
         };
         let out_dir = messages.iter().find(is_script).and_then(|message| message.out_dir.as_ref());
         let generated = out_dir.context("the library's build script did not run")?.join("modules.rs");
-        let embedded = fs::read_to_string(generated)?.matches("Embedded {").count();
-        ensure!(embedded == modules, "{what}: {embedded} modules are embedded, {modules} should be");
+        let generated = fs::read_to_string(generated)?;
+        let [modules, cubins] = ["Embedded {", "Cubin {"].map(|item| generated.matches(item).count());
+        let found = Embedded { modules, cubins };
+        ensure!(found == wanted, "{what}: there is {found:?}, and should be {wanted:?}");
         let program = messages.iter().find_map(|message| message.executable.as_ref());
         let said = process::stdout(&mut Command::new(program.context("cargo built no program")?))?;
         let any = said.starts_with("device code");
         ensure!(any == (modules > 0), "{what}: the program says: {said}");
-        println!("{what}: {embedded} modules are embedded; {}", said.trim_end());
+        println!("{what}: {modules} modules and {cubins} cubins are embedded; {}", said.trim_end());
         Ok(())
     }
 
-    /// Adds a line to `file`, which must keep all modules out, and puts the file right again.
-    fn with_fault(&self, what: &str, file: &Path, line: &str) -> Result<()> {
+    /// Changes `file`, after which only `left` may be embedded, and puts the file right again.
+    fn with_fault(
+        &self,
+        what: &str,
+        file: &Path,
+        change: impl Fn(&[u8]) -> Vec<u8>,
+        left: Embedded,
+    ) -> Result<()> {
         let whole = fs::read(file)?;
-        fs::write(file, [&whole, line.as_bytes()].concat())?;
-        self.expect(what, 0)?;
+        fs::write(file, change(&whole))?;
+        self.expect(what, left)?;
         Ok(fs::write(file, whole)?)
     }
 }

@@ -12,7 +12,7 @@ mod standard_library;
 mod tools;
 
 use crate::scratch::Scratch;
-use crate::{package, process, workspace};
+use crate::{device, package, process, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use driver::Driver;
@@ -59,6 +59,8 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
     println!("=== the source package");
     python::try_source_package(&tools, &source, &driver, &scratch)?;
     files.push(source);
+    println!("=== the cubins that only the wheels have");
+    device::cubins_for_wheels(&python::further_cubins(&tools))?;
     files.push(checked_wheel(&tools, &X86_64, &notices, &driver, &scratch)?);
     let driver = Driver::build(&tools, &AARCH64)?;
     files.push(checked_wheel(&tools, &AARCH64, &notices, &driver, &scratch)?);

@@ -5,7 +5,7 @@ use super::paths::BuilderPaths;
 use super::tools::{OLDEST_PYTHON, Platform, Tools};
 use super::{files_under, glibc};
 use crate::scratch::Scratch;
-use crate::{process, workspace};
+use crate::{cubin_index, process, workspace};
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,15 @@ pub(super) fn source_package(tools: &Tools, out: &Path) -> Result<PathBuf> {
     made_by(tools.command("maturin")?.arg("sdist"), &out.join("source"))
 }
 
+/// The folder with the cubins that only the wheels have.
+pub(super) fn further_cubins(tools: &Tools) -> PathBuf {
+    tools.work.join("cubins")
+}
+
 pub(super) fn wheel(tools: &Tools, platform: &Platform, paths: &BuilderPaths, out: &Path) -> Result<PathBuf> {
     let mut maturin = tools.builder("maturin", platform)?;
     maturin.env("CARGO_ENCODED_RUSTFLAGS", paths.rustflags());
+    maturin.env(cubin_index::FURTHER_FOLDERS, further_cubins(tools));
     maturin.args([
         "build",
         "--release",
@@ -44,7 +50,8 @@ fn made_by(maturin: &mut Command, out: &Path) -> Result<PathBuf> {
     files_under(out)?.pop().context("maturin has made no file")
 }
 
-/// Installs the wheel for the oldest Python and glibc, and runs it with them.
+/// Installs the wheel for the oldest Python and glibc, and runs it with them. It must have a cubin for each
+/// architecture.
 pub(super) fn try_wheel(
     tools: &Tools,
     platform: &Platform,
@@ -60,10 +67,19 @@ pub(super) fn try_wheel(
         pip.arg("--platform").arg(format!("{tag}_{}", platform.arch));
     }
     let script = install(&mut pip, wheel, &site)?;
-    let python = || Ok(isolated(tools.oldest_python(platform, &driver.folder)?, &script));
+    let python = || anyhow::Ok(isolated(tools.oldest_python(platform, &driver.folder)?, &script));
     let said = driver.run_on_both_engines(python, scratch)?;
     let wanted = format!("glibc {} on {}", glibc::OLDEST, platform.arch);
     ensure!(said.contains(&wanted), "the wheel has not run with {wanted}");
+    for (gpu, arch) in [("L4", "sm_80"), ("H200", "sm_90"), ("B200", "sm_100"), ("GB10", "sm_120")] {
+        let mut python = python()?;
+        python.arg("code").env("LD_LIBRARY_PATH", &driver.folder);
+        let said = process::stdout(python.env("EMULATED_GPU", gpu).env("EMULATED_LOADS_CUBINS", "1"))?;
+        ensure!(
+            said.trim() == format!("the cubin for {arch}"),
+            "on the emulated {gpu} the wheel runs {said}"
+        );
+    }
     Ok(())
 }
 

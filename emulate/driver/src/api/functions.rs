@@ -3,6 +3,7 @@
 use super::{answer, give};
 use crate::device::Device;
 use crate::driver::Refused;
+use crate::image::Image;
 use crate::launch::{Function, Launch, Shape};
 use crate::stream::Op;
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
@@ -11,24 +12,14 @@ use cudarc::driver::sys::{
     CUresult, CUstream,
 };
 
-/// Takes PTX.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuModuleLoadData(module: *mut CUmodule, image: *const c_void) -> CUresult {
     answer(|driver| {
         driver.may_wait()?;
-        // SAFETY: PTX ends in a zero byte.
-        let text = unsafe { CStr::from_ptr(image.cast()) }.to_string_lossy();
-        if !text.contains(".version") {
-            return Err(CUresult::CUDA_ERROR_INVALID_IMAGE);
-        }
-        if text.contains(".target sm_90") && Device::get().capability < 90 {
-            return Err(CUresult::CUDA_ERROR_INVALID_PTX);
-        }
-        if std::env::var("EMULATED_JIT_FAILS").is_ok_and(|part| text.contains(&part)) {
-            return Err(CUresult::CUDA_ERROR_JIT_COMPILER_NOT_FOUND);
-        }
+        // SAFETY: the driver's own rule.
+        let image = unsafe { Image::load(image) }?;
         let new = driver.handle();
-        driver.modules.insert(new, text.into());
+        driver.modules.insert(new, image);
         // SAFETY: the driver's own rule.
         unsafe { give(module, new as CUmodule) };
         Ok(())
@@ -52,10 +43,13 @@ pub unsafe extern "C" fn cuModuleGetFunction(
     name: *const c_char,
 ) -> CUresult {
     answer(|driver| {
-        let text = driver.modules.get(&(module as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
+        let image = driver.modules.get(&(module as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         // SAFETY: the name ends in a zero byte.
         let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
-        let found = Function::find(module as usize, text, &name)?;
+        let found = match image {
+            Image::Ptx(text) => Function::find(module as usize, text, &name),
+            Image::Cubin(cubin) => Function::of_cubin(module as usize, cubin, &name),
+        }?;
         let new = driver.handle();
         driver.functions.insert(new, found);
         // SAFETY: the driver's own rule.

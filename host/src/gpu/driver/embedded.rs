@@ -2,6 +2,7 @@
 
 use super::numbering;
 use crate::error::Error;
+use cluster_topk_abi::plan::KernelName;
 use ruzstd::decoding::StreamingDecoder;
 use std::io::Read;
 
@@ -14,6 +15,19 @@ pub(in crate::gpu) struct Embedded {
     compressed: &'static [u8],
 }
 
+/// The machine code of a module's kernels, with their portable forms.
+#[derive(Debug)]
+pub(super) struct Cubin {
+    /// Such as `sm_90`.
+    pub(super) arch: &'static str,
+    pub(super) module: &'static str,
+    /// By zstd.
+    compressed: &'static [u8],
+}
+
+/// The kernel with which an engine asks what the driver and the device allow.
+pub(in crate::gpu) const EMPTY: KernelName = KernelName { module: "empty", entry: "empty" };
+
 include!(concat!(env!("OUT_DIR"), "/modules.rs"));
 
 /// Whether this build carries device code at all.
@@ -25,21 +39,38 @@ pub(super) const MISSING: Error = Error::DeviceCodeMissing { remedy: crate::gpu:
 
 /// The PTX of module `name`.
 pub(in crate::gpu) fn ptx(name: &str) -> Result<String, Error> {
+    if name == EMPTY.module {
+        return Ok(include_str!("empty.ptx").into());
+    }
     let module = MODULES.iter().find(|module| module.name == name).ok_or(MISSING)?;
-    let mut decoder = StreamingDecoder::new(module.compressed).map_err(|_| MISSING)?;
-    let mut ptx = String::new();
-    // The build script compared the modules with their hash, so neither step fails.
-    decoder.read_to_string(&mut ptx).map_err(|_| MISSING)?;
+    let ptx = String::from_utf8(unpacked(module.compressed)?).map_err(|_| MISSING)?;
     Ok(numbering::absolute(&ptx))
+}
+
+impl Cubin {
+    /// That of `module` for `arch`, if this build has it.
+    pub(super) fn find(arch: &str, module: &str) -> Option<&'static Self> {
+        CUBINS.iter().find(|cubin| cubin.arch == arch && cubin.module == module)
+    }
+
+    /// The ELF file.
+    pub(super) fn bytes(&self) -> Result<Vec<u8>, Error> {
+        unpacked(self.compressed)
+    }
+}
+
+/// The build script compared the files with their hashes, so this does not fail.
+fn unpacked(compressed: &[u8]) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    StreamingDecoder::new(compressed).map_err(|_| MISSING)?.read_to_end(&mut bytes).map_err(|_| MISSING)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{MODULES, ptx};
     use crate::gpu::driver::built::KERNELS;
-    use crate::gpu::driver::kernel_text::{alone, dependent};
-    use crate::gpu::driver::probe::empty_kernel;
-    use cluster_topk_abi::arch::ComputeCapability;
+    use crate::gpu::driver::kernel_text::{alone, waiting};
 
     #[test]
     fn every_kernel_is_cut_from_its_module() {
@@ -51,12 +82,9 @@ mod tests {
                 let own = alone(&text, &kernel.entry).expect(&kernel.entry);
                 assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);
                 assert_eq!(own.matches(".entry").count(), 1, "{}", kernel.entry);
-                // A driver that compiles the empty kernel reads this version, too.
-                let empty = empty_kernel(ComputeCapability::new(8 + u8::from(kernel.needs_cluster), 0));
-                assert!(empty.lines().take(2).all(|line| own.contains(line)), "{}", kernel.entry);
-                let dependent = dependent(&own);
-                let waits = dependent.matches("{\n\tgriddepcontrol.wait;\n").count();
-                assert_eq!((waits, dependent.contains(".target sm_80")), (1, false), "{}", kernel.entry);
+                let waiting = waiting(&own);
+                let waits = waiting.matches("{\n\tgriddepcontrol.wait;\n").count();
+                assert_eq!((waits, waiting.contains(".target sm_80")), (1, false), "{}", kernel.entry);
             }
         }
     }

@@ -1,6 +1,6 @@
-//! The text that the driver gets for a kernel: cut from its module, and changed for the kind of launch.
+//! The text that the driver gets for a kernel: cut from its module, and changed for the GPU.
 //!
-//! `cargo xtask device check` includes this file, too, and so assembles what the driver will.
+//! `cargo xtask device` includes this file, too, and so makes the cubins of the same text.
 
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 
@@ -25,11 +25,12 @@ pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
     Some(text.replace(stored, entry).replacen("\n{\n", &with_fixed_width, 1))
 }
 
-/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one
-/// before it in the stream still runs, and its first instruction waits for that one's end. It does not
-/// release the next kernel early: that made some shapes slower.
-pub(super) fn dependent(ptx: &str) -> String {
+/// The kernels of `ptx` as they run on sm_90 and newer: the first instruction of each waits for the end of
+/// the kernel before it in the stream. So a programmatic dependent launch may start it early, and in any
+/// other launch the wait costs nothing. It does not release the next kernel early: that made some shapes
+/// slower.
+pub(super) fn waiting(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
-    ptx.replacen("\n{\n", WAIT, 1)
+    Vec::from_iter(ptx.split(ENTRY).map(|kernel| kernel.replacen("\n{\n", WAIT, 1))).join(ENTRY)
 }

@@ -4,10 +4,10 @@
 //! any capture in the context. So what launches use knows the engines that have had it, and waits for their
 //! streams. A call pays nothing for that.
 
-use super::relaxed;
+use super::{locked, relaxed};
 use cudarc::driver::sys::{CUevent, CUevent_flags, CUresult, CUstreamCaptureStatus};
 use cudarc::driver::{CudaContext, CudaStream, DriverError, result};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Stands for an engine and all its clones, which share it.
 #[derive(Debug)]
@@ -157,8 +157,4 @@ fn is_captured(stream: &CudaStream) -> Result<bool, DriverError> {
         Err(DriverError(CUresult::CUDA_ERROR_STREAM_CAPTURE_IMPLICIT)) => Ok(true),
         status => Ok(status? != CUstreamCaptureStatus::CU_STREAM_CAPTURE_STATUS_NONE),
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,12 @@
 //! What driver and device can do, asked when an engine is made.
 
+use super::embedded::EMPTY;
+use super::machine::Machine;
 use super::modules::Modules;
 use crate::error::Error;
-use crate::gpu::driver::{self, Function, LaunchShape, failed};
+use crate::gpu::driver::{self, Function, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, SMEM_RESERVED_PER_BLOCK};
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK};
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
@@ -18,7 +20,7 @@ pub(in crate::gpu) fn check_driver(capability: Option<ComputeCapability>) -> Res
     if found < required { Err(Error::DriverTooOld { found, required }) } else { Ok(()) }
 }
 
-pub(in crate::gpu) fn capability(context: &CudaContext) -> Result<ComputeCapability, Error> {
+pub(in crate::gpu) fn machine(context: &CudaContext) -> Result<Machine, Error> {
     let (major, minor) = context.compute_capability().map_err(failed("cuDeviceGetAttribute"))?;
     let capability = ComputeCapability::new(major as u8, minor as u8);
     if !capability.at_least(ComputeCapability::new(8, 0)) {
@@ -26,20 +28,10 @@ pub(in crate::gpu) fn capability(context: &CudaContext) -> Result<ComputeCapabil
         return Err(Error::UnsupportedArchitecture { capability: capability.to_string(), reason });
     }
     check_driver(Some(capability))?;
-    Ok(capability)
+    Ok(Machine::of(capability, driver::version()?))
 }
 
-/// An empty kernel, in the newest PTX that a device of that capability is given.
-pub(in crate::gpu) fn empty_kernel(capability: ComputeCapability) -> String {
-    let (version, target) = if capability.cluster_capable() { ("8.0", "sm_90") } else { ("7.4", "sm_80") };
-    format!(
-        ".version {version}\n.target {target}\n.address_size 64\n\n\
-         .visible .entry empty(.param .align 8 .b8 unused[8])\n\
-         .maxntid 1024, 1, 1\n{{\n\tret;\n}}\n"
-    )
-}
-
-/// What the device allows. Loads the empty kernel, which fails where the driver cannot compile.
+/// What the device allows. Loads the empty kernel, which fails where the driver can load no kernel.
 pub(in crate::gpu) fn limits(
     context: &CudaContext,
     capability: ComputeCapability,
@@ -52,7 +44,7 @@ pub(in crate::gpu) fn limits(
     let multiprocessors = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
     let shared_bytes = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
     // An engine may be made while a stream is being captured.
-    let empty = driver::relaxed(|| modules.own("empty", || empty_kernel(capability)))??;
+    let empty = driver::relaxed(|| modules.function(EMPTY, false))??;
 
     let clusters = clusters_at_once(&empty, capability, shared_bytes)?;
     // Blocks that fill a multiprocessor are the worst case.

@@ -18,13 +18,12 @@ use cluster_topk_abi::params::{Eligibility, ScalarSource, ScalarType, TableRows}
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::Workspace;
 use core::marker::PhantomData;
-use std::sync::Arc;
 
 /// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of
 /// the buffers that it was given.
 pub(crate) struct Beside<'s> {
     gpu: &'s Gpu,
-    function: Arc<Function>,
+    function: Function,
     streams: StreamOrder<'s>,
     /// Names, addresses and bytes. A draw has the most: `k`, five parameters, logits, starts, mask and row
     /// map; four outputs and the workspace.
@@ -63,6 +62,7 @@ impl Gpu {
             further_kernels: Vec::new(),
             workspace_bytes: 0,
             wanted_workspace: None,
+            code: self.modules.code(kernel.module),
         }
     }
 

@@ -57,6 +57,7 @@ impl Gpu {
             further_kernels: further_kernels(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
             wanted_workspace: wanted_workspace(planned, &steps),
+            code: self.modules.code(launch.kernel.module),
         };
         Plan {
             contract: spec.contract,

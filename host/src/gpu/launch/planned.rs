@@ -12,7 +12,6 @@ use crate::memory::HostMemory;
 use crate::validate::HostShape;
 use cluster_topk_abi::plan::{Around, Choice, Demand, KernelName, Loads, NoPlan, Variant};
 use cluster_topk_abi::selector::{BackendOverride, Unsupported};
-use std::sync::Arc;
 
 /// A call and its kernels.
 pub(crate) struct Planned {
@@ -149,7 +148,7 @@ impl Gpu {
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.
-    pub(super) fn function(&self, kernel: KernelName) -> Result<Arc<Function>, Error> {
+    pub(super) fn function(&self, kernel: KernelName) -> Result<Function, Error> {
         match self.modules.ready(kernel, self.dependent_launches) {
             Some(function) => Ok(function),
             None if driver::is_capturing(&self.stream)? => Err(Error::NotPrepared),

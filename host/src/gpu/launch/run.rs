@@ -14,7 +14,6 @@ use crate::key::Key;
 use arrayvec::ArrayVec;
 use cluster_topk_abi::plan::LaunchShape;
 use cudarc::driver::sys::CUstream;
-use std::sync::Arc;
 
 impl Gpu {
     pub(crate) fn prepare<K: Key>(
@@ -109,7 +108,7 @@ impl Gpu {
     }
 
     /// The kernels of the launches, in their order.
-    pub(in crate::gpu) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Arc<Function>, 16>, Error> {
+    pub(in crate::gpu) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Function, 16>, Error> {
         steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect()
     }
 
@@ -143,7 +142,7 @@ impl Steps {
     #[allow(unsafe_code, reason = "a launch is unsafe")]
     pub(in crate::gpu) unsafe fn enqueue(
         &self,
-        functions: &[Arc<Function>],
+        functions: &[Function],
         lowered: &LoweredCall<'_>,
         stream: CUstream,
     ) -> Result<(), Error> {

@@ -32,7 +32,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// have no other work, and the keys must not change meanwhile.
     ///
     /// The planner's choice comes first, and the others in the order of their estimates. None is begun after
-    /// `limit`; most of the time goes into compiling kernels. If the engine's table has an entry for which
+    /// `limit`. If the engine's table has an entry for which
     /// the time ran out, only its winner and the launches that were not reached compete.
     ///
     /// The host checks that each launch writes a valid top-k, and one that does not is reported and dropped.

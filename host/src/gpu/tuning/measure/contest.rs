@@ -87,7 +87,7 @@ impl Contest<'_> {
                     trials[nth].outcome = Outcome::Wrong;
                     runner.clear_counters()?;
                 }
-                Err(error) if nth > 0 && (matches!(error, Error::Jit { .. }) || error.is_out_of_memory()) => {
+                Err(error) if nth > 0 && (error.is_of_compiler() || error.is_out_of_memory()) => {
                     trials[nth].outcome = Outcome::Failed(error.to_string());
                 }
                 Err(error) => return Err(error),

@@ -1,0 +1,6 @@
+//! The cubins of `cluster-topk` for sm_90. They have a package of their own, since crates.io limits a package
+//! to 10 MB.
+//!
+//! This crate has no items. The build script of `cluster-topk` embeds each file of the folder `modules` that
+//! belongs to the library's PTX.
+#![no_std]

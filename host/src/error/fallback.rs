@@ -1,0 +1,42 @@
+//! Why the driver compiles the kernels.
+
+use core::fmt;
+
+/// Why the driver gets a kernel as PTX and compiles it, in place of the machine code that the library
+/// carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Fallback {
+    /// This build of the library has no cubin for the GPU.
+    NoCubin,
+    /// The driver supports no CUDA 12, and so cannot load the cubins.
+    OldDriver,
+    /// The driver has refused the cubin.
+    Refused,
+    /// The environment has `CUDA_FORCE_PTX_JIT=1`, or its older name `CUDA_FORCE_JIT=1`.
+    Forced,
+    /// A measurement of this library has edited the PTX.
+    Edited,
+}
+
+impl Fallback {
+    /// What to do if the driver must not compile.
+    pub(super) const fn remedy(self) -> &'static str {
+        match self {
+            Self::Forced => "unset that variable, or install driver 555 or newer",
+            _ => "install driver 555 or newer",
+        }
+    }
+}
+
+impl fmt::Display for Fallback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoCubin => "this build has no cubin for the GPU",
+            Self::OldDriver => "the cubins need a driver for CUDA 12.0 or newer",
+            Self::Refused => "the driver has refused the cubin",
+            Self::Forced => "`CUDA_FORCE_PTX_JIT` or `CUDA_FORCE_JIT` is 1",
+            Self::Edited => "the PTX is edited",
+        })
+    }
+}

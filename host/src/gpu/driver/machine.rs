@@ -1,0 +1,61 @@
+//! Which code a GPU and its driver get: a cubin, or the PTX as a fallback.
+
+use super::embedded::Cubin;
+use crate::error::{Error, Fallback};
+use cluster_topk_abi::arch::ComputeCapability;
+
+/// The cubins are made by ptxas 12.9, and so load on every driver for CUDA 12.0 or newer.
+const LOADS_CUBINS: u32 = 12_000;
+/// Before CUDA 12.5 the compiler for sm_90 loses a result of `redux.sync` that becomes the high half of a
+/// word of 64 bits. Many kernels have such a result.
+const COMPILES_FOR_SM_90: u32 = 12_050;
+
+/// A GPU and its driver.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::gpu) struct Machine {
+    pub(in crate::gpu) capability: ComputeCapability,
+    /// The newest CUDA that the driver supports: 11080 for 11.8.
+    driver: u32,
+    /// Whether the user has told the driver to ignore machine code.
+    is_ptx_forced: bool,
+}
+
+impl Machine {
+    pub(super) fn of(capability: ComputeCapability, driver: u32) -> Self {
+        let is_set = |variable| std::env::var_os(variable).is_some_and(|value| value == "1");
+        // The second is CUDA's older name of the first.
+        Self { capability, driver, is_ptx_forced: is_set("CUDA_FORCE_PTX_JIT") || is_set("CUDA_FORCE_JIT") }
+    }
+
+    /// The cubin of `module` that is offered to the driver, or why none is.
+    pub(super) fn cubin(self, module: &str) -> Result<&'static Cubin, Fallback> {
+        if self.is_ptx_forced {
+            return Err(Fallback::Forced);
+        }
+        let cubin = self.arch().and_then(|arch| Cubin::find(arch, module)).ok_or(Fallback::NoCubin)?;
+        if self.driver < LOADS_CUBINS {
+            return Err(Fallback::OldDriver);
+        }
+        Ok(cubin)
+    }
+
+    /// A cubin also runs on later GPUs of its generation. NVIDIA does not promise that for Tegra, such as
+    /// 8.7, so the GPUs are listed.
+    const fn arch(self) -> Option<&'static str> {
+        match (self.capability.major, self.capability.minor) {
+            (8, 0 | 6 | 9) => Some("sm_80"),
+            (9, 0) => Some("sm_90"),
+            (10, 0 | 3) => Some("sm_100"),
+            (12, 0 | 1) => Some("sm_120"),
+            _ => None,
+        }
+    }
+
+    /// Refuses a driver that would make wrong code of the PTX.
+    pub(super) fn check_compiler(self, fallback: Fallback) -> Result<(), Error> {
+        if self.capability.major == 9 && self.driver < COMPILES_FOR_SM_90 {
+            return Err(Error::FaultyCompiler { found: self.driver, fallback });
+        }
+        Ok(())
+    }
+}
