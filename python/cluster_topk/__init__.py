@@ -8,6 +8,7 @@
 | join the results of shards or chunks | `merge`, `Accumulator` |
 | get sparse or packed results | `sparsify`, `topk_packed` |
 | make a mask | `pack_mask`, `token_mask` |
+| replace `jax.lax.top_k` | `top_k` of the module `cluster_topk.jax` |
 | set a GPU up | `prepare`, `set_dependent_launches`, `tuning` |
 
 Results are arrays of the kind of the input, and on its device. `topk` describes the options and the exceptions that the

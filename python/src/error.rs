@@ -3,6 +3,7 @@
 use cluster_topk::Error;
 use pyo3::exceptions::{PyMemoryError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`. Advice that
@@ -44,7 +45,11 @@ pub(crate) fn raised(error: Error) -> PyErr {
 /// not catch.
 pub(crate) fn without_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-        Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", text.unwrap_or("a panic"))))
+        Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", text_of(&*panic))))
     })
+}
+
+/// The message of a panic that was caught.
+pub(crate) fn text_of(panic: &(dyn Any + Send)) -> &str {
+    panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("a panic")
 }

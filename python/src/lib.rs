@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
+//! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
 //! | `masks` | masks from booleans and ids, on the CPU |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
@@ -36,6 +37,7 @@ mod outcome;
 mod topk;
 mod trial;
 mod tuning;
+mod xla;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held
 // during a fork.
@@ -61,6 +63,8 @@ mod _native {
     use crate::tuning::{
         Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,
     };
+    #[pymodule_export]
+    use crate::xla::{xla_handlers, xla_layout};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from hypothesis import HealthCheck, settings
 
-KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
+KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy", "jax", "jax-cuda")
 # The last has both servers' adapters with tuning tables, for each of which all earlier calls are compiled again.
 ADAPTERS = ("transformers", "sglang", "vllm", "tuned_servers")
 # Whether `emulated_cuda/run.sh` has given torch the emulated driver for a GPU.
@@ -32,7 +32,7 @@ class Kind:
 
     @property
     def device(self):
-        return "cpu" if self.name in ("numpy", "torch") else "cuda"
+        return "cpu" if self.name in ("numpy", "torch", "jax") else "cuda"
 
     @property
     def is_torch(self):
@@ -82,8 +82,9 @@ def pytest_ignore_collect(collection_path, config):
         if (project if project in ADAPTERS else None) != config.getoption("adapter"):
             return True
     # These files import what they are named after.
-    for module in ("torch", "emulated", "cupy"):
-        if collection_path.name.startswith(f"test_{module}") and module not in config.getoption("arrays"):
+    for module in ("torch", "emulated", "cupy", "jax"):
+        is_named = collection_path.name.startswith("test_") and module in collection_path.stem.split("_")
+        if is_named and module not in config.getoption("arrays"):
             return True
     return None
 
@@ -91,7 +92,9 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     def is_wanted(item):
         name, only = item.callspec.params["kind"], item.get_closest_marker("only")
-        return name in config.getoption("arrays").split(",") and (only is None or name in only.args)
+        # The functions that most tests call take no array of JAX.
+        is_meant = name in only.args if only else not name.startswith("jax")
+        return name in config.getoption("arrays").split(",") and is_meant
 
     items[:] = filter(is_wanted, items)
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the wheel beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
-# Needs python3 with torch, CuPy, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
+# Needs python3 with torch, CuPy, JAX, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
 # SLOWDOWN multiplies the time limits, as the emulated driver needs it.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
@@ -11,13 +11,21 @@ export SLOWDOWN=${SLOWDOWN:-1}
 export DEADLINE=$(($(date +%s) + 110 * SLOWDOWN))
 export PYTHONPATH=$work/site PYTHONUNBUFFERED=1
 export OMP_NUM_THREADS=1 TORCHINDUCTOR_COMPILE_THREADS=1
+# Each process of JAX would take three quarters of the GPU's memory.
+export XLA_PYTHON_CLIENT_PREALLOCATE=false
+# Its tests compare the GPU with the CPU.
+unset JAX_PLATFORMS
 python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target site "$here"/cluster_topk-*.whl
 cp -r "$here/tests" .
 
 # A process for each job, since one fault of a kernel makes all later calls of its process fail. The slowest are first.
 jobs=()
-IFS=, read -ra kinds <<<"${1:-torch-cuda,cupy}"
+IFS=, read -ra kinds <<<"${1:-torch-cuda,cupy,jax-cuda}"
 for kind in "${kinds[@]}"; do
+    if [[ $kind == jax* ]]; then
+        jobs+=("$kind test_jax.py "{large_calls,key_types,transforms,"not large_calls and not key_types and not transforms"})
+        continue
+    fi
     # It compiles 42 kernels.
     jobs=("$kind test_sparse.py" "${jobs[@]}")
     case $kind in

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.only("numpy")
 ROOT = Path(cluster_topk.__file__).parent
 # A part imports only from itself and from those in later rows. The table in ARCHITECTURE.md says what they are.
 LAYERS = [
-    ("__main__", "integrations"),
+    ("__main__", "integrations", "jax"),
     ("_commands",),
     ("__init__", "ops"),
     ("_pickles", "_tuning"),

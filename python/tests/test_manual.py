@@ -31,6 +31,8 @@ def cases():
             kinds = with_torch if uses_torch else ("numpy",)
             if "torch.cuda.graph" in program:
                 kinds = ("torch-cuda",)
+            if "import jax" in program:
+                kinds = ("jax",)
             yield pytest.param(page, program, id=f"{page}-{number}", marks=pytest.mark.only(*kinds))
 
 
@@ -46,7 +48,7 @@ def test_a_program_runs(kind, page, program):
 @pytest.mark.only("numpy")
 def test_the_programs_are_found():
     assert len(PROGRAMS["getting-started.md"]) == 3
-    assert len(PROGRAMS["python.md"]) == 4
+    assert len(PROGRAMS["python.md"]) == 5
     assert all(PROGRAMS.values())
 
 

@@ -9,6 +9,7 @@ from conftest import ADAPTERS
 TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
 NOT_FOR_A_GPU = (
     "emulated",
+    "emulated_jax",
     "main",
     "manual",
     "numpy",

@@ -19,6 +19,8 @@ def _adapter(name: str, array: type) -> Framework:
     for package, adapter in (("numpy", NumPy), ("cupy", CuPy)):
         if (module := sys.modules.get(package)) and issubclass(array, module.ndarray):
             return FRAMEWORKS.setdefault(array, adapter(module))
+    if (jax := sys.modules.get("jax")) and issubclass(array, (jax.Array, jax.core.Tracer)):
+        raise TypeError(f"{name} is an array of JAX: the only function that takes one is cluster_topk.jax.top_k")
     raise TypeError(f"{name} is of {array}: it must be an array of torch, NumPy or CuPy")
 
 

@@ -1,0 +1,167 @@
+//! The part of XLA's C interface that the handlers use, under the names of `xla/ffi/api/c_api.h`.
+//!
+//! It is declared here so that the package builds without JAX. A test compares [`layout`] with the header in
+//! jaxlib. A structure that XLA fills may end before XLA's does, and a field that begins with `_` stands for
+//! several that are not used. The header's name for `Extension` depends on its version.
+#![allow(non_camel_case_types, non_snake_case, non_upper_case_globals, reason = "the names of the header")]
+
+use cluster_topk::KeyType;
+use std::ffi::{c_char, c_int, c_void};
+use std::mem::offset_of;
+use std::ops::RangeInclusive;
+
+/// XLA changes it when it moves or removes a field.
+pub(super) const MAJOR_VERSION: c_int = 0;
+/// Those whose headers the declarations agree with. A later one only adds fields.
+pub(super) const MINOR_VERSIONS: RangeInclusive<c_int> = 1..=6;
+
+/// An error that XLA has made, or null for success.
+pub(super) type Status = *mut c_void;
+type Function<Arguments> = unsafe extern "C" fn(*mut Arguments) -> Status;
+pub(super) type Handler = Function<XLA_FFI_CallFrame>;
+
+macro_rules! declare {
+    (
+        $(const $constant:ident = $value:literal;)*
+        $(struct $name:ident { $($field:ident: $type:ty,)* })*
+    ) => {
+        $(pub(super) const $constant: c_int = $value;)*
+        $(#[repr(C)]
+        pub(super) struct $name {
+            $(pub(super) $field: $type,)*
+        })*
+
+        /// Expressions of C, each with the value that it has by the declarations here.
+        pub(super) fn layout() -> Vec<(String, usize)> {
+            let mut all = vec![$((stringify!($constant).to_owned(), $constant as usize)),*];
+            $($(
+                let (name, field) = (stringify!($name), stringify!($field).trim_start_matches("r#"));
+                if !field.starts_with('_') {
+                    all.push((format!("offsetof({name}, {field})"), offset_of!($name, $field)));
+                    all.push((format!("sizeof((({name}*)0)->{field})"), size_of::<$type>()));
+                }
+            )*)*
+            all.extend(DATA_TYPES.map(|(code, name, _)| (format!("XLA_FFI_DataType_{name}"), code as usize)));
+            all
+        }
+    };
+}
+
+declare! {
+    const XLA_FFI_Extension_Metadata = 1;
+    const XLA_FFI_ExecutionStage_INITIALIZE = 2;
+    const XLA_FFI_ExecutionStage_EXECUTE = 3;
+    const XLA_FFI_ArgType_BUFFER = 1;
+    const XLA_FFI_RetType_BUFFER = 1;
+    const XLA_FFI_Error_Code_INVALID_ARGUMENT = 3;
+    const XLA_FFI_Error_Code_RESOURCE_EXHAUSTED = 8;
+    const XLA_FFI_Error_Code_FAILED_PRECONDITION = 9;
+    const XLA_FFI_Error_Code_INTERNAL = 13;
+
+    struct XLA_FFI_CallFrame {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        api: *const XLA_FFI_Api,
+        ctx: *mut c_void,
+        stage: c_int,
+        args: XLA_FFI_Args,
+        rets: XLA_FFI_Rets,
+    }
+    struct XLA_FFI_Args {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        size: i64,
+        types: *const c_int,
+        args: *const *const XLA_FFI_Buffer,
+    }
+    struct XLA_FFI_Rets {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        size: i64,
+        types: *const c_int,
+        rets: *const *const XLA_FFI_Buffer,
+    }
+    struct XLA_FFI_Buffer {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        dtype: c_int,
+        data: *mut c_void,
+        rank: i64,
+        dims: *const i64,
+    }
+    struct XLA_FFI_Api_Version {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        major_version: c_int,
+        minor_version: c_int,
+    }
+    struct Extension {
+        struct_size: usize,
+        r#type: c_int,
+        next: *mut Extension,
+    }
+    struct XLA_FFI_Metadata_Extension {
+        extension_base: Extension,
+        metadata: *mut XLA_FFI_Metadata,
+    }
+    struct XLA_FFI_Metadata {
+        struct_size: usize,
+        api_version: XLA_FFI_Api_Version,
+        traits: u32,
+    }
+    struct XLA_FFI_Api {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        api_version: XLA_FFI_Api_Version,
+        internal_api: *const c_void,
+        XLA_FFI_Error_Create: Function<XLA_FFI_Error_Create_Args>,
+        _errors_and_handlers: [*const c_void; 3],
+        XLA_FFI_Stream_Get: Function<XLA_FFI_Stream_Get_Args>,
+        _types_and_states: [*const c_void; 4],
+        XLA_FFI_DeviceMemory_Allocate: Function<XLA_FFI_DeviceMemory_Allocate_Args>,
+        XLA_FFI_DeviceMemory_Free: Function<XLA_FFI_DeviceMemory_Free_Args>,
+    }
+    struct XLA_FFI_Error_Create_Args {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        message: *const c_char,
+        errc: c_int,
+    }
+    struct XLA_FFI_Stream_Get_Args {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        ctx: *mut c_void,
+        stream: *mut c_void,
+    }
+    struct XLA_FFI_DeviceMemory_Allocate_Args {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        ctx: *mut c_void,
+        size: usize,
+        alignment: usize,
+        data: *mut c_void,
+    }
+    struct XLA_FFI_DeviceMemory_Free_Args {
+        struct_size: usize,
+        extension_start: *mut Extension,
+        ctx: *mut c_void,
+        size: usize,
+        data: *mut c_void,
+    }
+}
+
+/// The code and the name that XLA has for each key type.
+pub(super) const DATA_TYPES: [(c_int, &str, KeyType); 12] = [
+    (2, "S8", KeyType::I8),
+    (3, "S16", KeyType::I16),
+    (4, "S32", KeyType::I32),
+    (5, "S64", KeyType::I64),
+    (6, "U8", KeyType::U8),
+    (7, "U16", KeyType::U16),
+    (8, "U32", KeyType::U32),
+    (9, "U64", KeyType::U64),
+    (10, "F16", KeyType::F16),
+    (11, "F32", KeyType::F32),
+    (12, "F64", KeyType::F64),
+    (16, "BF16", KeyType::BF16),
+];

@@ -1,0 +1,138 @@
+//! The buffers of a custom call, checked. It has no attributes: `k` is the last dimension of the results.
+
+use super::abi::*;
+use super::frame::{Failure, Frame};
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype;
+use cluster_topk::args::Argument;
+use cluster_topk::{Key, KeyType, NanOrder, Request, Segments, max_keys_and_indices};
+use std::ffi::c_int;
+use std::slice;
+
+/// The `k` largest of each row, in three contiguous buffers.
+pub(super) struct Call {
+    keys: Buffer,
+    values: Buffer,
+    indices: Buffer,
+    rows: usize,
+    length: usize,
+    k: usize,
+}
+
+/// One of XLA's buffers, in row-major order.
+struct Array<'x> {
+    buffer: Buffer,
+    leading: &'x [i64],
+    last: usize,
+}
+
+fn invalid(text: &str) -> Failure {
+    Failure::Own(XLA_FFI_Error_Code_INVALID_ARGUMENT, text.into())
+}
+
+impl Call {
+    pub(super) fn of(frame: &Frame<'_>) -> Result<Self, Failure> {
+        let XLA_FFI_CallFrame { args, rets, .. } = frame.raw();
+        // SAFETY: XLA's lists have `size` types and as many entries, and live as long as the frame.
+        let operands = unsafe { arrays(args.size, args.types, XLA_FFI_ArgType_BUFFER, args.args) };
+        // SAFETY: as above.
+        let results = unsafe { arrays(rets.size, rets.types, XLA_FFI_RetType_BUFFER, rets.rets) };
+        let (Some([keys]), Some([values, indices])) = (operands, results) else {
+            return Err(invalid("the custom call takes one array, and returns two"));
+        };
+        let (Some(keys), Some(values), Some(indices)) = (keys, values, indices) else {
+            return Err(invalid("an array has no dimension, or a dtype that the library lacks"));
+        };
+        if values.buffer.dtype != keys.buffer.dtype || indices.buffer.dtype != KeyType::I32 {
+            return Err(invalid("the values must have the dtype of the operand, and the indices int32"));
+        }
+        if values.leading != keys.leading || indices.leading != keys.leading || indices.last != values.last {
+            return Err(invalid("both results must have the shape of the operand, with k as its last size"));
+        }
+        if values.last > keys.last {
+            return Err(invalid(&format!("k is {}: it must lie within 0..={}", values.last, keys.last)));
+        }
+        Ok(Self {
+            keys: keys.buffer,
+            values: values.buffer,
+            indices: indices.buffer,
+            rows: keys.buffer.len.checked_div(keys.last).unwrap_or(0),
+            length: keys.last,
+            k: values.last,
+        })
+    }
+
+    pub(super) const fn key_type(&self) -> KeyType {
+        self.keys.dtype
+    }
+
+    /// Refuses what a slice must not be. The GPU engine checks the same itself.
+    pub(super) fn check_addresses(&self) -> Result<(), Failure> {
+        let Self { keys, values, indices, .. } = *self;
+        let is_aligned = |buffer: Buffer| buffer.address.is_multiple_of(dtype::size(buffer.dtype));
+        let overlap = keys.overlaps(values) || keys.overlaps(indices) || values.overlaps(indices);
+        if overlap || ![keys, values, indices].into_iter().all(is_aligned) {
+            return Err(invalid("the operand and the results must be aligned, and must not overlap"));
+        }
+        Ok(())
+    }
+
+    /// # Safety
+    ///
+    /// The buffers lie in `M`, are as [`Addressed`] requires, and the keys are `K`s.
+    pub(super) unsafe fn request<'a, K: Key, M: Addressed>(
+        &self,
+    ) -> Request<'a, 'a, K, M, impl Argument<'a, M> + use<'a, K, M>, impl Sized + use<'a, K, M>> {
+        // SAFETY: the caller's promise.
+        let keys = unsafe { M::read::<K>(self.keys) };
+        // SAFETY: as above, and `of` has checked the type.
+        let values = unsafe { M::written::<K>(self.values) };
+        // SAFETY: as above.
+        let indices = unsafe { M::written::<i32>(self.indices) };
+        // XLA compares floats by the total order of IEEE 754.
+        max_keys_and_indices(Segments::rows(keys, self.rows, self.length), self.k, values, indices)
+            .nan_order(NanOrder::BySignAndPayload)
+    }
+}
+
+/// The operands or the results of a call, if they are `N` buffers.
+///
+/// # Safety
+///
+/// Both lists are XLA's, have `count` entries, and live for `'x`.
+unsafe fn arrays<'x, const N: usize>(
+    count: i64,
+    types: *const c_int,
+    of_a_buffer: c_int,
+    entries: *const *const XLA_FFI_Buffer,
+) -> Option<[Option<Array<'x>>; N]> {
+    // SAFETY: the caller's promise, and the count is checked first.
+    if count != N as i64 || unsafe { *types.cast::<[c_int; N]>() } != [of_a_buffer; N] {
+        return None;
+    }
+    // SAFETY: as above.
+    let entries = unsafe { *entries.cast::<[*const XLA_FFI_Buffer; N]>() };
+    // SAFETY: the type of each entry says that it is a buffer.
+    Some(entries.map(|entry| unsafe { Array::of(entry) }))
+}
+
+impl<'x> Array<'x> {
+    /// None if it has no dimension, or no key type.
+    ///
+    /// # Safety
+    ///
+    /// The buffer is XLA's, and lives for `'x`.
+    unsafe fn of(raw: *const XLA_FFI_Buffer) -> Option<Self> {
+        // SAFETY: the caller's promise.
+        let raw = unsafe { &*raw };
+        let &(.., dtype) = DATA_TYPES.iter().find(|(code, ..)| *code == raw.dtype)?;
+        let rank = usize::try_from(raw.rank).ok().filter(|&rank| rank > 0)?;
+        // SAFETY: a buffer has `rank` dimensions, so the pointer is not null.
+        let shape = unsafe { slice::from_raw_parts(raw.dims, rank) };
+        let (&last, leading) = shape.split_last()?;
+        // Only the sizes of an empty array can have a product that overflows.
+        let len = shape.iter().fold(1usize, |len, &size| len.saturating_mul(size as usize));
+        let buffer = Buffer { address: raw.data.expose_provenance(), len, dtype };
+        Some(Self { buffer, leading, last: last as usize })
+    }
+}

@@ -1,0 +1,164 @@
+//! What XLA passes to a handler, and the services that it offers: errors, the stream, and device memory.
+
+use super::abi::*;
+use cluster_topk::Error;
+use std::ffi::{CString, c_int, c_void};
+use std::ptr::null_mut;
+
+pub(super) enum Failure {
+    /// One of XLA's codes, and a message.
+    Own(c_int, String),
+    /// What a function of XLA has returned. It goes back to XLA, which destroys it.
+    OfXla(Status),
+}
+
+impl From<Error> for Failure {
+    /// Advice that names Rust functions is replaced.
+    fn from(error: Error) -> Self {
+        let refusal = |text: &str| Self::Own(XLA_FFI_Error_Code_FAILED_PRECONDITION, text.into());
+        match error {
+            Error::NoDriver => refusal("no CUDA driver was found on this machine"),
+            Error::NotPrimaryContext => refusal("XLA's stream is not in the primary context of its device"),
+            Error::Capturing | Error::NotPrepared => refusal("XLA's stream is being captured into a graph"),
+            Error::OutOfMemory { .. } => Self::Own(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, error.to_string()),
+            Error::Driver { .. } => Self::Own(XLA_FFI_Error_Code_INTERNAL, error.to_string()),
+            _ => refusal(&error.to_string()),
+        }
+    }
+}
+
+fn checked(status: Status) -> Result<(), Failure> {
+    if status.is_null() { Ok(()) } else { Err(Failure::OfXla(status)) }
+}
+
+/// Says whether XLA has only asked for the handler's metadata, as it does when that is registered.
+///
+/// The handler claims no trait. Above all it does not allow XLA to record it in a command buffer: the CUDA
+/// graph would keep the address of a workspace that has gone back to XLA.
+///
+/// # Safety
+///
+/// The frame is XLA's.
+pub(super) unsafe fn answer_with_metadata(frame: &XLA_FFI_CallFrame) -> bool {
+    // SAFETY: it is null, or the first of a list that lives as long as the frame.
+    let first = unsafe { frame.extension_start.as_ref() };
+    if first.is_none_or(|extension| extension.r#type != XLA_FFI_Extension_Metadata) {
+        return false;
+    }
+    // XLA refuses a handler that is newer than itself, or much older, so the handler claims the nearest
+    // version that it knows. The oldest XLA passes no table of functions with this question.
+    let (oldest, newest) = MINOR_VERSIONS.into_inner();
+    // SAFETY: it is null, or XLA's static table.
+    let of_xla = unsafe { frame.api.as_ref() }.map_or(oldest, |api| api.api_version.minor_version);
+    // SAFETY: an extension of this type begins such a structure.
+    let extension = unsafe { &*frame.extension_start.cast::<XLA_FFI_Metadata_Extension>() };
+    // SAFETY: XLA has passed the metadata to have them written.
+    let metadata = unsafe { &mut *extension.metadata };
+    metadata.api_version = XLA_FFI_Api_Version {
+        struct_size: size_of::<XLA_FFI_Api_Version>(),
+        extension_start: null_mut(),
+        major_version: MAJOR_VERSION,
+        minor_version: of_xla.clamp(oldest, newest),
+    };
+    metadata.traits = 0;
+    true
+}
+
+/// A call frame of XLA that is to do work. Its pointers are valid while it lives.
+pub(super) struct Frame<'x> {
+    raw: &'x XLA_FFI_CallFrame,
+    api: &'x XLA_FFI_Api,
+}
+
+impl<'x> Frame<'x> {
+    /// # Safety
+    ///
+    /// The frame is XLA's, and does not ask for metadata.
+    pub(super) unsafe fn new(raw: &'x XLA_FFI_CallFrame) -> Self {
+        // SAFETY: every such frame names XLA's static table.
+        Self { raw, api: unsafe { &*raw.api } }
+    }
+
+    pub(super) const fn raw(&self) -> &'x XLA_FFI_CallFrame {
+        self.raw
+    }
+
+    /// Refuses an XLA whose structures may differ from ours.
+    pub(super) fn check_version(&self) -> Result<(), Failure> {
+        let XLA_FFI_Api_Version { major_version, minor_version, .. } = self.api.api_version;
+        let oldest = *MINOR_VERSIONS.start();
+        if major_version == MAJOR_VERSION && minor_version >= oldest {
+            return Ok(());
+        }
+        let text = format!(
+            "XLA's foreign function interface has the version {major_version}.{minor_version}: it must be \
+             {MAJOR_VERSION}.{oldest} or a later {MAJOR_VERSION}.x"
+        );
+        Err(Failure::Own(XLA_FFI_Error_Code_FAILED_PRECONDITION, text))
+    }
+
+    /// What a handler returns for a failure.
+    pub(super) fn status_of(&self, failure: Failure) -> Status {
+        let (errc, text) = match failure {
+            Failure::Own(code, text) => (code, text),
+            Failure::OfXla(status) => return status,
+        };
+        let text = format!("cluster_topk.jax.top_k: {text}").replace('\0', " ");
+        let message = CString::new(text).unwrap_or_default();
+        let mut arguments = XLA_FFI_Error_Create_Args {
+            struct_size: size_of::<XLA_FFI_Error_Create_Args>(),
+            extension_start: null_mut(),
+            message: message.as_ptr(),
+            errc,
+        };
+        // SAFETY: the arguments outlive the call, which copies the message.
+        unsafe { (self.api.XLA_FFI_Error_Create)(&raw mut arguments) }
+    }
+
+    /// The `CUstream` that the call belongs on.
+    pub(super) fn stream(&self) -> Result<*mut c_void, Failure> {
+        let mut arguments = XLA_FFI_Stream_Get_Args {
+            struct_size: size_of::<XLA_FFI_Stream_Get_Args>(),
+            extension_start: null_mut(),
+            ctx: self.raw.ctx,
+            stream: null_mut(),
+        };
+        // SAFETY: the context is this frame's, and the arguments outlive the call.
+        checked(unsafe { (self.api.XLA_FFI_Stream_Get)(&raw mut arguments) })?;
+        Ok(arguments.stream)
+    }
+
+    /// Lends `enqueue` the address of `size` bytes on the device, or 0 for none. XLA uses them again only in
+    /// the order of its stream, so they are given back as soon as the work is enqueued.
+    pub(super) fn with_device_memory(
+        &self,
+        size: usize,
+        alignment: usize,
+        enqueue: impl FnOnce(usize) -> Result<(), Error>,
+    ) -> Result<(), Failure> {
+        if size == 0 {
+            return Ok(enqueue(0)?);
+        }
+        let mut allocation = XLA_FFI_DeviceMemory_Allocate_Args {
+            struct_size: size_of::<XLA_FFI_DeviceMemory_Allocate_Args>(),
+            extension_start: null_mut(),
+            ctx: self.raw.ctx,
+            size,
+            alignment,
+            data: null_mut(),
+        };
+        // SAFETY: the context is this frame's, and the arguments outlive the call.
+        checked(unsafe { (self.api.XLA_FFI_DeviceMemory_Allocate)(&raw mut allocation) })?;
+        let enqueued = enqueue(allocation.data.addr());
+        let mut release = XLA_FFI_DeviceMemory_Free_Args {
+            struct_size: size_of::<XLA_FFI_DeviceMemory_Free_Args>(),
+            extension_start: null_mut(),
+            ctx: self.raw.ctx,
+            size,
+            data: allocation.data,
+        };
+        // SAFETY: as above, and this context has allocated the memory.
+        checked(unsafe { (self.api.XLA_FFI_DeviceMemory_Free)(&raw mut release) })?;
+        Ok(enqueued?)
+    }
+}
