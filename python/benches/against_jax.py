@@ -1,0 +1,83 @@
+"""Times `cluster_topk.jax.top_k` beside `jax.lax.top_k` on normally distributed keys, and prints a CSV file.
+
+Needs the package built with `--release`, and JAX. Exits with 1 if the two disagree in a value or an index.
+"""
+
+import argparse
+import sys
+import time
+from functools import partial
+from statistics import geometric_mean, median
+from typing import Any, NamedTuple
+
+import jax
+
+import cluster_topk
+from cluster_topk.jax import top_k
+
+
+class Shape(NamedTuple):
+    dtype: str
+    rows: int
+    length: int
+    k: int
+
+
+SHAPES = [
+    Shape("float32", 8, 256, 8),
+    Shape("float32", 16_384, 256, 8),
+    Shape("float32", 4096, 1024, 32),
+    Shape("float32", 2048, 7168, 64),
+    Shape("float32", 1, 151_936, 50),
+    Shape("float32", 256, 151_936, 50),
+    Shape("bfloat16", 128, 151_936, 50),
+    Shape("float32", 64, 131_072, 2048),
+    Shape("float32", 1024, 100_000, 10),
+    Shape("float32", 100, 1_000_000, 100),
+    Shape("float32", 1, 16_777_216, 1024),
+]
+
+
+def microseconds(program: Any, x: Any, calls: int) -> float:
+    """Of one call, if so many are dispatched before the host waits."""
+    start = time.perf_counter()
+    jax.block_until_ready([program(x) for _ in range(calls)])
+    return (time.perf_counter() - start) * 1e6 / calls
+
+
+def compare(shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
+    """The median times of our function and of `lax.top_k`, and whether they agree."""
+    x = jax.random.normal(jax.random.key(0), (shape.rows, shape.length)).astype(shape.dtype)
+    ours = jax.jit(partial(top_k, k=shape.k))
+    theirs = jax.jit(partial(jax.lax.top_k, k=shape.k))
+    # These calls also compile the programs, and load the kernels.
+    is_right = all((own == other).all() for own, other in zip(ours(x), theirs(x), strict=True))
+    # In turns, so that other work on the machine hits both alike.
+    times = [(microseconds(ours, x, calls), microseconds(theirs, x, calls)) for _ in range(turns)]
+    return median(own for own, _ in times), median(other for _, other in times), is_right
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--device", choices=["cuda", "cpu"], default="cuda")
+    platform = parser.parse_args().device
+    device = jax.devices(platform)[0]
+    jax.config.update("jax_default_device", device)
+    calls, turns = (50, 5) if platform == "cuda" else (1, 3)
+
+    print(f"# cluster_topk {cluster_topk.__version__} beside JAX {jax.__version__}, {device.device_kind}.")
+    print(f"# Microseconds of a call under jit, with its dispatch: on the host's clock, for {calls} in flight.")
+    print("section,case,dtype,rows,length,k,ours,lax,verdict")
+    ratios, are_right = [], True
+    for shape in SHAPES:
+        ours, theirs, is_right = compare(shape, calls, turns)
+        verdict = "right" if is_right else "WRONG"
+        print("jax", "jit", *shape, f"{ours:.2f}", f"{theirs:.2f}", verdict, sep=",", flush=True)
+        ratios.append(theirs / ours)
+        are_right &= is_right
+    print(f"# lax / ours: {min(ratios):.2f} to {max(ratios):.2f}, geometric mean {geometric_mean(ratios):.2f}")
+    return 0 if are_right else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
