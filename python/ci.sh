@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # ci.sh [OPTION...]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
-# Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
+# Needs stable Rust, python3, a C compiler, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
-#   --oldest         also tests the wheel with the oldest Python, torch and NumPy, without torch's slow tests
-#   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver
+#   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
+#   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver;
+#                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
 #   --transformers   also tests that adapter, which downloads distilgpt2
 #   --adapters       also tests the adapters for transformers, SGLang and vLLM
 #   --server         also tests a whole SGLang server
@@ -121,8 +122,16 @@ oldest() {
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
+# JAX gets a folder of its own, so that no other test finds it, or the NumPy that it asks for.
+with_jax() { # with_jax ENVIRONMENT REQUIREMENT
+    install "$1" --target "$work/jax-$1" "$2"
+    PYTHONPATH=$work/site:$work/jax-$1 LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 \
+        "$work/$1/bin/python" "${tested[@]:1}" --arrays jax,emulated tests/test_{jax,emulated_jax,manual}.py
+}
+
 test_wheel() {
-    local on_torch project
+    local on_torch project for_jax=env
+    [[ -z $with_newest ]] || for_jax=projects
     install env --no-index "$work"/wheel/*.whl
     install env --no-index --target "$work/site" "$work"/wheel/*.whl
     cp -R "$package/tests" "$work"
@@ -140,7 +149,10 @@ test_wheel() {
     if [[ -n $arrays ]]; then
         step "the arrays $arrays" env LD_LIBRARY_PATH="$work/driver" EMULATED_DEVICES=2 \
             pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
+        step "JAX" with_jax "$for_jax" jax
     fi
+    # The version of `_versions.py`.
+    [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'
     for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
     [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
     [[ -z $with_newest ]] || step "the servers' torch on the emulated driver" newest
