@@ -134,6 +134,17 @@ impl BlockMemory {
             // These would take too much memory.
             0
         };
+        Self::with_rows(word_bytes, threads, keys_per_thread, rows)
+    }
+
+    /// [`of`](Self::of) a block that has the memory of a multiprocessor to itself: there is room for copies
+    /// of all keys.
+    #[must_use]
+    pub const fn alone(word_bytes: u32, threads: u32, keys_per_thread: u32) -> Self {
+        Self::with_rows(word_bytes, threads, keys_per_thread, keys_per_thread)
+    }
+
+    const fn with_rows(word_bytes: u32, threads: u32, keys_per_thread: u32, rows: u32) -> Self {
         let warps = threads / LANES;
         let scratch = 64;
         let extremes = (scratch + Self::scratch_words(threads) * 4).next_multiple_of(16);
@@ -296,6 +307,7 @@ mod tests {
                 [32, 64, 128, 256, 512, 1024].into_iter().flat_map(|t| [(t, 1), (t, 16), (t, 64)])
             {
                 let block = BlockMemory::of(word, threads, keys);
+                assert_eq!(BlockMemory::alone(word, threads, keys).rows, keys);
                 assert_eq!(block.rows == 0, threads == 1024 && threads * word * keys > 16 * 1024);
                 assert!(block.rows == 0 || block.rows >= keys.min(8));
                 assert!(block.rows <= keys && block.rows * threads * word <= 32 * 1024);

@@ -112,7 +112,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             if thread::index() == 0 {
                 candidates.clear();
             }
-            let bound = tile.bound(k, K::ONES.widened());
+            let bound = tile.bound(k, u32::MAX, K::ONES.widened());
             let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
             if let Some(staged) = &staged
                 && (by_warp || all_can)
@@ -150,7 +150,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                     return;
                 }
             }
-            tile.best(&bound, staged, k, params.flags)
+            tile.best(&bound, staged, k, params.flags).items
         } else {
             Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
         };

@@ -17,16 +17,18 @@ pub(in crate::select) struct Bound<W> {
     pub(in crate::select) delegates: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
-    Tile<W, ITEMS, GROUPS, THREADS>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
+    Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
-    /// Bounds the `k`-th key by the delegates. No key is worse than `worst`.
+    /// Bounds the `k`-th key by the delegates. The bucket that holds their `k`-th is divided again as long as
+    /// it leaves more than `slack` delegates too many; not if that is `u32::MAX`. No key is worse than
+    /// `worst`.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together with the same `k`, 0 < `k` < number of keys.
     #[inline(always)]
-    pub(in crate::select) unsafe fn bound(&self, k: u32, worst: W) -> Bound<W> {
+    pub(in crate::select) unsafe fn bound(&self, k: u32, slack: u32, worst: W) -> Bound<W> {
         begin_stage!("bound");
         let pass = Self::pass();
         let mut held_best = [W::WORST; GROUPS];
@@ -43,15 +45,15 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
             return Bound { interval, delegates: u32::MAX };
         }
         let (mut of_delegates, mut delegates) = (KeyInterval { greatest, ..interval }, u32::MAX);
-        if of_delegates.least < of_delegates.greatest {
+        while of_delegates.least < of_delegates.greatest {
             let shift = of_delegates.shift(BUCKETS);
             pass.clear();
-            // No delegate is better than the interval.
-            let counts_all = Self::SPARE > 0;
+            // In the first pass no delegate is better than the interval.
+            let counts_all = Self::SPARE > 0 && slack == u32::MAX;
             if counts_all && thread::index() < Self::SPARE {
                 pass.histogram.store(BUCKETS + thread::index(), 0);
             }
-            // SAFETY: the caller's promise, and the condition is the same in all threads.
+            // SAFETY: the caller's promise, and the loop's condition is the same in all threads.
             unsafe { block::sync() };
             for &delegate in &held_best {
                 if counts_all {
@@ -63,10 +65,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
             // SAFETY: at least as many delegates lie within the interval: those of the k best groups.
             let bucket = unsafe { pass.find(of_delegates.k) };
             let left = of_delegates.k.wrapping_sub(bucket.before);
-            let last = of_delegates.greatest;
+            let (is_first, last) = (delegates == u32::MAX, of_delegates.greatest);
             of_delegates = of_delegates.narrowed(bucket.index, shift, left);
             delegates = k.wrapping_sub(left).wrapping_add(bucket.count);
-            if of_delegates.greatest == last {
+            if is_first && of_delegates.greatest == last {
                 // Half of the delegates are in the last bucket. Often they equal the worst one, as under a
                 // mask.
                 let better = self.count_better(last);
@@ -74,8 +76,20 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
                     let interval = KeyInterval { least: last, greatest: last, k: k - better };
                     return Bound { interval, delegates: u32::MAX };
                 }
-                of_delegates.greatest = last.minus(W::shifted(1, 0));
-                delegates = delegates.min(better);
+                if better - k <= slack {
+                    (of_delegates.greatest, delegates) =
+                        (last.minus(W::shifted(1, 0)), delegates.min(better));
+                }
+            }
+            if slack == u32::MAX || delegates <= k.wrapping_add(slack) {
+                break;
+            }
+            if bucket.index == 0 {
+                // If many keys equal the best one, this saves the passes that would narrow the bucket to it.
+                let is_best_or_later = |&delegate: &W| delegate == least || delegate > of_delegates.greatest;
+                if block::sync_all(held_best.iter().all(is_best_or_later)) {
+                    (of_delegates.greatest, delegates) = (least, u32::MAX);
+                }
             }
         }
         Bound { interval: KeyInterval { greatest: of_delegates.greatest, ..interval }, delegates }

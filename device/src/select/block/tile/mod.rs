@@ -21,20 +21,31 @@ use crate::select::warp::candidates::MAX_K;
 use crate::select::warp::candidates::{Candidates, FEW, MANY, Staged};
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`.
-pub(in crate::select) struct Tile<W, const ITEMS: usize, const GROUPS: usize, const THREADS: u32> {
+/// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the
+/// block has the shared memory of a multiprocessor to itself.
+pub(in crate::select) struct Tile<
+    W,
+    const ITEMS: usize,
+    const GROUPS: usize,
+    const THREADS: u32,
+    const ALONE: bool = false,
+> {
     pub(in crate::select) held: [W; ITEMS],
     pub(in crate::select) len: u32,
     /// The number of keys of the segment from this thread's first key to the end.
     pub(in crate::select) left: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
-    Tile<W, ITEMS, GROUPS, THREADS>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
+    Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
     const fn memory() -> BlockMemory {
         assert!(BlockMemory::scratch_words(THREADS) >= find_bucket_scratch(THREADS));
-        BlockMemory::of(W::BYTES, THREADS, ITEMS as u32)
+        if ALONE {
+            BlockMemory::alone(W::BYTES, THREADS, ITEMS as u32)
+        } else {
+            BlockMemory::of(W::BYTES, THREADS, ITEMS as u32)
+        }
     }
 
     /// The words behind the histogram that are free until keys are staged there: one for each lane, if there

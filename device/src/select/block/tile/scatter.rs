@@ -26,8 +26,19 @@ pub(in crate::select) struct Partitioned {
     pub(in crate::select) first_within: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
-    Tile<W, ITEMS, GROUPS, THREADS>
+/// A thread's items among the best of the block, and where these end.
+#[allow(dead_code, reason = "without `last` and `last_tie` LLVM makes other code than has passed on a GPU")]
+pub(in crate::select) struct Best<W> {
+    pub(in crate::select) items: Partitioned,
+    /// No selected key is worse.
+    pub(in crate::select) last: W,
+    /// The index of the last selected tie, or `u32::MAX` if all ties are selected or the call may select
+    /// any.
+    pub(in crate::select) last_tie: u32,
+}
+
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
+    Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
     /// Finds the `k` best of the block's keys, of which the k-th lies within `bound`.
     ///
@@ -41,14 +52,15 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
         staged: Option<Staged<W, ITEMS, THREADS>>,
         k: u32,
         flags: Flags,
-    ) -> Partitioned {
+    ) -> Best<W> {
         let Search { interval, is_exact, staged } = self.search(bound, staged);
         let mut items = self.partition(interval, k, staged);
+        let mut last_tie = u32::MAX;
         if !is_exact {
             // SAFETY: the branch is the same in all threads.
-            items.within = unsafe { Self::choose_ties(items.within, interval.k, flags) };
+            (items.within, last_tie) = unsafe { Self::choose_ties(items.within, interval.k, flags) };
         }
-        items
+        Best { items, last: interval.greatest, last_tie }
     }
 
     /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read,
@@ -85,18 +97,18 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
     }
 
     /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this
-    /// thread.
+    /// thread, and the index of the last selected tie, or `u32::MAX` if the call may select any.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each
     /// has passed the barrier that ends the search.
     #[inline(always)]
-    unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> Set {
+    unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
         if Preference::matters(flags) {
             Self::preferred_ties(tied, k, Preference::of(flags, const { ITEMS as u32 * THREADS }))
         } else {
-            Self::spread_ties(tied, k)
+            (Self::spread_ties(tied, k), u32::MAX)
         }
     }
 
@@ -115,13 +127,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
         if block::sync_all(of_warp * const { warps(THREADS) } >= k) { tied.take(kept) } else { tied }
     }
 
-    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first.
+    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the
+    /// index of the last of these `k`.
     ///
     /// # Safety
     ///
     /// As for [`choose_ties`](Self::choose_ties).
     #[inline(always)]
-    unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> Set {
+    unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> (Set, u32) {
         const { assert!(ITEMS as u32 * warps(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
         // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket
@@ -162,7 +175,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
         let last = histogram.load(0);
         let items_before =
             |end: u32| Set::first::<ITEMS>(end.saturating_sub(thread::index()).div_ceil(THREADS));
-        if prefers_larger { tied.without(items_before(last)) } else { tied.and(items_before(last + 1)) }
+        let selected =
+            if prefers_larger { tied.without(items_before(last)) } else { tied.and(items_before(last + 1)) };
+        (selected, last)
     }
 
     /// Lists the `selected` keys by their indices, each at its output offset: those better than the interval
@@ -185,7 +200,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
 
 /// Lists this thread's items from place `at` on, each by its number in the tile, as far as the list has room.
 #[inline(always)]
-fn list_items<const THREADS: u32>(items: Set, mut at: u32, list: Shared<u16>) {
+pub(in crate::select) fn list_items<const THREADS: u32>(items: Set, mut at: u32, list: Shared<u16>) {
     items.each_while(|item| {
         let fits = at < list.len();
         if fits {

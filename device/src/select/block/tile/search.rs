@@ -19,8 +19,8 @@ pub(super) struct Search<W, const ITEMS: usize, const THREADS: u32> {
     pub(super) staged: Option<Staged<W, ITEMS, THREADS>>,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
-    Tile<W, ITEMS, GROUPS, THREADS>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
+    Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
     /// Narrows the interval that holds the `k`-th key until it decides which keys are selected. Only the
     /// `staged` keys are read, if they fit.
@@ -43,8 +43,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>
         let mut may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegates);
         while !is_exact && interval.least < interval.greatest {
-            // If all keys of the interval are equal, their extremes show that sooner than more passes.
-            if may_be_equal {
+            // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks
+            // that are alone test for ties in `bound`.
+            if may_be_equal && !ALONE {
                 // SAFETY: the branches are the same in all threads. Barriers have followed the last use of
                 // the extremes.
                 interval = unsafe { self.tightened(interval) };
