@@ -5,7 +5,7 @@ use super::call::Call;
 use super::rank::Score;
 use super::reason::reason;
 use super::trust::{is_trusted, may_be_trusted};
-use super::{Choice, Demand, Family, Form, Launch, NoPlan, Planner, RowLengths, Variant};
+use super::{Choice, Demand, Family, Form, GUESSED, Launch, NoPlan, Planner, RowLengths, Variant};
 use crate::selector::{Backend, BackendOverride};
 
 impl Planner {
@@ -62,6 +62,11 @@ fn those_that_serve(call: Call, variants: impl Iterator<Item = Variant>) -> impl
 /// None if the variant has no launch for the call.
 fn choice_of(call: &Call, variant: Variant) -> Option<Choice> {
     let mut choice = call.planner.offer(variant, call.demand, call.lengths)?;
+    // The timings of divided launches lack the fill of their counters. Servers spare it by keeping counters
+    // for their calls with lengths, but other calls mostly have it.
+    if variant.form == Form::Divided && !call.demand.lengths_vary {
+        choice.time = choice.time.saturating_add(GUESSED.launch);
+    }
     choice.is_trusted = is_trusted(call, variant, &choice.launch);
     choice.why = reason(call, &choice);
     Some(choice)

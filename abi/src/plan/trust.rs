@@ -3,11 +3,14 @@
 //! An estimate is *trusted* if it was made for calls like this one. That does not mean that it was measured:
 //! the costs of short segments and of the serving kernel's general path were not. An estimate for another
 //! kind of call may be far off, so the planner takes it only if no trusted variant serves the call.
+//!
+//! The rules that bar a family by the shape of a call all stand between the guessed costs of warps and blocks
+//! and the fitted ones of other families. Fitted families compete by their estimates alone.
 
 use super::call::{Call, CallKind};
 use super::family::prefill;
 use super::{Family, Launch, Variant};
-use crate::params::{Assignment, ServingPlan, Start};
+use crate::params::{ServingPlan, Start};
 use crate::selector::Backend;
 
 /// Whether the estimate of the variant's `launch` holds for the call.
@@ -37,21 +40,14 @@ fn is_barred_by_share(call: &Call, family: Family) -> bool {
     }
 }
 
-/// Whether the serving kernel beat the family on such usual rows when they were measured, although the
-/// family's estimate, which hardly depends on the call, is too low to show that.
+/// Where each usual row has a multiprocessor to itself, the serving kernel beat the block families when they
+/// were measured. Their estimates are guesses, and too low to show that.
 fn yields_to_serving(call: &Call, family: Family) -> bool {
     let Call { planner, demand, kind, .. } = *call;
-    if kind != CallKind::UsualRows {
-        return false;
-    }
-    match family {
-        // Each row has a multiprocessor to itself.
-        Family::Block | Family::BlockOfMoreThreads => {
-            demand.len() > ServingPlan::WARP_LEN
-                && demand.num_segments <= planner.limits.multiprocessors.into()
-        }
-        _ => false,
-    }
+    kind == CallKind::UsualRows
+        && matches!(family, Family::Block | Family::BlockOfMoreThreads)
+        && demand.len() > ServingPlan::WARP_LEN
+        && demand.num_segments <= planner.limits.multiprocessors.into()
 }
 
 /// Options that the serving kernel has are not worth other launches, unless these let a warp replace a block:
@@ -72,8 +68,8 @@ fn takes_a_usual_path(call: &Call, launch: &Launch) -> bool {
         // it is.
         Start::Early => call.demand.len() > ServingPlan::WARP_LEN,
         // They may take several waves. The baseline's estimates are guesses that hold only beside each other,
-        // and cannot be compared with that. A divided launch would need a fill, which its timings lack.
-        Start::AfterLength => call.backend != Backend::Baseline && plan.assignment == Assignment::Own,
+        // and cannot be compared with that.
+        Start::AfterLength => call.backend != Backend::Baseline,
         Start::General => false,
     }
 }

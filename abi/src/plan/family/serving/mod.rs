@@ -142,13 +142,7 @@ fn has_sound_estimate(variant: Variant, planner: &Planner, estimate: &Estimate) 
     if planner.forced.is_some() {
         return variant.form == Form::Usual;
     }
-    let is_form_sound = match variant.form {
-        Form::Usual => true,
-        // Rows of one length are left to clusters, if there are any. The timings lack the fill of the
-        // counters.
-        Form::Divided => demand.lengths_vary || planner.gathering_width(demand).is_none(),
-        _ => false,
-    };
+    let is_form_sound = matches!(variant.form, Form::Usual | Form::Divided);
     // No call was timed that a warp serves fast.
     let is_for_warps =
         demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
