@@ -243,7 +243,11 @@ def of_sampler_and_router(gpu: int) -> list[JobCheck]:
     cases = [LogitsCase(2, VOCABULARY, k=64), LogitsCase(2, VOCABULARY, k=None), LogitsCase(many, VOCABULARY, k=None)]
     # Ties and crowded buckets take further steps of the search, which normal float32 logits do not reach.
     whole_rows = LogitsCase(4, VOCABULARY, k=None)
-    cases += [replace(whole_rows, deviation=0), replace(whole_rows, deviation=0.001), replace(whole_rows, dtype="bfloat16")]
+    cases += [
+        replace(whole_rows, deviation=0),
+        replace(whole_rows, deviation=0.001),
+        replace(whole_rows, dtype="bfloat16"),
+    ]
     routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]
     return [
         *(JobCheck("sampler", case) for case in cases),

@@ -315,7 +315,9 @@ def _parser() -> argparse.ArgumentParser:
     add("--gpu", type=int, default=0, metavar="N", help="default: 0")
     add("--minutes", type=float, default=15, help="after so long no further shape is begun (default: 15)")
     add("--seconds", type=float, default=30, help="after so long a shape tries no further launch (default: 30)")
-    add("--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile PTX")
+    add(
+        "--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile PTX"
+    )
     add("--again", action="store_true", help="also tune what has an entry")
     return parser
 
