@@ -1,0 +1,145 @@
+#!/usr/bin/env bash
+# Tests which steps `.ci/run` runs, and its verdict. It runs in a small repository with the real table, where the steps do nothing.
+set -euo pipefail
+root=$(realpath "$(dirname "$0")/..") work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# The runs here are no steps of a run that tests them.
+unset CI_LOGS
+export PATH=$work/bin:$PATH GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
+export GIT_{AUTHOR,COMMITTER}_NAME=test GIT_{AUTHOR,COMMITTER}_EMAIL=test
+table=ci/second-level.txt
+
+program() { # program FILE COMMAND
+    mkdir -p "$(dirname "$1")"
+    printf '#!/bin/sh\n%s\n' "$2" >"$1"
+    chmod +x "$1"
+}
+
+commit() { # commit DAY
+    git add --all
+    GIT_COMMITTER_DATE="@$(((20000 + $1) * 86400)) +0000" git commit --quiet --allow-empty --message "day $1"
+}
+
+record() { # record WORD [ROW]: puts it into that row, or into all
+    sed -E -i "/^${2-[^#]}/ s/[|][^|]*[|]/| $1 |/" $table
+}
+
+# Runs `.ci/run` and puts the files back as the last commit has them.
+run() { # run STATUS CASE [ARGUMENT]
+    local status=0
+    case=$2
+    bash .ci/run "${@:3}" >"$work/log" 2>&1 || status=$?
+    ((status == $1)) || fail "the status is $status"
+    git reset --quiet --hard
+    git clean --quiet --force -d
+}
+
+fail() {
+    cat "$work/log"
+    echo "FAILED: $case: $1"
+    exit 1
+}
+
+printed() { grep -qE -- "$1" "$work/log" || fail "no line matches \`$1\`"; }
+not_printed() { ! grep -qE -- "$1" "$work/log" || fail "a line matches \`$1\`"; }
+ran() { printed "^passed .*  $1\$"; }
+due_rows() { sed -n 's/^due: //p' "$work/log"; }
+due_count() { [[ $(due_rows | wc -l) == "$1" ]] || fail "not $1 rows are due"; }
+is_chosen() { [[ $1 =~ $(sed -n 's/^pattern //p' "$work/log") ]]; }
+chose() { ran "long tests" && for test; do is_chosen "$test" || fail "\`$test\` is not chosen"; done; }
+
+# shellcheck disable=SC2016 # the programs expand these
+{
+    program "$work/bin/cargo" '[ "$1" != "${MISSING-}" ]'
+    for name in rustc micromamba; do program "$work/bin/$name" true; done
+    mkdir -p "$work"/checkout/{.ci,ci,host/prebuilt/modules,benches/results}
+    cd "$work/checkout"
+    for name in "$root"/{ci,python}/*.sh; do program "${name#"$root"/}" true; done
+    cp "$root/.ci/run" .ci
+    cp "$root"/ci/{due.sh,step.sh,second-level.txt} ci
+    program ci/long-tests.sh 'echo "pattern $1"; echo "kernels [$CLUSTER_TOPK_KERNELS]"'
+    sed -n 's/^\([a-z0-9_]*\)() [({].*/\1() { true; }/p' "$root/ci/checks.sh" >ci/checks.sh
+    echo 'packages() { [[ ${MISSING-} != rust ]] || skip "Rust 1.0" "rustup lacks it"; }' >>ci/checks.sh
+}
+# A file for each path of the table.
+while read -r path; do
+    if [[ -d $root/$path ]]; then path+=/file; fi
+    mkdir -p "./$(dirname "$path")"
+    [[ -e $path ]] || touch "$path"
+done < <(sed -n '/^[^#]/ s/.*|//p' $table | tr ' *' '\nx' | sed '/^$/d' | sort -u)
+touch host/prebuilt/modules/{draw_32,sort_grid_32}.zst
+(cd host/prebuilt/modules && sha256sum -- *) >benches/results/passed.txt
+echo /target >.gitignore
+git init --quiet --initial-branch main
+git config maintenance.auto false
+commit 0
+first=$(git rev-parse --short=8 HEAD)
+record "$first"
+commit 30
+
+run 0 "nothing has changed"
+ran lint
+due_count 0
+not_printed "long tests|To record"
+
+echo new >host/prebuilt/modules/draw_32.zst
+run 0 "a module of the sampler has changed"
+chose "gpu small::whole_rows_with_ties" "gpu gpus::whole_rows_on_L4" "gpu any::name"
+printed '^kernels \[draw\]'
+
+echo new | tee host/prebuilt/modules/{draw_32,sort_grid_32}.zst >/dev/null
+run 0 "a sort has changed, too"
+chose "gpu any::name"
+printed '^kernels \[\]'
+
+echo new >abi/src/plan/file
+run 0 "the planner has changed"
+chose "gpu work::any" "gpu streamed::any" "gpu tuning::any" "cpu planner::any"
+! is_chosen "gpu fuzz::any" || fail "the fuzzer is chosen"
+
+for folder in host/src/gpu/{launch,lower,driver} emulate/driver tests/tests/gpu tests/support; do
+    mkdir -p $folder
+    touch $folder/new
+    run 0 "$folder has a new file"
+    chose "gpu any::name"
+done
+
+touch host/src/new
+run 0 "the library has a new file"
+for name in "the library without its default features" "lint with each set of features" "candle: tests" "candle: lint"; do ran "$name"; done
+
+record HEAD "abi under miri"
+record "$(git commit-tree -p HEAD -m "another branch" "HEAD^{tree}")" "minimal versions"
+record 11111111 "the library on stable"
+git branch abcdef12
+record abcdef12 "a dependent crate"
+record HEAD "the full run"
+commit 30
+run 0 "rows without the hash of an ancestor"
+for name in "abi under miri" "minimal versions" "the library on stable" "a dependent crate"; do ran "$name"; done
+due_count 4
+not_printed "the full run"
+eval "$(tail -n 1 "$work/log")"
+[[ $(grep -c "| $(git rev-parse --short=8 HEAD) |" $table) == 4 ]] || fail "not these four rows are renewed"
+run 0 "they are renewed"
+due_count 0
+
+record "$first"
+commit 31
+run 0 "all rows are old"
+due_count 1
+yesterday=$(due_rows)
+commit 32
+run 0 "all rows are old, a day later"
+due_count 1
+[[ $(due_rows) != "$yesterday" ]] || fail "the same row is due"
+
+run 0 "a full run" --full
+printed '^sed .*the full run'
+MISSING=miri run 1 "a full run skips a step" --full
+not_printed "To record"
+MISSING=rust run 1 "a full run skips a part of a step" --full
+MISSING=miri run 0 "another run skips a step" miri
+printed '^skipped .*abi under miri'
+not_printed "To record"
+echo "\`.ci/run\` chooses its steps as it should"
