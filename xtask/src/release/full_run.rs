@@ -11,16 +11,24 @@ const RECORD: &str = "ci/second-level.txt";
 /// Its row for `.ci/run --full`.
 const ROW: &str = "the full run";
 
-/// Fails if anything but the record itself has changed since the commit in that row.
+/// Fails unless that row has the hash of an ancestor, since which nothing but the record itself has changed.
 pub(super) fn check(checkout: &Path) -> Result<()> {
     let table = fs::read_to_string(checkout.join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
     let commit = table
         .lines()
         .find_map(|line| line.strip_prefix(ROW)?.split('|').nth(1))
-        .with_context(|| format!("{RECORD} has no commit for `{ROW}`"))?;
-    let mut git = Command::new("git");
-    git.current_dir(checkout).args(["diff", "--name-only", commit.trim(), "HEAD", "--"]);
-    let changed = process::stdout(git.arg(format!(":(exclude){RECORD}")))?;
+        .with_context(|| format!("{RECORD} has no commit for `{ROW}`"))?
+        .trim();
+    let git = |words: &[&str]| process::stdout(Command::new("git").current_dir(checkout).args(words));
+    // git also takes a name such as `HEAD`, which moves on, and prefers a branch to a hash that reads alike.
+    let is_hash = commit.len() >= 8
+        && git(&["rev-parse", "--verify", &format!("{commit}^{{commit}}")])
+            .is_ok_and(|hash| hash.starts_with(commit));
+    ensure!(
+        is_hash && git(&["merge-base", "--is-ancestor", commit, "HEAD"]).is_ok(),
+        "run `.ci/run --full` first: `{ROW}` of {RECORD} has `{commit}`, which is not the hash of an ancestor"
+    );
+    let changed = git(&["diff", "--name-only", commit, "HEAD", "--", &format!(":(exclude){RECORD}")])?;
     ensure!(
         changed.is_empty(),
         "run `.ci/run --full` first: these files have changed since `{ROW}` of {RECORD}:\n{}",
@@ -61,11 +69,19 @@ mod tests {
         let changed = commit("file", "untested");
         let only_a_step_renewed = record(&tested);
         let unknown_commit = record("11111111");
+        let moving_name = record("HEAD");
+        git("branch abcdef12");
+        let branch_like_a_hash = record("abcdef12");
+        let same_files = git("-c user.name=test -c user.email=test commit-tree -m apart HEAD^{tree}");
+        let no_ancestor = record(same_files.trim());
         let without_row = commit(RECORD, &format!("a step | {} | file\n", head()));
         fs::remove_dir_all(&checkout).unwrap();
         assert_eq!(recorded, Ok(()));
         assert!(changed.unwrap_err().ends_with(":\nfile"));
         assert!(only_a_step_renewed.unwrap_err().ends_with(":\nfile"));
-        assert!(without_record.is_err() && unknown_commit.is_err() && without_row.is_err());
+        for refused in [unknown_commit, moving_name, branch_like_a_hash, no_ancestor] {
+            assert!(refused.unwrap_err().ends_with("which is not the hash of an ancestor"));
+        }
+        assert!(without_record.is_err() && without_row.is_err());
     }
 }
