@@ -5,7 +5,7 @@
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
 #   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
-#   --transformers   also tests that adapter, which downloads distilgpt2
+#   --transformers   also tests that adapter, which downloads distilgpt2; a part of its tests also run with the oldest transformers
 #   --adapters       also tests the adapters for transformers, SGLang and vLLM
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
@@ -129,6 +129,16 @@ with_jax() { # with_jax ENVIRONMENT REQUIREMENT
         "$work/$1/bin/python" "${tested[@]:1}" --arrays jax,emulated tests/test_{jax,emulated_jax,manual}.py
 }
 
+# The version of `integrations/transformers.py`. In a folder of its own, since it needs an older huggingface-hub, too. The tests that are left
+# out are about torch, or generate with only one of the filters.
+oldest_transformers() {
+    local left_out='private_name or entry_points or filters0 or filters1 or filters2'
+    install projects --target "$work/transformers" 'transformers==5.17.*'
+    # The newer huggingface-hub announces a plugin for pytest, which the older one lacks.
+    in_projects env PYTHONPATH="$work/site:$work/transformers" PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 \
+        "${tested[@]}" -p pytest_timeout --arrays torch --adapter transformers -k "not ($left_out)" tests
+}
+
 test_wheel() {
     local on_torch project for_jax=env
     [[ -z $with_newest ]] || for_jax=projects
@@ -154,6 +164,7 @@ test_wheel() {
     # The version of `_versions.py`.
     [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'
     for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
+    ((${#adapters[@]} == 0)) || step "the oldest transformers" oldest_transformers
     [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
     [[ -z $with_newest ]] || step "the servers' torch on the emulated driver" newest
     wait "$on_torch"

@@ -1,4 +1,7 @@
-"""The adapter for transformers, against the same models without it. It downloads distilgpt2."""
+"""The adapter for transformers, against the same models without it. It downloads distilgpt2.
+
+`ci.sh` also runs a part of this file with the oldest version that the adapter takes.
+"""
 
 import copy
 import gc
@@ -14,6 +17,7 @@ from adapters import complaints, first_calls, logged
 from process import run
 
 from cluster_topk import topk
+from cluster_topk._versions import is_before
 from cluster_topk.integrations import _comparison
 from cluster_topk.integrations import transformers as adapter
 from cluster_topk.integrations._replacement import Served, serve
@@ -21,6 +25,7 @@ from cluster_topk.integrations.transformers import patch, unpatch
 
 pytestmark = pytest.mark.only("torch")
 PROMPT = torch.tensor([[464, 3139, 286, 4881, 318]])
+with_select_function = pytest.mark.skipif(is_before(transformers, (5, 26)), reason="it lacks select_topk_indices")
 
 
 @pytest.fixture(scope="module")
@@ -115,11 +120,61 @@ def test_unknown_calls_go_to_the_original(gpt2):
     ]
 
 
-def test_an_unknown_version_is_left_alone(gpt2, monkeypatch):
-    monkeypatch.setattr(adapter.transformers, "__version__", "5.270.0")
+def tiny_gpt2():
+    return transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=1, n_embd=12))
+
+
+@pytest.mark.parametrize("version", ["5.17.0", "5.28.0.dev0", "5.100.1"])
+def test_later_minor_versions_are_taken(version, calls, monkeypatch):
+    model = tiny_gpt2()
+    monkeypatch.setattr(adapter.transformers, "__version__", version)
+    generated(patch(model), 1, top_k=5)
+    assert calls == ["filtered"]
+
+
+@pytest.mark.parametrize("version", ["4.57.1", "5.2.0", "5.16.9", "6.0.0rc1", "6.17.0"])
+def test_an_unknown_version_is_left_alone(version, calls, monkeypatch):
+    model = tiny_gpt2()
+    monkeypatch.setattr(adapter.transformers, "__version__", version)
     with logged() as lines:
-        assert "_get_logits_processor" not in vars(patch(gpt2))
-    assert lines == ["transformers 5.270.0 is left as it is: the adapter knows 5.27"]
+        generated(patch(model), 1, top_k=5)
+    assert not calls
+    assert lines == [f"transformers {version} is left as it is: the adapter knows 5.17 and every later 5.x"]
+
+
+def test_a_warper_that_does_not_fit_is_left_alone(monkeypatch):
+    def init(self, top_k, filter_value=-torch.inf, min_tokens_to_keep=1, keep_ties=True):
+        self.top_k = top_k
+
+    def call(self, input_ids, scores, step=0):
+        return scores
+
+    model = patch(tiny_gpt2())
+    monkeypatch.setattr(transformers.TopKLogitsWarper, "__init__", init)
+    monkeypatch.setattr(transformers.TopKLogitsWarper, "__call__", lambda self, input_ids, scores: scores)
+    monkeypatch.setattr(transformers.TopPLogitsWarper, "__call__", call)
+    own = [transformers.TopKLogitsWarper(2), transformers.TopPLogitsWarper(0.5), transformers.MinPLogitsWarper(0.1)]
+    config = transformers.GenerationConfig(do_sample=False)
+    with logged() as lines:
+        found = model._get_logits_processor(config, 1, logits_processor=transformers.LogitsProcessorList(own))
+    assert list(map(type, found)) == [*map(type, own[:2]), adapter.MinPLogitsWarper]
+    assert lines == [
+        "TopKLogitsWarper is left to the original: its settings are unknown, (top_k, filter_value=-inf, "
+        "min_tokens_to_keep=1, keep_ties=True)",
+        "TopPLogitsWarper is left to the original: its parameters are unknown, (self, input_ids, scores, step=0)",
+    ]
+
+
+def test_a_version_without_the_functions_is_named_in_the_log(monkeypatch):
+    model = tiny("deepseek_v32")
+    monkeypatch.delattr(sys.modules[type(model).__module__], "select_topk_indices", raising=False)
+    monkeypatch.delattr(transformers.GenerationMixin, "_get_logits_processor")
+    with logged() as lines:
+        patch(model)
+    assert lines == [
+        "the sampler is left to transformers: this version has no _get_logits_processor",
+        "the indexer is left to transformers: in this version the model has no select_topk_indices",
+    ]
 
 
 def test_the_check_reports_differences_and_returns_the_original(gpt2, monkeypatch):
@@ -174,6 +229,7 @@ def tiny(architecture):
     return transformers.AutoModelForCausalLM.from_config(config).eval()
 
 
+@with_select_function
 @pytest.mark.parametrize("architecture", SPARSE)
 def test_sparse_attention_gives_the_same_logits(architecture, calls, monkeypatch):
     model, tokens = tiny(architecture), torch.randperm(64)[None].repeat(2, 1)
@@ -192,6 +248,7 @@ def test_sparse_attention_gives_the_same_logits(architecture, calls, monkeypatch
     assert unpatch(model)(tokens, attention_mask=mask).logits.equal(expected)
 
 
+@with_select_function
 def test_the_last_model_of_an_architecture_undoes_its_function():
     one, other = tiny("deepseek_v32"), tiny("deepseek_v32")
     module = sys.modules[type(one).__module__]
@@ -212,7 +269,7 @@ def test_the_last_model_of_an_architecture_undoes_its_function():
     "copied", [lambda model: model, copy.deepcopy, lambda model: pickle.loads(pickle.dumps(model)), copy.copy]
 )
 def test_del_frees_the_weights_at_once(copied, calls):
-    model = copied(patch(transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=1, n_embd=12))))
+    model = copied(patch(tiny_gpt2()))
     gc.collect()
     generated(model, 1, top_k=5)
     assert calls == ["filtered"]

@@ -56,6 +56,8 @@ from cluster_topk.integrations import _filter, _indexer, _log, _order
 
 pytestmark = pytest.mark.only("torch")
 THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
+TO_CHECK = "CLUSTER_TOPK_CHECK=1 compares each call with the original"
+TO_TRY = f". CLUSTER_TOPK_ANY_VERSION=1 tries the adapter anyway, and {TO_CHECK}"
 
 
 def load():
@@ -97,8 +99,29 @@ def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
     assert sampler.apply_top_k_top_p is changed
     assert lines == [
         "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)",
-        "vllm 0.37.0 is left as it is: the adapter knows 0.36",
+        f"vllm 0.37.0 is left as it is: the adapter knows 0.36{TO_TRY}",
     ]
+
+
+@pytest.mark.parametrize("variable", ["0", "1"])
+def test_a_variable_lets_the_adapter_try_an_unknown_version(variable, monkeypatch):
+    from cluster_topk.integrations import vllm as adapter
+
+    def changed(self, logits): ...
+
+    monkeypatch.setenv("CLUSTER_TOPK", "indexer")
+    monkeypatch.setenv("CLUSTER_TOPK_ANY_VERSION", variable)
+    monkeypatch.setattr(vllm, "__version__", "0.37.0")
+    monkeypatch.setattr(adapter, "_installed", {adapter._topk})
+    monkeypatch.setattr(SparseIndexerTopk, "forward", THEIR_FORWARD)
+    monkeypatch.setattr(SparseIndexerTopk, "forward_prefill", changed)
+    with logged() as lines:
+        load()
+    assert (SparseIndexerTopk.forward is THEIR_FORWARD) == (variable == "0")
+    assert SparseIndexerTopk.forward_prefill is changed
+    tried = f"vllm 0.37.0 is tried for CLUSTER_TOPK_ANY_VERSION: the adapter knows 0.36. {TO_CHECK}"
+    left = f"vllm 0.37.0 is left as it is: the adapter knows 0.36{MAY_NOT_REPEAT}{TO_TRY}"
+    assert lines[0] == (left if variable == "0" else tried)
 
 
 def test_the_name_of_the_distribution_does_not_matter(monkeypatch):
@@ -114,7 +137,7 @@ def test_the_name_of_the_distribution_does_not_matter(monkeypatch):
         # So it calls itself in a checkout that was not built.
         monkeypatch.setattr(vllm, "__version__", "dev")
         load()
-    left = f"vllm dev is left as it is: the adapter knows 0.36{MAY_NOT_REPEAT}"
+    left = f"vllm dev is left as it is: the adapter knows 0.36{MAY_NOT_REPEAT}{TO_TRY}"
     assert lines == ["installed as the indexer of vllm", left]
 
 

@@ -2,6 +2,7 @@
 
 import copy
 import functools
+import inspect
 import sys
 from collections.abc import Callable
 from types import ModuleType
@@ -13,14 +14,17 @@ import transformers
 from torch import Tensor
 
 from .. import select
-from . import _table
+from .._versions import is_before
+from . import _log, _table
 from ._filter import filtered, survivors
 from ._indexer import keys_at
-from ._replacement import Served, expect, fits, indexer, is_known, replaced, serve
+from ._replacement import Served, expect, fits, indexer, leave_to_original, replaced, serve
 
 __all__ = ["patch", "unpatch"]
 
 _Model = TypeVar("_Model")
+# The oldest version that the tests run with. Later ones are taken up to the next major release.
+_OLDEST, _NEXT_MAJOR = (5, 17), (6,)
 _PROCESSORS = "_get_logits_processor"
 _SELECT = "select_topk_indices"
 _MARK = "_cluster_topk"
@@ -33,9 +37,13 @@ def patch(model: _Model) -> _Model:
 
     That function belongs to the architecture, so its other models use ours, too. Returns the model.
     """
-    if not is_known("transformers", transformers.__version__, "5.27"):
+    if is_before(transformers, _OLDEST) or not is_before(transformers, _NEXT_MAJOR):
+        known = f"{_OLDEST[0]}.{_OLDEST[1]} and every later {_OLDEST[0]}.x"
+        _log.warn_once(f"transformers {transformers.__version__} is left as it is: the adapter knows {known}")
         return model
     _table.load()
+    if not hasattr(transformers.GenerationMixin, _PROCESSORS):
+        _log.warn_once(f"the sampler is left to transformers: this version has no {_PROCESSORS}")
     for part in _parts(model):
         if hasattr(type(part), _PROCESSORS):
             _restore(part)
@@ -43,9 +51,10 @@ def patch(model: _Model) -> _Model:
                 setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, own))
             else:
                 setattr(part, _MARK, _Mark(type(part)))
-    for module in {sys.modules.get(base.__module__) for part in _parts(model) for base in type(part).__mro__}:
-        if module is None or not module.__name__.startswith("transformers.") or not hasattr(module, _SELECT):
-            continue
+    modules = _modules_that_select(model)
+    if not modules and any(hasattr(part, "index_topk") for part in _parts(model)):
+        _log.warn_once(f"the indexer is left to transformers: in this version the model has no {_SELECT}")
+    for module in modules:
         if module not in _selecting and fits(_SELECT, _select_topk_indices, original := getattr(module, _SELECT)):
             _selecting[module] = original, WeakSet()
             setattr(module, _SELECT, replaced(_SELECT, _select_topk_indices, original))
@@ -71,6 +80,12 @@ def _parts(model: Any) -> list[Any]:
     if not isinstance(model, torch.nn.Module):
         raise TypeError(f"model is of {type(model)}: it must be a torch.nn.Module")
     return list(model.modules())
+
+
+def _modules_that_select(model: Any) -> list[ModuleType]:
+    names = {base.__module__ for part in _parts(model) for base in type(part).__mro__}
+    modules = [sys.modules.get(name) for name in names if name.startswith("transformers.")]
+    return [module for module in modules if module and hasattr(module, _SELECT)]
 
 
 def _restore(part: Any) -> None:
@@ -117,11 +132,20 @@ def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = Fals
 def _with_our_warpers(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     processors = copy.copy(original(*args, **kwargs))
     for place, processor in enumerate(processors):
-        if ours := _WARPERS.get(type(processor)):
+        if (ours := _WARPERS.get(type(processor))) and _warper_fits(ours, type(processor)):
             # The processor may be the user's own. As a subclass ours is still found by code that looks for theirs.
             processors[place] = copy.copy(processor)
             processors[place].__class__ = ours
     return processors
+
+
+def _warper_fits(ours: Any, theirs: type) -> bool:
+    """Whether ours is called as theirs is, and knows all its settings. If not, it says so."""
+    settings = inspect.signature(theirs)
+    if list(settings.parameters) != [ours._LIMIT, "filter_value", "min_tokens_to_keep"]:
+        leave_to_original(theirs.__name__, ours, f"its settings are unknown, {settings}")
+        return False
+    return fits(theirs.__name__, ours.__call__, theirs.__call__)
 
 
 def _warp(warper: Any, original: Callable[..., Any], input_ids: Tensor, scores: Tensor, **filter: Any) -> Any:
@@ -135,16 +159,22 @@ def _warp(warper: Any, original: Callable[..., Any], input_ids: Tensor, scores: 
 
 
 class TopKLogitsWarper(transformers.TopKLogitsWarper):
+    _LIMIT = "top_k"
+
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, k=min(self.top_k, scores.shape[-1]), keep_ties=True)
 
 
 class TopPLogitsWarper(transformers.TopPLogitsWarper):
+    _LIMIT = "top_p"
+
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, top_p=self.top_p)
 
 
 class MinPLogitsWarper(transformers.MinPLogitsWarper):
+    _LIMIT = "min_p"
+
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, min_p=float(self.min_p))
 
