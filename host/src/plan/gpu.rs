@@ -1,6 +1,6 @@
 //! The GPU part of a plan.
 
-use super::{Backend, GridMethod, Waves, WidthReason};
+use super::{Backend, GridMethod, KernelCode, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
@@ -43,6 +43,9 @@ pub struct GpuPlan {
     /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected
     /// to be faster: [`Request::workspace`](crate::Request::workspace).
     pub wanted_workspace: Option<u64>,
+    /// Whether [`kernel`](Self::kernel) runs as the library's machine code, or the driver compiles it. A
+    /// serialized plan leaves this out, so that it keeps its form.
+    pub code: KernelCode,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -68,9 +71,8 @@ pub struct OrderPlan {
 
 /// The decisions of the cluster backend beyond those of every GPU launch.
 ///
-/// If `k` is small, the blocks of a cluster read all keys once: they hold them in registers, if segments are
-/// few, and otherwise keep those within a bound from a sample. `width_reason` says which, and the keys of a
-/// block are one chunk.
+/// If `k` is small, the blocks of a cluster read all keys once, and keep those within a bound from a sample.
+/// `width_reason` says so, and the keys of a block are one chunk.
 ///
 /// Otherwise a block owns at most `chunks_per_block` chunks of any segment. Chunks that stay in its shared
 /// memory are read once. The others are read once if the resident keys give a tight bound of the k-th key,
@@ -139,6 +141,7 @@ impl fmt::Display for GpuPlan {
                 writeln!(f, "{}, up to {} keys each ({})", self.worker, self.keys_per_worker, self.why)?;
             }
         }
+        writeln!(f, "code      {}", self.code)?;
         write!(
             f,
             "launch    {} x {} threads, {} bytes of shared memory a block, kernel {}",
@@ -196,9 +199,6 @@ impl fmt::Display for ClusterPlan {
             None => f.write_str("\nwaves     unknown: the driver was not asked\nkeys      ")?,
         }
         match reread_chunks {
-            _ if self.width_reason == WidthReason::Registers => {
-                write!(f, "in registers: up to {chunk_bytes} bytes a block")
-            }
             _ if self.width_reason == WidthReason::ReadsOnce => {
                 write!(f, "read once: up to {chunk_bytes} bytes a block")
             }
@@ -228,12 +228,6 @@ impl fmt::Display for ClusterPlan {
 impl fmt::Display for GridPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\nsegments  up to {} at once", self.segments_at_once)?;
-        let second = "a second launch selects from the best of each block";
-        match self.method {
-            GridMethod::Sample => {}
-            GridMethod::Registers => write!(f, "\nkeys      in registers; {second}")?,
-            GridMethod::Prefilter => write!(f, "\nkeys      read once, without a sample; {second}")?,
-        }
         if self.sorted_items > 0 {
             write!(
                 f,
@@ -272,6 +266,7 @@ mod tests {
             further_kernels: Vec::new(),
             workspace_bytes: 0,
             wanted_workspace: None,
+            code: KernelCode::Cubin { arch: "sm_90" },
         }
     }
 
@@ -293,6 +288,7 @@ mod tests {
             plan(Some(cluster.clone())).to_string(),
             "backend   cluster: a cluster of 16 thread blocks per segment (longer segments than the baseline covers; \
              least time by estimate, of all widths)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              waves     2 waves of up to 8 clusters at once\n\
              keys      up to 16 chunks of 16384 bytes a block: 13 resident, 3 read from global memory"
@@ -346,9 +342,6 @@ mod tests {
         let text = plan(Some(cluster.clone())).to_string();
         assert!(text.contains("waves     1 wave of"), "{text}");
         assert!(text.ends_with("resident: up to 16 chunks of 16384 bytes a block"), "{text}");
-        let text =
-            plan(Some(ClusterPlan { width_reason: WidthReason::Registers, ..cluster.clone() })).to_string();
-        assert!(text.ends_with("\nkeys      in registers: up to 16384 bytes a block"), "{text}");
         cluster = ClusterPlan { width_reason: WidthReason::Portable, waves: None, ..cluster };
         let text = plan(Some(cluster)).to_string();
         assert!(text.contains("; portable: ") && text.contains("waves     unknown: "), "{text}");
@@ -369,16 +362,12 @@ mod tests {
         assert_eq!(
             grid(GridMethod::Sample, 0),
             "backend   grid: 33 thread blocks per segment (forced)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              segments  up to 4 at once"
         );
         let order = "\norder     by one block of a segment, in shared memory: up to 1 items a segment";
         assert_eq!(grid(GridMethod::Sample, 1), grid(GridMethod::Sample, 0) + order);
-        assert_eq!(
-            grid(GridMethod::Registers, 0),
-            grid(GridMethod::Sample, 0)
-                + "\nkeys      in registers; a second launch selects from the best of each block"
-        );
     }
 
     #[test]
@@ -388,6 +377,7 @@ mod tests {
         assert_eq!(
             plan.to_string(),
             "backend   baseline: a warp per segment, up to 64 keys each (forced)\n\
+             code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32"
         );
     }

@@ -34,6 +34,7 @@ mod hard_keys;
 mod harness;
 mod host_memory;
 mod hostile;
+mod images;
 mod jobs;
 mod kernels;
 mod large_k;
@@ -47,7 +48,6 @@ mod nccl;
 mod options;
 mod order;
 mod prefill;
-mod prefilter;
 mod routing;
 mod sanitizers;
 mod serving;
@@ -96,7 +96,6 @@ fn main() -> ExitCode {
     sparse::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
-    prefilter::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);
@@ -129,6 +128,7 @@ fn main() -> ExitCode {
     sharded::add(&mut tests);
     gpus::add(&mut tests);
     machines::add(&mut tests);
+    images::add(&mut tests);
     nccl::add(&mut tests);
 
     let filters = take_filters(&mut arguments);

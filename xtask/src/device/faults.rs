@@ -6,8 +6,8 @@ use super::ptxas::Usage;
 use super::record::Assembly;
 use std::collections::BTreeMap;
 
-/// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how
-/// many.
+/// Faults that show in the PTX: local memory, what panics leave, and `%clusterid`. Of each kind the first
+/// line, and how many.
 pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
@@ -18,6 +18,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
             "a panic path"
         } else if code.trim_end_matches(';').ends_with("trap") {
             "a trap"
+        } else if code.contains("%clusterid") {
+            "`%clusterid`, which ptxas computes wrongly from 2^24 blocks on,"
         } else {
             continue;
         };
@@ -59,16 +61,10 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_", "sm_80", 120),
     ("warp_", "sm_120", 100),
     ("sampled_cooperative_", "sm_", 1000),
-    ("delegates_workspace_", "sm_", 1000),
-    ("held_workspace_", "sm_", 1000),
     ("sampled_cluster_", "sm_", 780),
     ("sampled_cluster_8", "sm_", 1260),
     ("sort_grid_", "sm_", 640),
     ("sort_grid_64", "sm_120", 1200),
-    ("held_cluster_8", "sm_", 200),
-    ("held_cluster_8", "sm_120", 300),
-    ("held_cluster_16", "sm_", 112),
-    ("held_cluster_32x64", "sm_", 48),
     ("warp_32x32", "sm_", 24),
     ("warp_16x32", "sm_", 24),
     ("warp_options_", "sm_", 220),
@@ -83,7 +79,6 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("draw_32_unsorted", "sm_", 64),
     ("draw_cluster_", "sm_", 48),
     ("draw_cluster_", "sm_120", 128),
-    ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),
 ];
@@ -125,5 +120,6 @@ mod tests {
         assert_eq!(faults("\t.local .align 4 .b8 __local_depot0[32];\n\tst.local.b32 [%rd1], 3;\n"), 1);
         assert_eq!(faults("\tcall.uni _RNvNtC4core9panicking18panic_bounds_check, (param0);\n\ttrap;\n"), 2);
         assert_eq!(faults("@%p1 trap;\n"), 1);
+        assert_eq!(faults("\tmov.u32 %r1, %clusterid.x;\n"), 1);
     }
 }

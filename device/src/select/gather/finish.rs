@@ -13,10 +13,10 @@ use crate::stages::scatter::scatter;
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use crate::stages::sort::{ITEMS as SORTED, SortBuffer};
 use cluster_topk_abi::params::Flags;
-use cluster_topk_abi::policy::{GridMemory, GridPolicy, HeldTile, SegmentLines};
+use cluster_topk_abi::policy::{ClusterFilter, GridMemory, GridPolicy};
 
 /// Buckets of the histograms.
-pub(super) const BUCKETS: u32 = HeldTile::BUCKETS;
+pub(super) const BUCKETS: u32 = ClusterFilter::BUCKETS;
 
 /// What a first attempt has learnt whose candidates leave out some of the k best.
 #[derive(Clone, Copy)]
@@ -27,16 +27,6 @@ pub(super) struct Missing<W> {
     pub(super) bound: Cutoff<W>,
 }
 
-/// For blocks that hold all keys of a segment in registers: whether each has room for all candidates that it
-/// wants to send, if that is `room`.
-#[inline(always)]
-pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, room: u32) -> bool {
-    let (k, len) = (segment.selected(), segment.len());
-    // No block has more keys than this one.
-    let first = SegmentLines::of(len, 0, blocks);
-    first.candidates(k, len).min(first.keys) <= room
-}
-
 /// Selects from the candidates, of which there are at least k, and writes the items. If there are none, it
 /// selects from all keys instead if it `FALLS_BACK`. Otherwise, or if their `coverage` leaves out some of the
 /// k best, it writes no item, and returns what it knows.
@@ -45,7 +35,7 @@ pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, ro
 ///
 /// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or
 /// none of them have, and with the same kind of coverage. The launch provides the shared memory of
-/// [`HeldTile::selection_memory`] at the front, which nobody else uses.
+/// [`ClusterFilter::selection_memory`] at the front, which nobody else uses.
 #[inline(always)]
 pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     segment: &Segment<'_, K>,
@@ -56,7 +46,7 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     let key_order = KeyOrder::of(call);
     // Opaque, so that the compiler does not keep what follows from it in registers from the start.
     let listed = opaque(call.launch.listed);
-    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
+    let memory = ClusterFilter::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
     let mut search = Search::among_all::<K>(segment.selected());
     if let Some(source) = &candidates {
         // SAFETY: what is branched on is the same in the whole block.

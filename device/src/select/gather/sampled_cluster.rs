@@ -1,10 +1,8 @@
-//! Gather by a cluster that bounds the k-th key by a sample. It serves batches of segments that do not fit
-//! the registers of their clusters.
+//! Gather by a cluster that bounds the k-th key by a sample.
 
-use super::deliver::Deliver;
-use super::deliver::cluster::Lists;
-use super::find::sampled::find;
+use super::find::find;
 use super::finish::{BUCKETS, finish};
+use super::lists::Lists;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, begin_stage, block, cluster, opaque, thread};
 use crate::group::Block;
@@ -16,7 +14,7 @@ use crate::source::{Keys, Source};
 use crate::stages::bound::sample::sample;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::HeldTile;
+use cluster_topk_abi::policy::ClusterFilter;
 
 /// The most keys for each thread of a block in segments that the leader selects from alone. With more, a
 /// cluster takes less time.
@@ -92,7 +90,7 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     let keys = if is_second { keys.shuffled() } else { keys };
     let preference = Preference::of(segment.flags(), segment.len());
     lists.start();
-    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    let memory = ClusterFilter::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = Block::<THREADS, BUCKETS>::new(&memory);
     // The sample would leave the memory idle.
     let prefetch = || {

@@ -35,6 +35,9 @@ use cluster_topk_abi::policy::SelectMemory;
 const COUNTED: u32 = SelectMemory::COUNTED;
 
 /// Which items of a segment are known to be candidates.
+///
+/// Every kernel passes [`Best`](Self::Best). Without the other variants LLVM makes other code than has passed
+/// on a GPU, so remove them when these kernels change anyway.
 #[derive(Clone, Copy, Debug)]
 pub enum Coverage<W> {
     /// The k best.

@@ -6,7 +6,7 @@ mod scatter;
 mod search;
 
 pub(in crate::select) use bound::Bound;
-pub(in crate::select) use scatter::{Partitioned, list_items};
+pub(in crate::select) use scatter::Partitioned;
 
 use super::pass::{BUCKETS, Pass};
 use super::write_best::Boundary;

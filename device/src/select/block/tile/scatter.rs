@@ -27,6 +27,7 @@ pub(in crate::select) struct Partitioned {
 }
 
 /// A thread's items among the best of the block, and where these end.
+#[allow(dead_code, reason = "without `last` and `last_tie` LLVM makes other code than has passed on a GPU")]
 pub(in crate::select) struct Best<W> {
     pub(in crate::select) items: Partitioned,
     /// No selected key is worse.

@@ -16,7 +16,7 @@
 
 mod steps;
 
-use super::find::sampled::find;
+use super::find::find;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, opaque};
 use crate::group::{Grid, Group};
