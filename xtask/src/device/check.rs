@@ -1,6 +1,6 @@
 //! `device check`: prints what every kernel uses, and fails with its faults.
 
-use super::cubins::Folder;
+use super::cubins::{Folder, IN_WHEELS};
 use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_faults};
@@ -10,19 +10,23 @@ use super::manifest::Manifest;
 use super::ptx::Ptx;
 use super::record::{self, Record, Report};
 use super::{build, form, prebuilt, reports, sites};
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct Check {
     /// Write what is found to `device/expected-barriers.toml` and `device/assembled.csv`. A run that was
     /// stopped goes on where it was.
     #[arg(long)]
     bless: bool,
-    /// Also look for abandoned barriers in what ptxas 12.8, 13.0 and 13.5 make of the PTX, as a driver does
-    /// if no cubin runs. That takes four times as long.
+    /// Also examine the cubins for sm_100 and sm_120, as a release does before it adds them to the wheels.
+    #[arg(long)]
+    wheels: bool,
+    /// The same, and look for abandoned barriers in what ptxas 12.8, 13.0 and 13.5 make of the PTX, as a
+    /// driver does if no cubin runs.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
@@ -43,14 +47,34 @@ pub(crate) struct Check {
 }
 
 impl Check {
+    const fn extent(&self) -> Extent {
+        match (self.all, self.wheels) {
+            (true, _) => Extent::All,
+            (false, true) => Extent::Shipped,
+            (false, false) => Extent::InGit,
+        }
+    }
+
     fn covers(&self, module: &str) -> bool {
         let has_one_of = |parts: &[String]| parts.iter().any(|part| module.contains(part));
         (self.only.is_empty() || has_one_of(&self.only)) && !has_one_of(&self.except)
     }
 }
 
-/// Prints a table; fails with all faults found.
-pub(crate) fn check(arguments: &Check) -> Result<()> {
+/// Makes the cubins that only the wheels of a release have, in `out`, and examines them.
+pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
+    let (manifest, record) = check(&Check { wheels: true, trust_record: true, ..Check::default() })?;
+    for arch in IN_WHEELS {
+        let folder = Folder { path: out.join(arch), arch };
+        folder.renew(&manifest)?;
+        let faults = folder.faults(&manifest, &record, |_| true)?;
+        ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    }
+    Ok(())
+}
+
+/// Prints a table; fails with all faults found. Gives the modules, and the reports on them.
+pub(super) fn check(arguments: &Check) -> Result<(Manifest, Record)> {
     let recorded = if arguments.trust_record { recorded_modules()? } else { None };
     let mut faults = Vec::new();
     let manifest = match recorded {
@@ -63,7 +87,6 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
         }
     };
     faults.extend(text_faults("the example", &build::example()?));
-    let extent = if arguments.all { Extent::All } else { Extent::Shipped };
     let mut found = Expected::new();
     let mut jobs = Vec::new();
     for module in &manifest.modules {
@@ -76,7 +99,7 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
             found.entry(module.target.clone()).or_default().insert(entry.clone(), sites::count(&alone));
         }
         if arguments.covers(&module.name) {
-            jobs.extend(Job::all_of(module, &text, extent)?);
+            jobs.extend(Job::all_of(module, &text, arguments.extent())?);
         }
     }
     if jobs.is_empty() {
@@ -101,11 +124,11 @@ pub(crate) fn check(arguments: &Check) -> Result<()> {
     if !faults.is_empty() {
         bail!("{} faults in device code:\n  {}", faults.len(), faults.join("\n  "));
     }
-    Ok(())
+    Ok((manifest, record))
 }
 
 /// The modules of `host/prebuilt`, if they are current and the record has the text of each.
-pub(super) fn recorded_modules() -> Result<Option<Manifest>> {
+fn recorded_modules() -> Result<Option<Manifest>> {
     let Some(manifest) = build::unpack_prebuilt()? else { return Ok(None) };
     let hashes: BTreeSet<String> = record::read()?.into_keys().map(|assembly| assembly.hash).collect();
     for module in &manifest.modules {

@@ -1,5 +1,6 @@
 //! What is assembled: which module, for which architecture, by which ptxas.
 
+use super::cubins::IN_GIT;
 use super::cuda_tools::{Assembler, CudaTools};
 use super::form;
 use super::manifest::Module;
@@ -15,7 +16,9 @@ use std::path::PathBuf;
 /// How much is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// The cubins that ship.
+    /// The cubins that are in git.
+    InGit,
+    /// Also those that a release adds to the wheels.
     Shipped,
     /// Also what drivers make of the PTX.
     All,
@@ -90,9 +93,8 @@ fn cases(module: &Module, extent: Extent) -> Result<Vec<(Assembler, &'static str
     let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
     let others: &[Assembler] = if extent == Extent::All { &OF_DRIVERS } else { &[] };
     let assemblers = [Assembler::SHIPPED].into_iter().chain(others.iter().copied());
-    Ok(assemblers
-        .flat_map(|assembler| target.assembled_for.iter().map(move |&arch| (assembler, arch)))
-        .collect())
+    let archs = target.assembled_for.iter().filter(|arch| extent != Extent::InGit || IN_GIT.contains(arch));
+    Ok(assemblers.flat_map(|assembler| archs.clone().map(move |&arch| (assembler, arch))).collect())
 }
 
 #[cfg(test)]
@@ -109,6 +111,7 @@ mod tests {
     #[test]
     fn each_module_is_assembled_where_it_can_run() {
         let from_sm_90 = "12.9/sm_90 12.9/sm_100 12.9/sm_120";
+        assert_eq!(listed("sm_80", Extent::InGit), "12.9/sm_80 12.9/sm_90");
         assert_eq!(listed("sm_80", Extent::Shipped), format!("12.9/sm_80 {from_sm_90}"));
         assert_eq!(listed("sm_90", Extent::Shipped), from_sm_90);
         assert!(listed("sm_90", Extent::All).starts_with(&format!("{from_sm_90} 12.8/sm_90")));

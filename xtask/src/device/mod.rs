@@ -34,13 +34,14 @@ mod target;
 mod toolchain;
 
 use crate::source_hash;
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
+pub(crate) use check::cubins_for_wheels;
 use clap::Subcommand;
 use cubins::Folder;
 pub(crate) use cubins::IN_GIT as ARCHITECTURES_IN_GIT;
 pub(crate) use prebuilt::is_current;
 pub(crate) use rust_src::{OVERRIDE as RUST_SRC_VARIABLE, find as rust_src};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 pub(crate) use toolchain::Toolchain;
 
 #[derive(Subcommand)]
@@ -94,23 +95,8 @@ pub(crate) fn run(command: Command) -> Result<()> {
             }
             Folder::in_git().iter().try_for_each(|folder| folder.renew(&manifest))
         }
-        Command::Check(arguments) => check::check(&arguments),
+        Command::Check(arguments) => check::check(&arguments).map(drop),
         Command::Compare { before, arch } => compare::compare(&before, &arch),
         Command::Lint => build::lint(),
     }
-}
-
-/// Makes the cubins that only the wheels of a release have, in `out`. They must be the very ones on which
-/// `device/assembled.csv` reports.
-pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
-    let manifest =
-        check::recorded_modules()?.context("run `cargo xtask device build`, and `check --bless`")?;
-    let record = record::read()?;
-    for arch in cubins::IN_WHEELS {
-        let folder = Folder { path: out.join(arch), arch };
-        folder.renew(&manifest)?;
-        let faults = folder.faults(&manifest, &record, |_| true)?;
-        ensure!(faults.is_empty(), "{}", faults.join("\n"));
-    }
-    Ok(())
 }

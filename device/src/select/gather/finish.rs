@@ -20,6 +20,7 @@ pub(super) const BUCKETS: u32 = ClusterFilter::BUCKETS;
 
 /// What a first attempt has learnt whose candidates leave out some of the k best.
 #[derive(Clone, Copy)]
+#[allow(dead_code, reason = "see `Coverage`")]
 pub(super) struct Missing<W> {
     /// No key is better.
     pub(super) least: W,
