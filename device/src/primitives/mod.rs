@@ -3,14 +3,15 @@
 //!
 //! | for | modules |
 //! | --- | --- |
-//! | a segment | [`segment`], and what [`options`] do to its keys |
+//! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
-//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
+//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
 //!
 //! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads
 //! may still read it after the function returns, so nobody may write it before the next block barrier.
 
+pub mod afresh;
 mod bucket;
 pub mod bucket_sort;
 mod clear;
@@ -29,6 +30,7 @@ pub mod sort;
 mod strided;
 pub mod subwarp;
 pub mod ties;
+pub mod vectors;
 pub mod warp_sort;
 
 pub use bucket::{Bucket, clear_result, find_bucket, find_bucket_scratch};

@@ -3,10 +3,11 @@
 //! Codes only have to keep the order of the keys, since those of the splitter are ranked exactly. So the
 //! range of the buckets is a guess, and the first and the last one take all keys beyond it.
 
-use super::row::{Row, key_of_vector};
-use crate::arch::float::{multiply_add, multiply_add_saturated, of_half, reciprocal};
+use super::row::Row;
+use crate::arch::float::{multiply_add, multiply_add_saturated, reciprocal};
 use crate::arch::{begin_stage, block, thread, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::{key_of_vector, number_of};
 use cluster_topk_abi::key_order::KeyType;
 use cluster_topk_abi::params::{PrefillParams, WordOrder};
 use cluster_topk_abi::policy::PrefillMemory;
@@ -94,16 +95,10 @@ impl FloatCode {
     }
 }
 
-/// Whether the keys are `f16`, which need a conversion. A `bf16` is the upper half of an `f32`.
+/// Whether the keys are `f16`.
 #[inline(always)]
 pub(super) fn has_halves<K: Key>(params: &PrefillParams) -> bool {
     K::BYTES == 2 && params.call.key_type == KeyType::F16
-}
-
-/// The number of a key whose bits are the highest ones of a word.
-#[inline(always)]
-pub(super) fn number_of(bits: u32, is_half: bool) -> f32 {
-    if is_half { of_half((bits >> 16) as u16) } else { f32::from_bits(bits) }
 }
 
 /// An integer that compares as the number does. A warp has reductions only for integers.

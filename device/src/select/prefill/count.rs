@@ -1,10 +1,11 @@
 //! A pass over the row. It counts the keys of each code, and keeps the code of each key.
 
-use super::code::{FloatCode, IntegerCode, has_halves, number_of, ordered};
-use super::row::{Row, key_of_vector};
+use super::code::{FloatCode, IntegerCode, has_halves, ordered};
+use super::row::Row;
 use crate::arch::{Vec16, begin_stage, block, thread};
 use crate::primitives::clear;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::{key_of_vector, number_of};
 use cluster_topk_abi::policy::PrefillMemory;
 
 /// A pass that has begun: the first loads of a thread are in flight while the code is chosen.

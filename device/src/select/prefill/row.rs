@@ -1,12 +1,10 @@
-//! A row, as all threads of its block see it.
-//!
-//! It is read in aligned *vectors* of 16 bytes. The first of these may have a *head* of keys that are not the
-//! row's. A key's *position* counts these, too, and its *index* does not.
+//! A row, as all threads of its block see it. It is read in [vectors](crate::primitives::vectors).
 
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
-use crate::arch::{Vec16, begin_stage, thread};
+use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::{bits_of, by_position, head_of};
 use cluster_topk_abi::params::{Flags, PrefillParams, RowWords};
 use cluster_topk_abi::policy::PrefillMemory;
 use core::ops::Range;
@@ -38,11 +36,11 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
         let map_word = load_word(&params.map.words, number);
         let (first, len) = extent(params, number);
         let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
-        let head = address as u32 % 16 / K::BYTES;
+        let head = head_of::<K>(address);
         let end = head + len;
         Self {
             parameter,
-            keys: Global::new(address & !15, end.into()),
+            keys: by_position(address, head, end.into()),
             head,
             end,
             k: params.rows.k,
@@ -96,22 +94,11 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
     /// The bits of the key at a position, in the highest ones of a word.
     #[inline(always)]
     pub(super) fn load(&self, position: u32) -> u32 {
-        (self.keys.load(position.into()).widen() as u32) << Self::UNUSED_BITS
+        bits_of(self.keys.load(position.into()))
     }
 
     /// Those of a word that a key leaves.
     pub(super) const UNUSED_BITS: u32 = 32 - 8 * K::BYTES;
-}
-
-/// The bits of key `nth` of a vector, in the highest ones of a word.
-#[inline(always)]
-pub(super) fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
-    let word = vector.0[nth * K::BYTES as usize / 4];
-    match (K::BYTES, nth % 2) {
-        (4, _) => word,
-        (_, 0) => word << 16,
-        _ => word & 0xffff_0000,
-    }
 }
 
 /// The number of this block's row. In a prefill the last rows are the longest, so they start first.

@@ -1,33 +1,10 @@
-//! Keys in registers: their bits, their extremes, and marks for some of them.
+//! Keys in registers: their extremes, and marks for some of them.
 
 use crate::arch::compare::highest_bit;
-use crate::arch::{Vec16, warp};
-use crate::primitives::ordered_key::Key;
+use crate::arch::warp;
 
 /// The vectors of a thread that are in flight together.
 pub(super) const BATCH: usize = 4;
-
-/// The bits of key `nth` of a word, in its highest ones.
-#[inline(always)]
-pub(super) fn key_of_word<K: Key>(word: u32, nth: usize) -> u32 {
-    match (K::BYTES, nth % 2) {
-        (4, _) => word,
-        (_, 0) => word << 16,
-        _ => word & 0xffff_0000,
-    }
-}
-
-/// The same of a vector.
-#[inline(always)]
-pub(super) fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
-    key_of_word::<K>(vector.0[nth * K::BYTES as usize / 4], nth)
-}
-
-/// The same of one key.
-#[inline(always)]
-pub(super) fn bits_of<K: Key>(key: K) -> u32 {
-    (key.widen() as u32) << (32 - 8 * K::BYTES)
-}
 
 /// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets
 /// the keys that are to be ignored wrap around.

@@ -34,8 +34,7 @@ mod split;
 mod usual;
 
 use crate::arch::parameter::Parameter;
-use crate::arch::shared::Shared;
-use crate::arch::{Scalar, opaque, thread};
+use crate::primitives::afresh::{carve as shared, lane, thread_index};
 use crate::primitives::ordered_key::Key;
 use assign::{Job, Reader};
 use cluster_topk_abi::params::{ServingParams, UsualFlags};
@@ -80,27 +79,4 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         }
         (outcome, own_extent) = (Outcome::OPEN, Extent::UNKNOWN);
     }
-}
-
-/// `len` elements of shared memory from byte `offset` on.
-///
-/// # Safety
-///
-/// They lie within one part of [`ServingMemory`](Memory), in a launch of [`run`].
-#[inline(always)]
-unsafe fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
-    Shared::carve(opaque(offset), len)
-}
-
-/// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and
-/// stages, where that would take registers.
-#[inline(always)]
-fn thread_index() -> u32 {
-    opaque(thread::index())
-}
-
-/// The thread's lane, likewise.
-#[inline(always)]
-fn lane() -> u32 {
-    thread_index() % thread::WARP
 }

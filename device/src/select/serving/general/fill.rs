@@ -1,6 +1,6 @@
 //! Filling a block's slots with all of its keys, and loading single keys.
 
-use super::super::keys::{BATCH, Extremes, bits_of, key_of_vector};
+use super::super::keys::{BATCH, Extremes};
 use super::{Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -9,6 +9,7 @@ use crate::arch::{Vec16, begin_stage};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
+use crate::primitives::vectors::{bits_of, key_of_vector};
 use core::marker::PhantomData;
 
 /// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never

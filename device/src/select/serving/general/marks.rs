@@ -1,13 +1,14 @@
 //! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders
 //! have tests of two or three instructions.
 
-use super::super::keys::{BATCH, key_of_vector, key_of_word};
+use super::super::keys::BATCH;
 use super::fill::Vectors;
 use crate::arch::compare::{push_at_most, push_not_less};
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
+use crate::primitives::vectors::{key_of_vector, key_of_word};
 use cluster_topk_abi::params::WordOrder;
 use core::array::from_fn;
 

@@ -4,13 +4,13 @@
 //! four keys in each *round*, and keeps the best of each of its four *columns*. That can only loosen the
 //! bound. Nothing but the time depends on the sample: the filter's counts show a bad one.
 
-use super::super::keys::key_of_vector;
 use super::super::runs::{ROUNDS, RUN, drawn, load_four};
 use super::buckets::among_ties;
 use super::fill::{Vectors, load_key};
 use super::{Row, thread_index};
 use crate::arch::{Vec16, begin_stage, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::key_of_vector;
 use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 

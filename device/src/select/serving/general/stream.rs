@@ -2,7 +2,7 @@
 //!
 //! The [rings](super::super::ring) lie behind the candidates: one buffer in each half of the slots.
 
-use super::super::keys::{BATCH, bits_of, each_bit};
+use super::super::keys::{BATCH, each_bit};
 use super::super::ring::{TURN, request};
 use super::super::runs::drawn;
 use super::fill::Vectors;
@@ -12,6 +12,7 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::bits_of;
 use crate::stages::cutoff::Cutoff;
 use core::array::from_fn;
 

@@ -4,12 +4,12 @@
 //! are not the row's. A key's *position* counts these, too, and its index does not.
 
 use super::super::extent::Extent;
-use crate::arch::float::of_half;
 use crate::arch::global::Global;
 use crate::arch::opaque;
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
+use crate::primitives::vectors::number_of;
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{Flags, ServingParams, UsualFlags, UsualRows};
 use core::marker::PhantomData;
@@ -108,11 +108,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// The number of a key whose bits are the highest ones of a word.
     #[inline(always)]
     pub(super) fn number_of(&self, bits: u32) -> f32 {
-        if K::BYTES == 2 && self.has(UsualFlags::HALVES) {
-            of_half((bits >> 16) as u16)
-        } else {
-            f32::from_bits(bits)
-        }
+        number_of(bits, K::BYTES == 2 && self.has(UsualFlags::HALVES))
     }
 
     /// The least magnitude of the keys that models use as masks or as forced choices: the greatest `f16`, or

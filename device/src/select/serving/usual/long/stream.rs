@@ -6,12 +6,13 @@
 use super::LongRow;
 use super::memory::{Candidate, Filter, candidates, count, counters, reserve, rings};
 use crate::arch::compare::{highest_bit, push_sign};
-use crate::arch::float::{max_or_nan, multiply_add, of_half};
+use crate::arch::float::{max_or_nan, multiply_add};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque, warp};
 use crate::primitives::ordered_key::Key;
-use crate::select::serving::keys::{BATCH, bits_of, key_of_vector};
+use crate::primitives::vectors::{bits_of, key_of_vector, number_of};
+use crate::select::serving::keys::BATCH;
 use crate::select::serving::ring::{TURN, request};
 use crate::select::serving::runs::drawn;
 use crate::select::serving::{Memory, lane, thread_index};
@@ -157,7 +158,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             !(0..BATCH * K::PER_VEC16).rev().map(difference).fold(u32::MAX, push_sign)
         };
         if K::BYTES == 2 && self.row.has(UsualFlags::HALVES) {
-            marks_of(&|bits| of_half((bits >> 16) as u16))
+            marks_of(&|bits| number_of(bits, true))
         } else {
             marks_of(&f32::from_bits)
         }

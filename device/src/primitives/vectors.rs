@@ -1,0 +1,56 @@
+//! A row of keys of 16 or 32 bits, read in aligned *vectors* of 16 bytes.
+//!
+//! The first vector may have a *head* of keys that are not the row's. A key's *position* counts these, too,
+//! and its *index* does not. In a register a key lies in the highest bits of a word.
+
+use super::ordered_key::Key;
+use crate::arch::Vec16;
+#[cfg(target_arch = "nvptx64")]
+use crate::arch::float::of_half;
+use crate::arch::global::Global;
+
+/// The head of the row whose first key has this address.
+#[inline(always)]
+pub fn head_of<K: Key>(address: u64) -> u32 {
+    address as u32 % 16 / K::BYTES
+}
+
+/// The keys of that row by their positions, up to position `end`.
+///
+/// # Safety
+///
+/// That of [`Global::new`], for the keys from the head on. The others may lie outside the buffer.
+#[inline(always)]
+pub unsafe fn by_position<K: Key>(address: u64, head: u32, end: u64) -> Global<K> {
+    Global::new(address.wrapping_sub((head * K::BYTES).into()), end)
+}
+
+/// The bits of a key, in the highest ones of a word.
+#[inline(always)]
+pub fn bits_of<K: Key>(key: K) -> u32 {
+    (key.widen() as u32) << (32 - 8 * K::BYTES)
+}
+
+/// The same of key `nth` of a word.
+#[inline(always)]
+pub fn key_of_word<K: Key>(word: u32, nth: usize) -> u32 {
+    match (K::BYTES, nth % 2) {
+        (4, _) => word,
+        (_, 0) => word << 16,
+        _ => word & 0xffff_0000,
+    }
+}
+
+/// The same of a vector.
+#[inline(always)]
+pub fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
+    key_of_word::<K>(vector.0[nth * K::BYTES as usize / 4], nth)
+}
+
+/// The number of a float with these highest bits. A `bf16` is the upper half of an `f32`, and an `f16` needs
+/// a conversion.
+#[cfg(target_arch = "nvptx64")]
+#[inline(always)]
+pub fn number_of(bits: u32, is_half: bool) -> f32 {
+    if is_half { of_half((bits >> 16) as u16) } else { f32::from_bits(bits) }
+}
