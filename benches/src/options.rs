@@ -31,9 +31,15 @@ pub enum Extra {
     Starts,
     /// A `row_map` for the page table, which takes its rows in reverse order.
     RowMap,
+    /// `skip_negative_infinity`.
+    Skip,
+    /// Indices of 64 bits.
+    WideIndices,
+    /// Lengths of 64 bits, and likewise starts, ends, offsets, the page table and its row map.
+    WideLengths,
 }
 
-const NAMES: [(Extra, &str); 12] = [
+const NAMES: [(Extra, &str); 15] = [
     (Extra::Mask, "mask"),
     (Extra::First, "first"),
     (Extra::Last, "last"),
@@ -46,6 +52,9 @@ const NAMES: [(Extra, &str); 12] = [
     (Extra::ByIndex, "by-index"),
     (Extra::Starts, "starts"),
     (Extra::RowMap, "row-map"),
+    (Extra::Skip, "skip"),
+    (Extra::WideIndices, "int64-indices"),
+    (Extra::WideLengths, "int64-lengths"),
 ];
 
 /// The options of one call: `none`, `all`, or names joined by `+`.
@@ -55,7 +64,7 @@ pub struct Options(u16);
 impl Options {
     /// The plain call.
     pub const NONE: Self = Self(0);
-    /// All together, but for those that say where the rows lie.
+    /// All together up to [`Extra::ByIndex`].
     pub const ALL: Self = Self((1 << Extra::Starts as u16) - 1);
 
     /// The plain call, each option of [`ALL`](Self::ALL) alone, and these together.

@@ -164,12 +164,13 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
         "ours-pairs-nondet-serving-t256+by-index full",
         "ours-pairs-nondet-serving-t256+kth full",
         "ours-pairs-nondet-serving-t256+mask full",
+        "ours-pairs-nondet-sorted-serving-t256 full",
     ];
     assert_eq!(Vec::from_iter(calls), expected);
     let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
-    assert_eq!(kinds, [with_lengths, [(Kind::Options, "full"); 3]].concat());
+    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 4]].concat());
     // It serves lengths, but options go to another kernel, whose time is not its own.
     let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
     assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);

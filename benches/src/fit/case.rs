@@ -1,5 +1,6 @@
 //! A call, the times of its launches, and what the planner makes of them.
 
+use crate::contract::Order;
 use crate::lengths::Lengths;
 use crate::options::{Extra, Options};
 use crate::results::{Name, Row};
@@ -13,7 +14,8 @@ use cluster_topk_abi::selector::BackendOverride::Automatic;
 #[must_use]
 pub fn variant_of(name: &str) -> Option<Variant> {
     let rest = name
-        .strip_prefix("ours-pairs-nondet-")
+        .strip_prefix("ours-pairs-nondet-sorted-")
+        .or(name.strip_prefix("ours-pairs-nondet-"))
         .or(name.strip_prefix("ours-index-nondet-"))?
         .split('+')
         .next()?;
@@ -30,7 +32,7 @@ pub enum Kind {
     Indexer,
     /// Lengths on the device alone.
     Lengths,
-    /// Full rows with an option. The fit does not use these.
+    /// Full rows with an option, or with sorted output. The fit does not use these.
     Options,
 }
 
@@ -64,7 +66,8 @@ impl Case {
 
     fn of_row(row: &Row) -> Option<Self> {
         let variant = variant_of(&row.name)?;
-        let options = Name::parse(&row.name)?.options;
+        let Name { options, contract, .. } = Name::parse(&row.name)?;
+        let sorts = contract.order != Order::Unsorted;
         let lengths = Lengths::from_str(&row.lengths, false).ok()?;
         let (key_width, is_float) = match &*row.dtype {
             "u8" => (KeyWidth::W8, false),
@@ -75,13 +78,14 @@ impl Case {
         };
         let takes_general_path = options.has(Extra::Kth) || options.has(Extra::Mask);
         let demand = Demand {
+            sorts,
             is_known: lengths == Lengths::Full,
             lengths_vary: lengths != Lengths::Full,
             has_options: takes_general_path || options.has(Extra::Pages) || options.has(Extra::ByIndex),
             by_index: options.has(Extra::ByIndex),
             has_absent_keys: options.has(Extra::Mask),
             has_usual_rows: is_float && !takes_general_path,
-            has_prefill_rows: is_float && !takes_general_path,
+            has_prefill_rows: is_float && !takes_general_path && !sorts,
             ..Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64)
         };
         Some(Self { demand, options, lengths, measured: vec![(variant, row.microseconds)] })
@@ -90,7 +94,7 @@ impl Case {
     /// Which kind of call it is.
     #[must_use]
     pub const fn kind(&self) -> Kind {
-        match (self.demand.lengths_vary, self.demand.has_options) {
+        match (self.demand.lengths_vary, self.demand.has_options || self.demand.sorts) {
             (false, false) => Kind::Plain,
             (true, true) => Kind::Indexer,
             (true, false) => Kind::Lengths,

@@ -5,7 +5,7 @@ use super::jobs::Job;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk_benches::contract::{Contract, Outputs};
+use cluster_topk_benches::contract::{Contract, Order, Outputs};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::fit;
 use cluster_topk_benches::lengths::Lengths;
@@ -43,7 +43,8 @@ pub(crate) struct Arguments {
     pub(crate) lengths: Vec<Lengths>,
     /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
     /// by-index; or none or all. `each` stands for none, each one alone, and all. A prefill also has
-    /// starts and row-map. Appended to a row's name.
+    /// starts and row-map. Further there are skip, int64-indices, and int64-lengths, which also widens the
+    /// other numbers in device memory. Appended to a row's name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
     /// What is written of each item.
@@ -104,9 +105,9 @@ pub(crate) struct Arguments {
     #[arg(long)]
     pub(crate) stage_clock: bool,
     /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for
-    /// `cargo xtask plan fit`: first of plain calls, then of calls with lengths or options. By default
-    /// for the shapes that the cost model was fitted to; the latter only for those that are also in the
-    /// set `indexer` or `variants`.
+    /// `cargo xtask plan fit`: first of plain calls, then of calls with lengths, options or sorted output.
+    /// By default for the shapes that the cost model was fitted to; the latter, and plain calls with
+    /// keys of 64 bits, only for those that are also in the set `indexer` or `variants`.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
@@ -157,7 +158,7 @@ pub(crate) struct Arguments {
 enum Calls {
     /// Full rows without options.
     Plain,
-    /// Those with lengths on the device or with options.
+    /// Those with lengths on the device, with options or with sorted output.
     Options,
 }
 
@@ -209,10 +210,17 @@ impl Arguments {
             [paged, Options::NONE].map(|options| ragged(Lengths::FullOnDevice, options)).to_vec(),
             vec![ragged(Lengths::Mixed, paged)],
             [Extra::Kth, Extra::Mask, Extra::ByIndex].map(with).to_vec(),
+            vec![Setting { contract: Contract { order: Order::Sorted, ..plain.contract }, ..plain }],
         ];
-        let (mut few, known) = (self.shapes(), [Set::Indexer, Set::Variants].map(Set::shapes).concat());
-        few.retain(|shape| known.contains(shape) || !self.shapes.is_empty() || !self.set.is_empty());
-        let plain = (self.fit_only != Some(Calls::Options)).then(|| (vec![plain], self.shapes()));
+        let (mut all, known) = (self.shapes(), [Set::Indexer, Set::Variants].map(Set::shapes).concat());
+        let mut few = all.clone();
+        if self.shapes.is_empty() && self.set.is_empty() {
+            few.retain(|shape| known.contains(shape));
+            for wide in few.iter().map(|&shape| Shape { dtype: Dtype::F64, ..shape }) {
+                all.extend(Some(wide).filter(|wide| self.dtype.is_none() && !all.contains(wide)));
+            }
+        }
+        let plain = (self.fit_only != Some(Calls::Options)).then(|| (vec![plain], all));
         let others = others.into_iter().filter(|_| self.fit_only != Some(Calls::Plain));
         plain.into_iter().chain(others.map(|settings| (settings, few.clone()))).collect()
     }

@@ -27,7 +27,7 @@ impl Error for Wrong {}
 #[derive(Clone)]
 pub(crate) struct Written<K> {
     pub(crate) keys: Vec<K>,
-    pub(crate) indices: Vec<i32>,
+    pub(crate) indices: Vec<i64>,
     pub(crate) kth: Vec<K>,
     pub(crate) better: Vec<u32>,
 }
@@ -65,7 +65,8 @@ impl<K: Key> Reference<K> {
         let rows = Segments::rows(host, segments, DeferredSequence::new(&lengths).bounds(0..=length));
         let starts = extras::starts(shape, setting.lengths);
         let rows = if options.has(Extra::Starts) { rows.starts(&starts).ends(&lengths) } else { rows };
-        let request = max_keys_and_indices(rows, k, &mut keys, &mut indices).fill_with(no_key(), NO_INDEX);
+        let request =
+            max_keys_and_indices(rows, k, &mut keys, &mut indices).fill_with(no_key(), NO_INDEX.into());
         let env = Env::cpu().require_contract(Contract { pair, order: Order::Stable }.requirement())?;
         extras::with_options(request, (options, shape), &mask, &mut kth, &mut better).run(&env)?;
         Ok(Self {
@@ -107,7 +108,7 @@ impl<K: Key> Reference<K> {
         let start = if options.has(Extra::Starts) { setting.lengths.start(*shape, segment) } else { 0 };
         let own = &own[start.min(own.len())..];
         let row = segment * shape.k..(segment + 1) * shape.k;
-        let count = wanted.indices[row.clone()].iter().take_while(|&&i| i != NO_INDEX).count();
+        let count = wanted.indices[row.clone()].iter().take_while(|&&i| i != NO_INDEX.into()).count();
         let (items, rest) = (row.start..row.start + count, row.start + count..row.end);
         let order = if options.has(Extra::ByIndex) { Order::Unsorted } else { contract.order };
         let [first, last] = extras::always(options, shape.k);
@@ -117,7 +118,8 @@ impl<K: Key> Reference<K> {
 
         require(found.kth[segment].key_cmp(wanted.kth[segment]).is_eq(), "another k-th key")?;
         require(found.better[segment] == wanted.better[segment], "another count of better keys")?;
-        let (key, index) = if options.has(Extra::Fill) { (no_key(), NO_INDEX) } else { (K::zeroed(), 0) };
+        let (key, index) =
+            if options.has(Extra::Fill) { (no_key(), NO_INDEX.into()) } else { (K::zeroed(), 0) };
         require(
             outputs == Outputs::Index || found.keys[rest.clone()].iter().all(|out| same_bits(out, &key)),
             "other keys behind its items",
@@ -213,7 +215,7 @@ mod tests {
             ("--contract smaller-stable", |found, _| found.indices.swap(0, 1), "ties out of order"),
             (
                 "--options mask",
-                |found, mask| found.indices[0] = mask[0].trailing_ones() as i32,
+                |found, mask| found.indices[0] = mask[0].trailing_ones().into(),
                 "a masked key",
             ),
             ("--options first", |found, _| found.indices[0] = 40, "always selected"),

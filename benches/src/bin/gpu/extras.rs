@@ -13,15 +13,49 @@ use std::sync::Arc;
 
 const PAGE_SIZE: usize = 64;
 /// What `fill_with` writes as an index.
-pub(crate) const NO_INDEX: i32 = -1;
+pub(crate) const NO_INDEX: i8 = -1;
+
+/// Numbers in device memory, of 32 bits and of 64.
+pub(crate) struct BothWidths {
+    pub(crate) narrow: CudaSlice<i32>,
+    pub(crate) wide: CudaSlice<i64>,
+}
+
+impl BothWidths {
+    /// Has those of 64 bits only if one of the `options` asks for them by `extra`.
+    pub(crate) fn new(
+        stream: &Arc<CudaStream>,
+        numbers: impl Iterator<Item = i32>,
+        (options, extra): (&[Options], Extra),
+    ) -> Result<Self, DriverError> {
+        let narrow = Vec::from_iter(numbers);
+        let count = if options.iter().any(|options| options.has(extra)) { narrow.len() } else { 1 };
+        let wide = Vec::from_iter(narrow.iter().take(count).map(|&number| i64::from(number)));
+        Ok(Self { narrow: stream.clone_htod(&narrow)?, wide: stream.clone_htod(&wide)? })
+    }
+}
+
+/// Evaluates `$body` with `$numbers`, which are [`BothWidths`], bound to those that the options ask for.
+macro_rules! in_width {
+    ($options:expr, |$numbers:ident| $body:expr) => {
+        if $options.has(Extra::WideLengths) {
+            let $numbers = &$numbers.wide;
+            $body
+        } else {
+            let $numbers = &$numbers.narrow;
+            $body
+        }
+    };
+}
+pub(crate) use in_width;
 
 /// The tables and the outputs of the options. All inputs in rotation share them.
 pub(crate) struct Extras<K> {
     pub(crate) mask: CudaSlice<u32>,
-    pub(crate) offsets: CudaSlice<i32>,
-    pub(crate) pages: CudaSlice<i32>,
-    pub(crate) row_map: CudaSlice<i32>,
-    pub(crate) starts: CudaSlice<u32>,
+    pub(crate) offsets: BothWidths,
+    pub(crate) pages: BothWidths,
+    pub(crate) row_map: BothWidths,
+    pub(crate) starts: BothWidths,
     pub(crate) kth: CudaSlice<K>,
     pub(crate) better: CudaSlice<u32>,
 }
@@ -38,12 +72,17 @@ impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
         let entries = (0..rows(Extra::Pages)).flat_map(|segment| {
             (0..pages(shape)).map(move |page| page_entry(shape, segment, page as i64) as i32)
         });
+        let wide = (options, Extra::WideLengths);
         Ok(Self {
             mask: stream.clone_htod(&mask(Shape { segments: rows(Extra::Mask), ..shape }))?,
-            offsets: stream.clone_htod(&(0..shape.segments).map(offset).collect::<Vec<_>>())?,
-            pages: stream.clone_htod(&entries.collect::<Vec<_>>())?,
-            row_map: stream.clone_htod(&Vec::from_iter((0..shape.segments as i32).rev()))?,
-            starts: stream.clone_htod(&starts(shape, lengths))?,
+            offsets: BothWidths::new(stream, (0..shape.segments).map(offset), wide)?,
+            pages: BothWidths::new(stream, entries, wide)?,
+            row_map: BothWidths::new(stream, (0..shape.segments as i32).rev(), wide)?,
+            starts: BothWidths::new(
+                stream,
+                starts(shape, lengths).into_iter().map(|start| start as i32),
+                wide,
+            )?,
             kth: stream.alloc_zeros(shape.segments)?,
             better: stream.alloc_zeros(shape.segments)?,
         })
@@ -85,8 +124,8 @@ const fn page_entry(shape: Shape, segment: usize, page: i64) -> i64 {
 }
 
 /// The position in its segment of an index that a call has written. Of a wrong index it may be anything.
-pub(crate) fn position(options: Options, shape: Shape, segment: usize, index: i32) -> i64 {
-    let (mut index, size) = (i64::from(index), PAGE_SIZE as i64);
+pub(crate) fn position(options: Options, shape: Shape, segment: usize, mut index: i64) -> i64 {
+    let size = PAGE_SIZE as i64;
     if options.has(Extra::Pages) {
         let row = if options.has(Extra::RowMap) { shape.segments - 1 - segment } else { segment };
         index = page_entry(shape, row, index.div_euclid(size)) * size + index.rem_euclid(size);
@@ -108,6 +147,9 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     if options.has(Extra::Nan) {
         request = request.nan_order(NanOrder::Last);
     }
+    if options.has(Extra::Skip) {
+        request = request.skip_negative_infinity();
+    }
     if options.has(Extra::Kth) {
         request = request.kth_keys(kth);
     }
@@ -122,17 +164,19 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
 pub(crate) fn with_index_map<'i, 'o, K: Key, S, O: WithIndices>(
     mut request: Request<'i, 'o, K, DeviceMemory, S, O>,
     (options, shape): (Options, Shape),
-    offsets: &'i CudaSlice<i32>,
-    entries: &'i CudaSlice<i32>,
-    row_map: &'i CudaSlice<i32>,
+    offsets: &'i BothWidths,
+    entries: &'i BothWidths,
+    row_map: &'i BothWidths,
 ) -> Request<'i, 'o, K, DeviceMemory, S, O> {
     if options.has(Extra::Offsets) {
-        request = request.index_offsets(DeferredSequence::new(offsets));
+        request = in_width!(options, |offsets| request.index_offsets(DeferredSequence::new(offsets)));
     }
     if options.has(Extra::Pages) {
-        let table = PageTable::rows(entries, pages(shape));
-        request =
-            request.paged(if options.has(Extra::RowMap) { table.row_map(row_map) } else { table }, PAGE_SIZE);
+        let mut table = in_width!(options, |entries| PageTable::rows(entries, pages(shape)));
+        if options.has(Extra::RowMap) {
+            table = in_width!(options, |row_map| table.row_map(row_map));
+        }
+        request = request.paged(table, PAGE_SIZE);
     }
     request
 }

@@ -2,8 +2,8 @@
 
 use super::Setting;
 use super::check::{Reference, Written, no_key};
-use super::extras::{self, Extras, NO_INDEX};
-use cluster_topk::args::SizeArg;
+use super::extras::{self, BothWidths, Extras, NO_INDEX, in_width};
+use cluster_topk::args::{Argument, SizeArg};
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr, DriverError, ValidAsZeroBits};
 use cluster_topk::gpu::DeviceMemory;
@@ -21,6 +21,7 @@ use cluster_topk_benches::shape::Shape;
 use rayon::prelude::*;
 use std::borrow::Cow;
 use std::error::Error;
+use std::iter;
 use std::time::Duration;
 
 /// The buffers of one shape. They serve all settings with the same lengths and element stride.
@@ -32,9 +33,9 @@ pub(crate) struct Input<K> {
     /// Copies of them on the GPU, which calls use in turn.
     copies: Vec<CudaSlice<K>>,
     /// The lengths of each copy's segments, unless all are full.
-    lengths: Vec<CudaSlice<u32>>,
+    lengths: Vec<BothWidths>,
     keys: CudaSlice<K>,
-    indices: CudaSlice<i32>,
+    indices: BothWidths,
     extras: Extras<K>,
     workspace: Option<CudaSlice<u8>>,
     /// That of the last check. Many settings have the same.
@@ -53,9 +54,14 @@ macro_rules! with_rows {
             }
             Some(lengths) => {
                 let bound = $setting.lengths.bound(shape);
-                let whole = rows(keys, shape, DeferredSequence::new(lengths).bounds(0..=bound), stride);
-                let has_starts = $setting.options.has(Extra::Starts);
-                let $rows = if has_starts { whole.starts($starts).ends(lengths) } else { whole };
+                let (options, starts) = ($setting.options, $starts);
+                let size =
+                    in_width!(options, |lengths| DeferredSequence::new(lengths).bounds(0..=bound).lower());
+                let mut $rows = rows(keys, shape, size, stride);
+                if options.has(Extra::Starts) {
+                    $rows = in_width!(options, |starts| $rows.starts(starts));
+                    $rows = in_width!(options, |lengths| $rows.ends(lengths));
+                }
                 $body
             }
         }
@@ -79,20 +85,27 @@ macro_rules! with_request {
                 $body
             }};
         }
-        with_rows!($input, $setting, $rotation, &*starts, |rows| match $setting.outputs {
-            Outputs::Keys => {
+        macro_rules! with_indices {
+            ($rows:expr, $indices:expr) => {
+                if $setting.outputs == Outputs::Pairs {
+                    let plain = max_keys_and_indices($rows, shape.k, keys, $indices);
+                    let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
+                    complete!(if fills { plain.fill_with(no_key(), NO_INDEX.into()) } else { plain })
+                } else {
+                    let plain = max_indices($rows, shape.k, $indices);
+                    let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
+                    complete!(if fills { plain.fill_with(NO_INDEX.into()) } else { plain })
+                }
+            };
+        }
+        with_rows!($input, $setting, $rotation, &*starts, |rows| {
+            if $setting.outputs == Outputs::Keys {
                 let plain = max_keys(rows, shape.k, keys);
                 complete!(if fills { plain.fill_with(no_key()) } else { plain })
-            }
-            Outputs::Pairs => {
-                let plain = max_keys_and_indices(rows, shape.k, keys, indices);
-                let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
-                complete!(if fills { plain.fill_with(no_key(), NO_INDEX) } else { plain })
-            }
-            Outputs::Index => {
-                let plain = max_indices(rows, shape.k, indices);
-                let plain = extras::with_index_map(plain, (options, shape), offsets, pages, row_map);
-                complete!(if fills { plain.fill_with(NO_INDEX) } else { plain })
+            } else if options.has(Extra::WideIndices) {
+                with_indices!(rows, &mut indices.wide)
+            } else {
+                with_indices!(rows, &mut indices.narrow)
             }
         })
     }};
@@ -113,14 +126,18 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
             Self::drawn(gpu, distribution, shape, setting)?
         };
         let with_lengths = if setting.lengths == Lengths::Full { 0 } else { copies.len() };
-        let lengths = (0..with_lengths).map(|i| stream.clone_htod(&lengths_of(i, shape, setting)));
+        let lengths = (0..with_lengths).map(|i| {
+            let lengths = lengths_of(i, shape, setting).into_iter().map(|length| length as i32);
+            BothWidths::new(stream, lengths, (options, Extra::WideLengths))
+        });
+        let zeros = iter::repeat_n(0, shape.segments * shape.k);
         Ok(Self {
             shape,
             distribution,
             copies,
             lengths: lengths.collect::<Result<_, _>>()?,
             keys: stream.alloc_zeros::<K>(shape.segments * shape.k)?,
-            indices: stream.alloc_zeros(shape.segments * shape.k)?,
+            indices: BothWidths::new(stream, zeros, (options, Extra::WideIndices))?,
             extras: Extras::new(stream, shape, setting.lengths, options)?,
             reference: None,
             workspace: None,
@@ -217,13 +234,21 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let (env, stream) = (&setting.env(gpu)?, gpu.stream());
         // The result of the setting before must not pass for this one's.
         stream.memset_zeros(&mut self.keys)?;
-        stream.memset_zeros(&mut self.indices)?;
+        stream.memset_zeros(&mut self.indices.narrow)?;
+        stream.memset_zeros(&mut self.indices.wide)?;
         stream.memset_zeros(&mut self.extras.kth)?;
         stream.memset_zeros(&mut self.extras.better)?;
         with_request!(self, setting, 0, |request| request.run(env)?);
+        let indices = if setting.options.has(Extra::WideIndices) {
+            stream.clone_dtoh(&self.indices.wide)?
+        } else {
+            let narrow = stream.clone_dtoh(&self.indices.narrow)?;
+            stream.synchronize()?;
+            narrow.into_iter().map(i64::from).collect()
+        };
         let found = Written {
             keys: stream.clone_dtoh(&self.keys)?,
-            indices: stream.clone_dtoh(&self.indices)?,
+            indices,
             kth: stream.clone_dtoh(&self.extras.kth)?,
             better: stream.clone_dtoh(&self.extras.better)?,
         };
