@@ -39,7 +39,7 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs: for floats with indices of 32 bits, for sorted output, for such floats with lengths on the device,\n\
+         # Further lines where it differs: for floats, for sorted output, for both, for floats with lengths on the device,\n\
          # with options or with both, or for ragged segments of this mean length.\n",
     );
     for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
@@ -67,14 +67,14 @@ fn map_of_plans() {
             {
                 let rows = Demand::rows(key_width, num_segments, max_segment_size, max_k);
                 let with = |sorts: bool, is_known: bool, has_options: bool| {
-                    let has_usual_rows = !sorts && (has_options || !is_known);
+                    let has_usual_rows = has_options || !is_known;
                     let demand = Demand {
                         sorts,
                         is_known,
                         lengths_vary: !is_known,
                         has_options,
                         has_usual_rows,
-                        has_prefill_rows: has_usual_rows,
+                        has_prefill_rows: has_usual_rows && !sorts,
                         ..rows
                     };
                     launch(&planner, &demand)
@@ -102,6 +102,11 @@ fn map_of_plans() {
                         &plain,
                     ),
                     ("sorted", sorted.clone(), &plain),
+                    (
+                        "sorted floats",
+                        launch(&planner, &Demand { has_usual_rows: true, sorts: true, ..rows }),
+                        &sorted,
+                    ),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),
                     ("options", with(false, true, true), &plain),

@@ -1,10 +1,10 @@
 //! What the prefill kernel is told.
 //!
 //! A short row takes so few instructions that it shows if each warp finds out anew which types and forms the
-//! call's numbers have. So the kernel takes lengths and starts only in the form that servers use, and the
+//! call's numbers have. So the kernel takes lengths and starts only with 32 or 64 bits, and the
 //! host recognises the usual maps of indices.
 
-use super::{Flags, KernelParams, Options, ScalarForm, ScalarSource, SegmentForm, ValueKind, WordOrder};
+use super::{Flags, KernelParams, NumberArray, Options, ScalarForm, SegmentForm, WordOrder};
 use crate::key_order::KeyType;
 use crate::policy::PrefillMemory;
 use crate::sanitize;
@@ -60,51 +60,20 @@ impl PrefillParams {
     }
 }
 
-/// A number of 32 bits for each row, or one that the host knows for all.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(C)]
-pub struct RowWords {
-    /// Their device address; 0 if the host knows the number.
-    pub address: u64,
-    /// The number that the host knows.
-    pub known: u32,
-    /// The sign bit if the numbers have one.
-    pub sign: u32,
-}
-
-impl RowWords {
-    /// None if the numbers have another form. One that the host knows is cut to its lower half.
-    fn of(numbers: &ScalarSource) -> Option<Self> {
-        match (numbers.form, numbers.scalar.bytes()) {
-            (ScalarForm::Immediate, _) => Some(Self { address: 0, known: numbers.immediate as u32, sign: 0 }),
-            (ScalarForm::DeferredSequence, 4) => {
-                let sign = u32::from(numbers.scalar.is_signed()) << 31;
-                Some(Self { address: numbers.address, known: 0, sign })
-            }
-            _ => None,
-        }
-    }
-
-    /// One of the numbers, or 0 if it is negative.
-    #[must_use]
-    #[inline(always)]
-    pub const fn at_least_zero(&self, word: u32) -> u32 {
-        if word & self.sign == 0 { word } else { 0 }
-    }
-}
-
-/// Strided rows with one `k`, whose lengths and starts are [`RowWords`].
+/// Strided rows with one `k`, whose lengths and starts have 32 or 64 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillRows {
     /// The lengths, or the [ends](Flags::ENDS).
-    pub lengths: RowWords,
+    pub lengths: NumberArray,
     /// The starts.
-    pub starts: RowWords,
+    pub starts: NumberArray,
     /// The items of an output row.
     pub k: u32,
     /// 2^31 / `next_n`, rounded up. A division would delay the load of the length.
     pub reciprocal: u32,
+    /// Not 0 if the lengths or the starts have 64 bits.
+    pub are_wide: u64,
 }
 
 impl PrefillRows {
@@ -118,9 +87,11 @@ impl PrefillRows {
         if !are_such_rows {
             return None;
         }
+        let (lengths, starts) = (NumberArray::of(&call.size)?, NumberArray::of(&call.offsets)?);
         Some(Self {
-            lengths: RowWords::of(&call.size)?,
-            starts: RowWords::of(&call.offsets)?,
+            lengths,
+            starts,
+            are_wide: (lengths.is_wide() || starts.is_wide()).into(),
             k: sanitize::row_len(call, call.k.immediate),
             reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
         })
@@ -139,20 +110,22 @@ impl PrefillRows {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum MapForm {
-    /// Indices of 32 bits get an offset, or indices of either width stay as they are.
+    /// Indices get an offset, which may be 0.
     Offset = 0,
-    /// Indices of 32 bits pass a page table of 32 bits, whose rows are as long as the segments.
+    /// Indices pass a page table whose rows are as long as the segments.
     Pages = 1,
     /// Any other.
     Any = 2,
 }
 
-/// What the two simple forms of a map need.
+/// What the two simple forms of a map need. Their numbers have 32 or 64 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillMap {
     /// The offsets, or the row map of the page table.
-    pub words: RowWords,
+    pub of_rows: NumberArray,
+    /// The entries of the page table.
+    pub entries: NumberArray,
     /// The form.
     pub form: MapForm,
     /// (2^32 − 1) / the size of a page, rounded down.
@@ -162,20 +135,21 @@ pub struct PrefillMap {
 impl PrefillMap {
     fn of(call: &KernelParams) -> Self {
         let (offset, pages) = (&call.options.map.offset, &call.options.map.pages);
-        let any = Self { words: RowWords::default(), form: MapForm::Any, reciprocal: 0 };
-        if call.value_kind == ValueKind::IndexI64 && !call.options.map.is_none() {
-            return any;
-        }
+        let none = NumberArray::default();
+        let any = Self { of_rows: none, entries: none, form: MapForm::Any, reciprocal: 0 };
         if pages.page_size == 0 {
-            return RowWords::of(offset).map_or(any, |words| Self { words, form: MapForm::Offset, ..any });
+            return NumberArray::of(offset).map_or(any, |of_rows| Self {
+                of_rows,
+                form: MapForm::Offset,
+                ..any
+            });
         }
-        let is_simple = pages.scalar.bytes() == 4
-            && (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
+        let is_simple = (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
             && (1..=u32::MAX.into()).contains(&pages.rows.count)
             && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64;
-        match RowWords::of(&pages.rows.map) {
-            Some(words) if is_simple => {
-                Self { words, form: MapForm::Pages, reciprocal: u32::MAX / pages.page_size }
+        match (NumberArray::of(&pages.rows.map), NumberArray::at(pages.address, pages.scalar)) {
+            (Some(of_rows), Some(entries)) if is_simple => {
+                Self { of_rows, entries, form: MapForm::Pages, reciprocal: u32::MAX / pages.page_size }
             }
             _ => any,
         }

@@ -1,15 +1,15 @@
 //! Which calls the usual paths of the serving kernel take, and all that the host can compute for them.
 
 use super::{
-    Assignment, Eligibility, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
+    Assignment, Eligibility, Flags, IndexMap, KernelParams, NumberArray, ScalarForm, SegmentForm,
     ServingPlan, Start, ValueKind,
 };
 use crate::key_order::{KeyKind, KeyType};
 use crate::sanitize;
 
-/// Rows of adjacent floats, all of which may be selected, with one `k` and indices of 32 bits, in any order
-/// or ascending. They begin at multiples of 16 bytes, or have starts. The indices may get an offset or pass a
-/// page table.
+/// Rows of adjacent floats at any alignment, with one `k` and without a mask. Their items come in any order,
+/// ascending, or sorted by key. The indices may get an offset or pass a page table. Indices and all numbers
+/// in device memory have 32 or 64 bits.
 ///
 /// It repeats some of the call's parameters, so that the paths read two or three lines of the constant cache
 /// instead of eight. The first 112 bytes, which fill two, are all that a [direct](UsualFlags::DIRECT) launch
@@ -38,19 +38,19 @@ pub struct UsualRows {
     /// Device address of the page table. Without one a row counts as one page, whose entry is its offset:
     /// this is then the address of the offsets, or 0 if the host knows them.
     pub table: u64,
-    /// Device address of the indices.
+    /// Device address of the indices, or 0.
     pub out: u64,
-    /// Indices from a row to the next.
+    /// Items from a row to the next.
     pub out_pitch: u64,
     /// Device address of the raw indices, which have the same pitch, or 0.
     pub raw_out: u64,
     /// Likewise of the selected keys.
     pub keys_out: u64,
-    /// Words of the table from a row to the next. Of an offset of 64 bits only the lower half counts.
+    /// Words of the table from a row to the next.
     pub table_pitch: u32,
     /// A page has two to this power of keys.
     pub page_shift: u32,
-    /// The offset that the host knows.
+    /// The lower half of the offset that the host knows.
     pub offset: u32,
     /// A row of fewer items is filled, or their number is written.
     pub finished_below: u32,
@@ -60,8 +60,8 @@ pub struct UsualRows {
     pub slots: u32,
     /// Device address of the starts, or 0.
     pub starts: u64,
-    /// The keys of the buffer's whole vectors. A row with a start may reach beyond them.
-    pub keys_in_vectors: u64,
+    /// The keys of the buffer. A row with a start may reach beyond them.
+    pub keys_len: u64,
     /// The sign bit if the starts have one.
     pub negative_start: u32,
     /// For the rows that the registers do not hold.
@@ -72,6 +72,10 @@ pub struct UsualRows {
     pub negative_row: u32,
     /// The last row of the table.
     pub last_row: u32,
+    /// The upper half of the offset that the host knows.
+    pub upper_offset: u32,
+    /// The sign bit if the entries of the table have one.
+    pub negative_entry: u32,
 }
 
 /// What the usual path for long rows needs of the [`ServingPlan`].
@@ -126,7 +130,7 @@ bitflags::bitflags! {
         const PREFER_LARGER_INDEX = Flags::PREFER_LARGER_INDEX.bits();
         /// It has a page table.
         const PAGES = 1 << 3;
-        /// It writes keys or raw indices, too.
+        /// It writes anything else than indices of 32 bits.
         const MORE_OUTPUTS = 1 << 4;
         /// Its rows have starts.
         const STARTS = 1 << 5;
@@ -138,8 +142,37 @@ bitflags::bitflags! {
         const SMALL_PAGES = 1 << 8;
         /// The rows of a block depend on the lengths: its [`Assignment`] is not `Own`.
         const ASSIGNED = 1 << 9;
-        /// It has neither that, nor starts, nor a row map: where a row lies follows from the block's number.
+        /// It has neither that, nor starts, nor a row map: where a row lies follows from the block's number. If it is
+        /// [unaligned](Self::UNALIGNED), it has no [`table`](UsualRows::table) either.
         const DIRECT = 1 << 10;
+        /// It writes indices of 32 bits.
+        const NARROW_INDICES = 1 << 11;
+        /// It writes indices of 64 bits.
+        const WIDE_INDICES = 1 << 12;
+        /// Its indices get an offset or pass a page table.
+        const MAPS_INDICES = 1 << 13;
+        /// It has lengths of 32 bits in device memory.
+        const NARROW_LENGTHS = 1 << 14;
+        /// It has lengths of 64 bits.
+        const WIDE_LENGTHS = 1 << 15;
+        /// Its starts have 64 bits.
+        const WIDE_STARTS = 1 << 16;
+        /// Its row map has.
+        const WIDE_ROW_MAP = 1 << 17;
+        /// Its offsets, or the entries of its page table, have.
+        const WIDE_ENTRIES = 1 << 18;
+        /// A row may begin within a vector of 16 bytes, or the call has [`CUT_VECTORS`](Self::CUT_VECTORS).
+        const UNALIGNED = 1 << 19;
+        /// The first or the last vector of a row may leave the buffer, so their keys are loaded one by one.
+        const CUT_VECTORS = 1 << 20;
+        /// It selects the largest, and −∞ is absent.
+        const SKIPS_WORST = 1 << 21;
+        /// Its items are sorted by key.
+        const SORTED = 1 << 22;
+        /// It writes keys.
+        const KEYS = 1 << 23;
+        /// It writes raw indices.
+        const RAW_INDICES = 1 << 24;
         /// Its lengths have a sign. This is the place of that bit.
         const SIGNED_LENGTHS = 1 << 31;
     }
@@ -158,54 +191,47 @@ impl UsualRows {
     pub fn of(call: &KernelParams, plan: &ServingPlan) -> Self {
         let mut has = UsualFlags::empty();
         has.set(UsualFlags::ASSIGNED, plan.assignment != Assignment::Own);
-        if plan.start == Start::General || !is_usual(call) {
+        let Some(arrays) = Arrays::of(call).filter(|_| plan.start != Start::General && is_usual(call)) else {
             return Self { has, ..Self::default() };
-        }
+        };
+        let Arrays { lengths, starts, row_map, entries } = arrays;
         let k = sanitize::row_len(call, call.k.immediate);
         let options = &call.options;
         let IndexMap { offset, pages } = options.map;
-        let has_starts = call.offsets.form != ScalarForm::Immediate;
         let page_shift = pages.page_size.trailing_zeros().min(31);
-        has.set(UsualFlags::HALVES, call.key_type == KeyType::F16);
-        has.set(UsualFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
-        has.set(UsualFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
-        has.set(UsualFlags::PAGES, pages.page_size != 0);
-        has.set(UsualFlags::MORE_OUTPUTS, call.flags.contains(Flags::WRITE_KEYS) || options.raw_indices != 0);
-        has.set(UsualFlags::SIGNED_LENGTHS, call.size.scalar.is_signed());
-        has.set(UsualFlags::STARTS, has_starts);
-        has.set(UsualFlags::ENDS, call.flags.contains(Flags::ENDS));
-        has.set(UsualFlags::ROW_MAP, pages.rows.map.form != ScalarForm::Immediate);
-        // Behind a start, a block's keys begin within a page.
-        has.set(UsualFlags::SMALL_PAGES, page_shift < Self::KEYS_OF_THREAD.ilog2() + u32::from(has_starts));
+        has |= flags_of_keys(call) | flags_of_outputs(call) | arrays.flags();
+        // Behind a head, a block's keys begin within a page.
+        let least_page_shift = Self::KEYS_OF_THREAD.ilog2() + u32::from(may_have_heads(call));
+        has.set(UsualFlags::SMALL_PAGES, page_shift < least_page_shift);
 
-        let is_direct = !has.intersects(UsualFlags::ASSIGNED | UsualFlags::STARTS | UsualFlags::ROW_MAP);
+        let is_direct = !has.intersects(UsualFlags::ASSIGNED | UsualFlags::STARTS | UsualFlags::ROW_MAP)
+            && (entries.address == 0 || !has.contains(UsualFlags::UNALIGNED));
         has.set(UsualFlags::DIRECT, is_direct && k > 0);
 
         let filled = if call.flags.contains(Flags::FILL) { options.filled_len.max(k.into()) } else { 0 };
         let bound = call.size.max as u32;
-        let (table, table_pitch) = match (pages.page_size, offset.form) {
-            (0, ScalarForm::DeferredSequence) => (offset.address, offset.scalar.bytes() / 4),
-            (0, _) => (offset.address, 0),
-            _ => (pages.address, pages.rows.pitch as u32),
+        let entries_of_row = match pages.page_size {
+            0 => (offset.form == ScalarForm::DeferredSequence).into(),
+            _ => pages.rows.pitch as u32,
         };
         Self {
             k,
             bound,
-            lengths: call.size.address,
+            lengths: lengths.address,
             has,
             early_len: if plan.start == Start::Early && is_direct { bound } else { 0 },
             next_n: call.next_n,
             reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
             keys: call.keys_in,
             pitch: call.segment_stride,
-            table,
+            table: entries.address,
             out: call.values_out,
             out_pitch: call.output_pitch,
             raw_out: options.raw_indices,
-            keys_out: if call.flags.contains(Flags::WRITE_KEYS) { call.keys_out } else { 0 },
-            table_pitch,
+            keys_out: call.keys_out,
+            table_pitch: entries_of_row << entries.word_shift,
             page_shift,
-            offset: offset.immediate as u32,
+            offset: entries.known as u32,
             finished_below: if options.item_counts == 0 {
                 filled.min(u32::MAX.into()) as u32
             } else {
@@ -213,14 +239,68 @@ impl UsualRows {
             },
             list: plan.memory.list,
             slots: plan.memory.slots,
-            starts: call.offsets.address,
-            keys_in_vectors: call.keys_len - call.keys_len % keys_of_vector(call),
-            negative_start: sign_bit(&call.offsets),
+            starts: starts.address,
+            keys_len: call.keys_len,
+            negative_start: starts.sign,
             long: LongRows::of(plan),
-            row_map: pages.rows.map.address,
-            negative_row: sign_bit(&pages.rows.map),
+            row_map: row_map.address,
+            negative_row: row_map.sign,
             last_row: pages.rows.count.saturating_sub(1).min(u32::MAX.into()) as u32,
+            upper_offset: (entries.known >> 32) as u32,
+            negative_entry: entries.sign,
         }
+    }
+
+    /// The same rows, which have no starts. The compiler then knows that.
+    #[must_use]
+    #[inline(always)]
+    pub fn without_starts(self) -> Self {
+        let has = self.has.difference(UsualFlags::STARTS | UsualFlags::WIDE_STARTS | UsualFlags::ENDS);
+        Self { has, starts: 0, negative_start: 0, ..self }
+    }
+
+    /// The lengths, or the ends.
+    #[must_use]
+    #[inline(always)]
+    pub const fn lengths(&self) -> NumberArray {
+        let sign = self.has.intersection(UsualFlags::SIGNED_LENGTHS).bits();
+        let known = if self.lengths == 0 { self.bound as u64 } else { 0 };
+        NumberArray {
+            address: self.lengths,
+            known,
+            word_shift: self.word_shift(UsualFlags::WIDE_LENGTHS),
+            sign,
+        }
+    }
+
+    /// The starts.
+    #[must_use]
+    #[inline(always)]
+    pub const fn starts(&self) -> NumberArray {
+        let word_shift = self.word_shift(UsualFlags::WIDE_STARTS);
+        NumberArray { address: self.starts, known: 0, word_shift, sign: self.negative_start }
+    }
+
+    /// The row map of the page table.
+    #[must_use]
+    #[inline(always)]
+    pub const fn row_map(&self) -> NumberArray {
+        let word_shift = self.word_shift(UsualFlags::WIDE_ROW_MAP);
+        NumberArray { address: self.row_map, known: 0, word_shift, sign: self.negative_row }
+    }
+
+    /// The entries of the [`table`](Self::table).
+    #[must_use]
+    #[inline(always)]
+    pub const fn entries(&self) -> NumberArray {
+        let known = (self.upper_offset as u64) << 32 | self.offset as u64;
+        let word_shift = self.word_shift(UsualFlags::WIDE_ENTRIES);
+        NumberArray { address: self.table, known, word_shift, sign: self.negative_entry }
+    }
+
+    #[inline(always)]
+    const fn word_shift(&self, wide: UsualFlags) -> u32 {
+        self.has.contains(wide) as u32
     }
 
     /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
@@ -232,73 +312,134 @@ impl UsualRows {
     }
 }
 
-fn is_usual(call: &KernelParams) -> bool {
-    let options = &call.options;
-    let takes_any = call.key_type.kind() == KeyKind::Float
-        && !call.flags.contains(Flags::BY_MAGNITUDE)
-        && options.eligible == Eligibility::ALL
-        && options.rewrite.skipped == 0;
-    let writes_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32)
-        && !call.flags.contains(Flags::SORTED)
-        && options.kth_keys | options.better_counts == 0;
-    let divides_exactly = u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31;
-    let are_adjacent = call.key_element_stride == 1 && call.keys_in.is_multiple_of(16);
-    takes_any
-        && writes_indices
-        && divides_exactly
-        && are_adjacent
-        && (are_vectors(call) || has_simple_starts(call))
-        && has_simple_map(call)
+/// The numbers of a call that may lie in device memory.
+#[derive(Clone, Copy)]
+struct Arrays {
+    lengths: NumberArray,
+    starts: NumberArray,
+    row_map: NumberArray,
+    /// Those of the page table, or else the offsets.
+    entries: NumberArray,
 }
 
-fn sign_bit(numbers: &ScalarSource) -> u32 {
-    u32::from(numbers.scalar.is_signed()) << 31
+impl Arrays {
+    /// None if some have fewer than 32 bits, or if all rows share one length there.
+    fn of(call: &KernelParams) -> Option<Self> {
+        let IndexMap { offset, pages } = &call.options.map;
+        let entries = match (pages.page_size, offset.form) {
+            (0, ScalarForm::Deferred) => NumberArray::at(offset.address, offset.scalar),
+            (0, _) => NumberArray::of(offset),
+            _ => NumberArray::at(pages.address, pages.scalar),
+        };
+        Some(Self {
+            lengths: NumberArray::of(&call.size)?,
+            starts: NumberArray::of(&call.offsets)?,
+            row_map: NumberArray::of(&pages.rows.map)?,
+            entries: entries?,
+        })
+    }
+
+    fn flags(self) -> UsualFlags {
+        let Self { lengths, starts, row_map, entries } = self;
+        let mut has = UsualFlags::empty();
+        has.set(UsualFlags::NARROW_LENGTHS, lengths.address != 0 && !lengths.is_wide());
+        has.set(UsualFlags::WIDE_LENGTHS, lengths.is_wide());
+        has.set(UsualFlags::SIGNED_LENGTHS, lengths.sign != 0);
+        has.set(UsualFlags::STARTS, starts.address != 0);
+        has.set(UsualFlags::WIDE_STARTS, starts.is_wide());
+        has.set(UsualFlags::ROW_MAP, row_map.address != 0);
+        has.set(UsualFlags::WIDE_ROW_MAP, row_map.is_wide());
+        has.set(UsualFlags::WIDE_ENTRIES, entries.is_wide());
+        has
+    }
+}
+
+/// Where the keys lie, and how they compare.
+fn flags_of_keys(call: &KernelParams) -> UsualFlags {
+    let mut has = UsualFlags::empty();
+    has.set(UsualFlags::HALVES, call.key_type == KeyType::F16);
+    has.set(UsualFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
+    has.set(UsualFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
+    has.set(UsualFlags::SKIPS_WORST, call.options.rewrite.skipped != 0);
+    has.set(UsualFlags::ENDS, call.flags.contains(Flags::ENDS));
+    has.set(UsualFlags::CUT_VECTORS, may_cut_vectors(call));
+    has.set(UsualFlags::UNALIGNED, may_have_heads(call) || may_cut_vectors(call));
+    has
+}
+
+/// What is written, and in which order.
+fn flags_of_outputs(call: &KernelParams) -> UsualFlags {
+    let options = &call.options;
+    let mut has = UsualFlags::empty();
+    has.set(UsualFlags::NARROW_INDICES, matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32));
+    has.set(UsualFlags::WIDE_INDICES, call.value_kind == ValueKind::IndexI64);
+    has.set(UsualFlags::MAPS_INDICES, !options.map.is_none());
+    has.set(UsualFlags::PAGES, options.map.pages.page_size != 0);
+    has.set(UsualFlags::KEYS, call.flags.contains(Flags::WRITE_KEYS));
+    has.set(UsualFlags::RAW_INDICES, options.raw_indices != 0);
+    let others = UsualFlags::KEYS | UsualFlags::RAW_INDICES;
+    has.set(UsualFlags::MORE_OUTPUTS, has.intersects(others) || !has.contains(UsualFlags::NARROW_INDICES));
+    has.set(UsualFlags::SORTED, call.flags.contains(Flags::SORTED));
+    has
+}
+
+/// The conditions besides those of [`Arrays::of`].
+fn is_usual(call: &KernelParams) -> bool {
+    let options = &call.options;
+    let reached = if has_starts(call) { last_row(call) } else { end_of_last_row(call) };
+    call.key_type.kind() == KeyKind::Float
+        && !call.flags.contains(Flags::BY_MAGNITUDE)
+        && options.eligible == Eligibility::ALL
+        && (options.rewrite.skipped == 0 || call.flags.contains(Flags::LARGEST))
+        && call.value_kind != ValueKind::Payload
+        && options.kth_keys | options.better_counts == 0
+        && call.segment_form == SegmentForm::Strided
+        && call.key_element_stride == 1
+        && call.k.form == ScalarForm::Immediate
+        && reached <= call.keys_len
+        // The reciprocal of `next_n` then divides exactly.
+        && u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31
+        && (options.map.pages.page_size == 0 || has_simple_pages(call))
+}
+
+/// Whether pages have a power of two of keys, the table has an entry for every key, and there is no offset.
+fn has_simple_pages(call: &KernelParams) -> bool {
+    let IndexMap { offset, pages } = call.options.map;
+    let needed_rows = if pages.rows.map.form == ScalarForm::Immediate { call.num_segments } else { 1 };
+    pages.page_size.is_power_of_two()
+        && pages.address != 0
+        && (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
+        && pages.rows.count >= needed_rows.into()
+        && pages.rows.pitch < 1 << 31
+        && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64
+}
+
+fn has_starts(call: &KernelParams) -> bool {
+    call.offsets.form != ScalarForm::Immediate
+}
+
+/// The element at which the last row begins, without its start.
+fn last_row(call: &KernelParams) -> u64 {
+    call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into())
+}
+
+/// The element behind it, if it is full.
+fn end_of_last_row(call: &KernelParams) -> u64 {
+    last_row(call).saturating_add(call.size.max as u64)
 }
 
 fn keys_of_vector(call: &KernelParams) -> u64 {
     16 / u64::from(call.key_type.width().bytes())
 }
 
-/// Whether every row, up to its bound, consists of aligned vectors that lie within the buffer.
-fn are_vectors(call: &KernelParams) -> bool {
-    let of_vector = keys_of_vector(call);
-    let others = call.num_segments.saturating_sub(1);
-    let last = call.segment_stride.saturating_mul(others.into());
-    call.flags.intersects(Flags::CHECKED.union(Flags::PADDED))
-        && (others == 0 || call.segment_stride.is_multiple_of(of_vector))
-        && last.saturating_add((call.size.max as u64).next_multiple_of(of_vector)) <= call.keys_len
+/// Whether a row may begin within a vector.
+fn may_have_heads(call: &KernelParams) -> bool {
+    let is_pitch_whole = call.num_segments <= 1 || call.segment_stride.is_multiple_of(keys_of_vector(call));
+    has_starts(call) || !is_pitch_whole || !call.keys_in.is_multiple_of(16)
 }
 
-/// Whether the rows have starts and lengths of 32 bits, and one `k`. The kernel finds their vectors itself.
-fn has_simple_starts(call: &KernelParams) -> bool {
-    let are_words =
-        |numbers: &ScalarSource| numbers.form == ScalarForm::DeferredSequence && numbers.scalar.bytes() == 4;
-    let last = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
-    call.segment_form == SegmentForm::Strided
-        && are_words(&call.offsets)
-        && are_words(&call.size)
-        && call.k.form == ScalarForm::Immediate
-        && last <= call.keys_len
-}
-
-/// Whether there is an offset of at least 32 bits, or a page table of 32 bits whose rows are as long as the
-/// segments, or neither.
-fn has_simple_map(call: &KernelParams) -> bool {
-    let IndexMap { offset, pages } = call.options.map;
-    if pages.page_size == 0 {
-        return offset.form == ScalarForm::Immediate || offset.scalar.bytes() >= 4;
-    }
-    let row_map = pages.rows.map;
-    let has_rows = if row_map.form == ScalarForm::Immediate {
-        pages.rows.count >= call.num_segments.into()
-    } else {
-        pages.rows.count > 0 && row_map.scalar.bytes() == 4
-    };
-    pages.page_size.is_power_of_two()
-        && pages.address != 0
-        && pages.scalar.bytes() == 4
-        && (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
-        && has_rows
-        && pages.rows.pitch <= u32::MAX.into()
-        && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64
+/// Whether a row may have a key in a vector that lies only partly within the buffer.
+fn may_cut_vectors(call: &KernelParams) -> bool {
+    let reached = if has_starts(call) { call.keys_len } else { end_of_last_row(call) };
+    !call.keys_in.is_multiple_of(16) || reached > call.keys_len - call.keys_len % keys_of_vector(call)
 }

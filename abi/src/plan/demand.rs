@@ -64,8 +64,8 @@ pub struct Demand {
     pub has_absent_keys: bool,
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
-    /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things,
-    /// float keys, indices of 32 bits, and no `sorts`.
+    /// Whether the call has [`UsualRows`](crate::params::UsualRows): among other things, float keys, one `k`
+    /// and no mask.
     pub has_usual_rows: bool,
     /// Whether the prefill kernel can take its rows, options and outputs: among other things, floats at any
     /// alignment, all of which may be selected.

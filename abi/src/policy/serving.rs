@@ -19,8 +19,11 @@ pub struct ServingMemory {
 pub enum ServingOrder {
     /// It does not.
     Any,
-    /// It sorts them by key.
+    /// It sorts them by key, on the general path.
     Sorted(u32),
+    /// It sorts them on the usual paths, too. Its list then has the key of each item beside its index, and
+    /// [more items](ServingMemory::BEYOND_SELECTED).
+    SortedWithKeys(u32),
     /// It is of the ascending form.
     Ascending(u32),
 }
@@ -37,6 +40,8 @@ impl ServingMemory {
     pub const FINE: u32 = 128;
     /// The most slots that a block which holds its keys needs beyond its share of them.
     pub const PADDING: u32 = 24;
+    /// The most items that a usual path sorts besides those that it selects: the splitter's others.
+    pub const BEYOND_SELECTED: u32 = Self::ranked(1024);
 
     /// For scans and reductions of the block.
     pub const SCRATCH: u32 = 0;
@@ -48,7 +53,7 @@ impl ServingMemory {
     pub const ROW: u32 = Self::JOB + 32;
     /// Eight words that say what becomes of its indices. The usual paths have their splitter here.
     pub const MAP: u32 = Self::ROW + 96;
-    /// Four words for the block's part of a split row. A cluster tells of a plateau in its registers here.
+    /// Four words for the block's part of a split row. The blocks of a cluster tell of a plateau here.
     pub const SPLIT: u32 = Self::MAP + 32;
     /// The last of these: a count of the threads that have found the block's first row.
     pub const CLAIMS: u32 = Self::SPLIT + 12;
@@ -56,7 +61,8 @@ impl ServingMemory {
     pub const CUTOFF: u32 = Self::SPLIT + 16;
     /// Eight words for the buckets of these.
     pub const BUCKETS: u32 = Self::CUTOFF + 48;
-    /// Twelve words for what one warp has found in a histogram.
+    /// Twelve words for what one warp has found in a histogram. The usual paths note their row here, and what
+    /// is to be sorted.
     pub const FOUND: u32 = Self::BUCKETS + 32;
     /// 16 words for the keys before and behind the vectors of a streamed row.
     pub const EDGES: u32 = Self::FOUND + 48;
@@ -115,10 +121,14 @@ impl ServingMemory {
     #[must_use]
     pub fn of(buckets: u32, items: u32, capacity: u32, order: ServingOrder) -> Self {
         let list = Self::HISTOGRAM + 4 * buckets;
-        let slots = (list + 4 * items).next_multiple_of(Self::SLOTS_ALIGN);
+        let (items, item_bytes) = match order {
+            ServingOrder::SortedWithKeys(_) => (items + Self::BEYOND_SELECTED, 8),
+            _ => (items, 4),
+        };
+        let slots = (list + item_bytes * items).next_multiple_of(Self::SLOTS_ALIGN);
         let ordering = match order {
             ServingOrder::Any => 0,
-            ServingOrder::Sorted(threads) => {
+            ServingOrder::Sorted(threads) | ServingOrder::SortedWithKeys(threads) => {
                 OrderMemory::of(OrderPolicy { threads, items_per_thread: 4 }, 4, items).bytes
             }
             ServingOrder::Ascending(threads) => Self::ascending_bytes(threads, items),

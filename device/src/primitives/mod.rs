@@ -4,6 +4,7 @@
 //! | for | modules |
 //! | --- | --- |
 //! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
+//! | its length and its indices, on a GPU only | `numbers`, `translation` |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
@@ -19,6 +20,8 @@ pub mod distribution;
 pub mod extremes;
 pub mod interval;
 pub mod items;
+#[cfg(target_arch = "nvptx64")]
+pub mod numbers;
 pub mod options;
 pub mod ordered_key;
 pub mod radix_sort;
@@ -30,6 +33,8 @@ pub mod sort;
 mod strided;
 pub mod subwarp;
 pub mod ties;
+#[cfg(target_arch = "nvptx64")]
+pub mod translation;
 pub mod vectors;
 pub mod warp_sort;
 

@@ -21,8 +21,8 @@ pub fn head_of<K: Key>(address: u64) -> u32 {
 ///
 /// That of [`Global::new`], for the keys from the head on. The others may lie outside the buffer.
 #[inline(always)]
-pub unsafe fn by_position<K: Key>(address: u64, head: u32, end: u64) -> Global<K> {
-    Global::new(address.wrapping_sub((head * K::BYTES).into()), end)
+pub unsafe fn by_position<K: Key>(address: u64, end: u64) -> Global<K> {
+    Global::new(address & !15, end)
 }
 
 /// The bits of a key, in the highest ones of a word.
@@ -47,10 +47,28 @@ pub fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
     key_of_word::<K>(vector.0[nth * K::BYTES as usize / 4], nth)
 }
 
+/// Vector `nth` of some `keys`, as it would lie in memory. It has zeros where they end.
+#[inline(always)]
+pub fn vector_of<K: Key, const N: usize>(keys: &[K; N], nth: usize) -> Vec16 {
+    let bits = |at: usize| if at < N { keys[at].widen() as u32 } else { 0 };
+    let word = |at: usize| if K::BYTES == 4 { bits(at) } else { bits(2 * at) | bits(2 * at + 1) << 16 };
+    Vec16(core::array::from_fn(|at| word(4 * nth + at)))
+}
+
 /// The number of a float with these highest bits. A `bf16` is the upper half of an `f32`, and an `f16` needs
 /// a conversion.
 #[cfg(target_arch = "nvptx64")]
 #[inline(always)]
 pub fn number_of(bits: u32, is_half: bool) -> f32 {
     if is_half { of_half((bits >> 16) as u16) } else { f32::from_bits(bits) }
+}
+
+/// The key that has this `number`, which is no NaN.
+#[inline(always)]
+pub fn key_of_number<K: Key>(number: f32, is_half: bool) -> K {
+    /// 2^−112, the difference of the two biases. It also makes a subnormal `f16` a subnormal `f32`.
+    const TO_HALF: f32 = f32::from_bits(15 << 23);
+    let bits = number.to_bits();
+    let of_half = bits >> 16 & 0x8000 | (number * TO_HALF).to_bits() >> 13 & 0x7fff;
+    K::truncate((if is_half { of_half } else { bits >> (32 - 8 * K::BYTES) }).into())
 }

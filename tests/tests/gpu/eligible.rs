@@ -9,7 +9,7 @@ use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::check::check_outside_rows;
 use cluster_topk_tests::generators::Case;
-use cluster_topk_tests::harness::{Failure, run_unchecked, try_run};
+use cluster_topk_tests::harness::{Failure, run, run_unchecked, try_run};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, UNTOUCHED};
 use cluster_topk_tests::masked_outputs::outputs_agree;
@@ -78,6 +78,17 @@ pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
     let counts_ties = request.options.tells_ties && !case.keys.is_empty() && request.k.upper() > 0;
     assert!(call.workspace_bytes > 0 || !counts_ties, "{request:?}");
     call.kernel
+}
+
+/// Checks a case on aligned buffers if its seed is even, and otherwise on buffers that begin anywhere.
+/// Returns the kernel that has selected.
+pub(crate) fn run_anywhere<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
+    if case.request.seed.is_multiple_of(2) {
+        return run_case(gpu, case);
+    }
+    let runner = GpuRunner::on(gpu.clone());
+    run(&runner, &case.request, &case.keys);
+    runner.last_call().expect("the call was made").kernel
 }
 
 /// No kernel may take a list of all keys for a sorted one. A mask of one word leaves 32 keys of any row.

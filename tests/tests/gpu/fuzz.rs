@@ -4,11 +4,11 @@
 //! `cargo xtask fuzz` runs any seeds, through `CLUSTER_TOPK_SEEDS=FIRST..END`.
 
 use super::device::Device;
-use super::eligible::run_case;
+use super::eligible::{run_anywhere, run_case};
 use super::harness::{Tests, quietly};
 use super::jobs;
 use super::kernels::divided;
-use super::{prefill, sparse};
+use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
@@ -18,7 +18,7 @@ use cluster_topk_abi::plan::{Family, PrefillSize, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Bound, Form, Number, Order, Part};
+use cluster_topk_tests::request::{Bound, Form, Number, Order, Part, Written};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::{bf16, f16};
 use rand::RngExt;
@@ -96,7 +96,7 @@ enum Job {
     Indexer,
     /// The same with mixed lengths, and keys that mislead.
     HardIndexer,
-    /// Either of the two, as the usual paths take it. Every other one is a prefill.
+    /// Either of the two, in any form that the usual paths take.
     UsualIndexer,
     /// What the prefill kernel serves, by that kernel.
     Prefill,
@@ -192,14 +192,16 @@ impl Recipe {
         let any = Self::of_any_job(seed, rng);
         let size = pick(rng, &[T256, T256, T256, T256, T512, T512, T1024]);
         let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * UsualRows::KEYS_OF_THREAD * size.threads();
-        let row = in_registers as usize + 8 * log_uniform(rng, 1000);
+        let beyond = 8 * log_uniform(rng, 1000);
+        let row = in_registers as usize + if rng.random_bool(0.15) { 0 } else { beyond };
+        let row = if rng.random_bool(0.15) { row / 8 } else { row };
         let (small, large) = (threshold(rng, 512).max(1), threshold(rng, 4096).clamp(1, 4096));
         Self {
             job: Job::UsualIndexer,
             key: pick(rng, &["f32", "f32", "bf16", "f16"]),
             shape: Shape {
                 segments: pick(rng, &[1, 1, 2, 3, 6]).min(1 + 30_000 / row),
-                row: row + pick(rng, &[0, 0, 0, 0, 3]),
+                row: row + pick(rng, &[0, 0, 0, 1, 3, 6]),
                 k: pick(rng, &[small, large, 512, 2048]),
             },
             multiprocessors: pick(rng, &[1, 2, 2, 4]),
@@ -209,7 +211,7 @@ impl Recipe {
                 &[Family::Serving(size), Family::Serving(size), Family::ServingCluster(size)],
             )),
             by_magnitude: false,
-            is_ascending: rng.random(),
+            is_ascending: rng.random_bool(0.3),
             ..any
         }
     }
@@ -363,7 +365,7 @@ impl Recipe {
         if let Job::Sparse = self.job {
             sparse::jobs::<K>(&gpu, self.seed, self.shape);
         } else if let Job::Prefill = self.job {
-            let kernel = prefill::run_anywhere(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
+            let kernel = run_anywhere(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
             assert!(kernel.starts_with("prefill") || self.forced.is_none(), "{kernel} has served");
         } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
@@ -383,12 +385,16 @@ impl Recipe {
             run_case(Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
         } else if let Job::UsualIndexer = self.job {
             let case = if self.seed % 3 == 1 {
-                Case::of_indexer(self.seed, self.shape)
+                Case::<K>::of_indexer(self.seed, self.shape)
             } else {
-                Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS)
+                Case::<K>::of_hard_indexer(self.seed, self.shape, MOST_KEYS)
             };
-            let is_prefill = self.seed % 4 < 2 || !self.shape.row.is_multiple_of(8);
-            run_case(if is_prefill { case.into_prefill(self.shape) } else { case }.with_narrow_indices());
+            let mut case =
+                if self.seed % 5 < 2 { case.into_prefill(self.shape) } else { case }.with_any_usual_form();
+            if self.is_ascending && case.request.written != Written::Keys {
+                case.request.requirement.order = Some(Order::SortedByIndex);
+            }
+            run_anywhere(&gpu, &case);
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
             case.request.remove(&self.without);

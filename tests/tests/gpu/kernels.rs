@@ -54,6 +54,8 @@ impl Call {
         };
         if self.is_ascending {
             case.request.requirement.order = Some(Order::SortedByIndex);
+        } else if matches!(self.kind, Kind::Indexer | Kind::LongRow) && seed % 5 >= 3 {
+            case.request.requirement.order = Some(Order::StableSorted);
         }
         case
     }

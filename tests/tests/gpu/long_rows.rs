@@ -24,7 +24,7 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 /// The kinds of keys of a [`case`].
-const KINDS: u64 = 7;
+const KINDS: u64 = 11;
 
 /// An indexer's call for full rows. Its keys depend on the seed, and lead through each step of the path.
 pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
@@ -41,15 +41,41 @@ pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
         // Runs of good keys, of which a sample has too many or too few.
         4 if index % 1024 < 32 => normal + 6.0,
         5 if index == row / 3 => f32::NAN,
+        // Plateaus: behind a ReLU, under a mask, throughout, and in the middle third only.
+        7 => {
+            if normal > 2.5 {
+                normal
+            } else {
+                0.0
+            }
+        }
+        8 => {
+            if normal > 2.5 {
+                normal
+            } else {
+                f32::NEG_INFINITY
+            }
+        }
+        9 => 1.0,
+        10 => {
+            if 3 * index / row == 1 {
+                3.0
+            } else {
+                normal
+            }
+        }
         _ => normal,
     };
     let scores = normal(seed, segments * row).into_iter().enumerate();
     case.keys = scores.map(|(at, normal)| of_score(sign * score(at % row, normal))).collect();
-    if seed.is_multiple_of(2) { case.into_prefill(shape) } else { case }.with_narrow_indices()
+    case.request.options.skips_negative_infinity = seed % KINDS == 8 && seed % 3 != 0;
+    if seed.is_multiple_of(2) { case.into_prefill(shape) } else { case }
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seed: u64, shape: Shape) {
-    for order in [Order::Unsorted, Order::SortedByIndex] {
+    // The smallest block sorts no more.
+    let sorted = (shape.k <= 1024).then_some(Order::StableSorted);
+    for order in [Order::Unsorted, Order::SortedByIndex].into_iter().chain(sorted) {
         let mut case = case::<K>(seed, shape);
         case.request.requirement.order = Some(order);
         assert!(run_case(gpu, &case).starts_with("serving"));
@@ -108,7 +134,7 @@ fn under_dependent_launch(device: &'static Device) -> Outcome {
 fn case_with_nan<K: TestKey>(direction: Direction, order: Order) -> Case<K> {
     const LEN: usize = 12_003;
     let row = LEN.next_multiple_of(8);
-    let mut case = Case::<K>::of_full_rows(0, Shape { segments: 1, row, k: 600 }).with_narrow_indices();
+    let mut case = Case::<K>::of_full_rows(0, Shape { segments: 1, row, k: 600 });
     case.set_sizes(deferred_sizes(&[LEN], row));
     case.keys = normal(0, row).into_iter().map(of_score).collect();
     case.keys[LEN - 1] = K::from_bits64(u64::MAX);

@@ -60,6 +60,7 @@ mod streamed;
 mod streams;
 mod ties;
 mod tuning;
+mod wide_numbers;
 mod work;
 mod workspace;
 mod wrong_numbers;
@@ -113,6 +114,7 @@ fn main() -> ExitCode {
     large_k::add(&mut tests);
     limits::add(&mut tests);
     beyond::add(&mut tests);
+    wide_numbers::add(&mut tests);
     wrong_numbers::add(&mut tests);
     graphs::add(&mut tests);
     dependent::add(&mut tests);

@@ -2,7 +2,7 @@
 //! shapes.
 
 use super::device::Device;
-use super::eligible::run_case;
+use super::eligible::run_anywhere;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
 use super::limits::has_room;
@@ -12,10 +12,9 @@ use cluster_topk::{Gpu, PageTable};
 use cluster_topk_abi::plan::{Family, PrefillSize};
 use cluster_topk_abi::policy::PrefillMemory;
 use cluster_topk_tests::generators::{Case, KINDS_OF_PREFILL, Shape, normal};
-use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pages};
-use cluster_topk_tests::runner::gpu::{GpuRunner, of_gpu};
+use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
 use std::ops::Range;
 
@@ -33,17 +32,6 @@ pub(crate) fn add(tests: &mut Tests) {
 
 fn forcing(gpu: &Gpu, size: PrefillSize) -> Gpu {
     gpu.clone().with_variant(Family::Prefill(size))
-}
-
-/// Checks a case on aligned buffers if its seed is even, and otherwise on buffers that begin anywhere.
-/// Returns the kernel that has selected.
-pub(crate) fn run_anywhere<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
-    if case.request.seed.is_multiple_of(2) {
-        return run_case(gpu, case);
-    }
-    let runner = GpuRunner::on(gpu.clone());
-    run(&runner, &case.request, &case.keys);
-    runner.last_call().expect("the call was made").kernel
 }
 
 fn check<K: TestKey>(gpu: &Gpu, case: &Case<K>) {

@@ -83,7 +83,7 @@ fn indexer<K: TestKey>(
 ) -> &'static str {
     const PAGE: usize = 64;
     let shape = Shape { segments, row, k };
-    let mut case = Case::<K>::of_full_rows(0, shape).with_narrow_indices();
+    let mut case = Case::<K>::of_full_rows(0, shape);
     case.keys = normal(0, segments * row).into_iter().map(of_score).collect();
     let pages = row.div_ceil(PAGE);
     let mut table = Pages::descending(segments * pages, pages, PAGE);

@@ -1,7 +1,7 @@
 //! Rows that the serving kernel takes each of its ways through.
 
 use super::device::Device;
-use super::eligible::run_case;
+use super::eligible::{run_anywhere, run_case};
 use super::harness::Tests;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
@@ -37,11 +37,11 @@ fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
             let shape = Shape { segments: 2, row, k };
             run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));
             if seed % 2 == 0 {
-                run_case(
-                    &gpu,
-                    &Case::<f32>::of_indexer(seed, shape).into_prefill(shape).with_narrow_indices(),
-                );
+                run_case(&gpu, &Case::<f32>::of_indexer(seed, shape).into_prefill(shape));
             }
+            // Odd seeds put the buffer anywhere, so that a full row may leave no room for its head.
+            let unaligned = Shape { segments: 3, row: row - seed as usize / 2 % 2, k };
+            run_anywhere(&gpu, &Case::<f32>::of_indexer(seed, unaligned).with_any_usual_form());
             match seed % 2 {
                 0 => run_case(&gpu, &Case::<bf16>::of_indexer(seed + 500, shape)),
                 _ => run_case(&gpu, &Case::<f16>::of_indexer(seed + 500, shape)),

@@ -116,6 +116,39 @@ impl<T: Scalar> Global<T> {
         unsafe { <T as AccessIn<Device>>::store(self.address(index), value) }
     }
 
+    /// Sets element `index` if that `is_wanted`, without a branch: PTX `st.global`. Any thread.
+    #[inline(always)]
+    pub fn store_if(self, index: u32, is_wanted: bool, value: T) {
+        macro_rules! store {
+            ($type:ident, $class:ident) => {
+                asm!(
+                    "{{",
+                    ".reg .pred wanted;",
+                    ".reg .b64 address;",
+                    "setp.ne.u32 wanted, {}, 0;",
+                    "mad.wide.u32 address, {}, {}, {};",
+                    concat!("@wanted st.global.", stringify!($type), " [address], {};"),
+                    "}}",
+                    in(reg32) u32::from(is_wanted),
+                    in(reg32) index,
+                    const T::BYTES,
+                    in(reg64) self.address(0),
+                    in($class) value.widen() as $type,
+                    options(nostack, preserves_flags)
+                )
+            };
+        }
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            match T::BYTES {
+                1 => store!(u8, reg16),
+                2 => store!(u16, reg16),
+                4 => store!(u32, reg32),
+                _ => store!(u64, reg64),
+            }
+        }
+    }
+
     /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`.
     /// Any thread.
     #[inline(always)]
@@ -210,28 +243,6 @@ impl Global<u32> {
             );
         }
         otherwise
-    }
-
-    /// Sets element `index` if that `is_wanted`, without a branch: PTX `st.global`. Any thread.
-    #[inline(always)]
-    pub fn store_if(self, index: u32, is_wanted: bool, value: u32) {
-        // SAFETY: the promise made with the handle.
-        unsafe {
-            asm!(
-                "{{",
-                ".reg .pred wanted;",
-                ".reg .b64 address;",
-                "setp.ne.u32 wanted, {}, 0;",
-                "mad.wide.u32 address, {}, 4, {};",
-                "@wanted st.global.u32 [address], {};",
-                "}}",
-                in(reg32) u32::from(is_wanted),
-                in(reg32) index,
-                in(reg64) self.address(0),
-                in(reg32) value,
-                options(nostack, preserves_flags)
-            );
-        }
     }
 }
 

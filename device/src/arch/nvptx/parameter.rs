@@ -35,6 +35,15 @@ impl<T: Copy> Parameter<T> {
         Self { address, of: PhantomData }
     }
 
+    /// The same, at an address of which the assembler cannot tell that all lanes share it. It then loads each
+    /// word where that is used, and not into a uniform register ahead of a loop. Any thread.
+    #[inline(always)]
+    #[must_use]
+    pub fn in_each_lane(self) -> Self {
+        // The last lane is below none.
+        Self { address: self.address + u64::from(super::warp::lanes_below() >> 31), ..self }
+    }
+
     /// Reads it anew: PTX `ld.param` for each word that is used, which the assembler makes an operand of
     /// other instructions. Any thread.
     #[inline(always)]

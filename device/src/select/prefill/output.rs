@@ -5,8 +5,10 @@ use crate::arch::global::Global;
 use crate::arch::integer::multiply_high;
 use crate::arch::{Scalar, begin_stage, thread};
 use crate::output::index_map::SegmentMap;
+use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
+use crate::primitives::translation::Translation;
 use cluster_topk_abi::params::{Flags, MapForm, PrefillMap, PrefillParams, ValueKind};
 
 /// The items of a thread whose loads are in flight together.
@@ -15,11 +17,14 @@ const AT_ONCE: usize = 4;
 /// Asks for the first entries of the row's page table, so that they are in a cache when the items are known.
 #[inline(always)]
 pub(super) fn prefetch_pages<K: Key, const THREADS: u32>(row: &Row<K, THREADS>) {
-    const ENTRIES_OF_SECTOR: u32 = 8;
     let params = &row.params();
-    let page = ENTRIES_OF_SECTOR * thread::index();
-    if params.map.form == MapForm::Pages && row.len() > 0 && page <= page_of(&params.map, row.len() - 1) {
-        entries(params, row.map_word).prefetch(page.into());
+    if params.map.form != MapForm::Pages {
+        return;
+    }
+    // SAFETY: this handle loads nothing.
+    let page = unsafe { Numbers::new(params.map.entries) }.in_sector() * thread::index();
+    if row.len() > 0 && page <= page_of(&params.map, row.len() - 1) {
+        pages(params, row.map_word).entries.prefetch(page);
     }
 }
 
@@ -54,15 +59,23 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &Row<K, THREADS>) {
     let PrefillParams { call, map, .. } = params;
     let out = output_row(params, call.values_out);
     if map.form == MapForm::Offset {
-        let with_offset = |index: u32| I::truncate(index.wrapping_add(row.map_word).into());
-        write_items::<K, THREADS, I, AT_ONCE>(row, out, with_offset);
-    } else if map.form == MapForm::Pages && I::BYTES == 4 {
-        let entries = entries(params, row.map_word);
-        let page_size = call.options.map.pages.page_size;
+        // SAFETY: the host checked that there is an offset for each row.
+        let offsets = unsafe { Numbers::new(map.of_rows) };
+        let upper_half = if I::BYTES == 8 { offsets.upper_half_if(row::number(params), true) } else { 0 };
+        let offset = offsets.value([row.map_word, upper_half]);
+        write_items::<K, THREADS, I, AT_ONCE>(row, out, |index| {
+            I::truncate(offset.wrapping_add(index.into()))
+        });
+    } else if map.form == MapForm::Pages {
+        let pages = pages(params, row.map_word);
         write_items::<K, THREADS, I, AT_ONCE>(row, out, |index| {
             let page = page_of(map, index);
-            let pages_further = entries.load_here_if(page, true, 0).wrapping_sub(page);
-            I::truncate(pages_further.wrapping_mul(page_size).wrapping_add(index).into())
+            I::truncate(if I::BYTES == 8 {
+                pages.wide(pages.entries.halves_if(page, true), index - page * pages.page_size)
+            } else {
+                // The index itself lies so many pages further, which spares a multiplication.
+                pages.narrow(pages.entries.lower_half_if(page, true).wrapping_sub(page), index).into()
+            })
         });
     } else {
         let map = SegmentMap::of(&call.options.map, row::number(params).into());
@@ -83,16 +96,18 @@ fn page_of(map: &PrefillMap, index: u32) -> u32 {
     multiply_high(index + 1, map.reciprocal)
 }
 
-/// The entries of this block's row, in a call whose map has the form [`MapForm::Pages`].
+/// The pages of this block's row, in a call whose map has the form [`MapForm::Pages`].
 #[inline(always)]
-fn entries(params: &PrefillParams, map_word: u32) -> Global<u32> {
-    let (row_map, table) = (&params.map.words, &params.call.options.map.pages);
-    let wanted = if row_map.address == 0 { row::number(params) } else { row_map.at_least_zero(map_word) };
-    let table_row = wanted.min(table.rows.count as u32 - 1);
-    // SAFETY: the host checked that the buffer holds all rows of the table. In this form there is one, and
-    // each has an entry for every key of the longest segment.
-    let all = unsafe { Global::new(table.address, u64::MAX) };
-    all.slice(u64::from(table_row) * table.rows.pitch, table.rows.pitch)
+fn pages(params: &PrefillParams, map_word: u32) -> Translation {
+    let table = &params.call.options.map.pages;
+    // SAFETY: the host checked that a row map has a number for each row, and that the buffer holds all rows
+    // of the table. In this form there is one, and each has an entry for every key of the longest segment.
+    let (row_map, all) =
+        unsafe { (Numbers::new(params.map.of_rows), Numbers::in_memory(params.map.entries)) };
+    let number = row::number(params);
+    let wanted = if row_map.is_in_memory() { map_word } else { number };
+    let table_row = row_map.table_row(number, wanted, table.rows.count as u32 - 1);
+    Translation { entries: all.skip(u64::from(table_row) * table.rows.pitch), page_size: table.page_size }
 }
 
 /// This block's row of the output at `address`.

@@ -3,9 +3,10 @@
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
 use crate::arch::{begin_stage, thread};
+use crate::primitives::numbers::{Numbers, wide_extent};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::vectors::{bits_of, by_position, head_of};
-use cluster_topk_abi::params::{Flags, PrefillParams, RowWords};
+use cluster_topk_abi::params::{Flags, PrefillParams};
 use cluster_topk_abi::policy::PrefillMemory;
 use core::ops::Range;
 
@@ -18,7 +19,7 @@ pub(super) struct Row<K, const THREADS: u32> {
     pub(super) end: u32,
     /// The items of its output row.
     pub(super) k: u32,
-    /// Its word of the [map](PrefillParams::map): an offset, or a row of the page table.
+    /// The lower half of its number in the [map](PrefillParams::map): an offset, or a row of the page table.
     pub(super) map_word: u32,
 }
 
@@ -33,19 +34,12 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
         begin_stage!("row");
         let params = &parameter.get();
         let number = number(params);
-        let map_word = load_word(&params.map.words, number);
+        let map_word = Numbers::new(params.map.of_rows).lower_half_if(number, true);
         let (first, len) = extent(params, number);
         let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
         let head = head_of::<K>(address);
         let end = head + len;
-        Self {
-            parameter,
-            keys: by_position(address, head, end.into()),
-            head,
-            end,
-            k: params.rows.k,
-            map_word,
-        }
+        Self { parameter, keys: by_position(address, end.into()), head, end, k: params.rows.k, map_word }
     }
 
     /// Each step reads the parameter anew, so that it takes no registers from the others.
@@ -107,16 +101,6 @@ pub(super) fn number(params: &PrefillParams) -> u32 {
     params.call.num_segments - 1 - thread::block_index()
 }
 
-/// Starts the load of number `nth`.
-///
-/// # Safety
-///
-/// There is such a number in live device memory, unless the host knows it.
-#[inline(always)]
-unsafe fn load_word(words: &RowWords, nth: u32) -> u32 {
-    Global::<u32>::new(words.address, u64::MAX).load_here_if(nth, words.address != 0, words.known)
-}
-
 /// The element of a row's first key, and its length, [sanitized](cluster_topk_abi::sanitize). Its length and
 /// its start are loaded together.
 ///
@@ -127,12 +111,19 @@ unsafe fn load_word(words: &RowWords, nth: u32) -> u32 {
 unsafe fn extent(params: &PrefillParams, number: u32) -> (u64, u32) {
     let PrefillParams { rows, call, .. } = params;
     let (nth_length, keys_less) = rows.length_of(number, call.next_n);
-    let length = load_word(&rows.lengths, nth_length);
-    let start = rows.starts.at_least_zero(load_word(&rows.starts, number));
-
-    let in_front = if call.flags.contains(Flags::ENDS) { start } else { 0 };
-    let len = rows.lengths.at_least_zero(length).saturating_sub(keys_less).saturating_sub(in_front);
-    let first = u64::from(number) * call.segment_stride + u64::from(start);
+    let (starts, lengths) = (Numbers::new(rows.starts), Numbers::new(rows.lengths));
+    let are_ends = call.flags.contains(Flags::ENDS);
+    let row = u64::from(number) * call.segment_stride;
+    let (first, len) = if rows.are_wide != 0 {
+        let [start, len] = wide_extent([starts, lengths], number, (nth_length, keys_less), are_ends);
+        (row.saturating_add(start), len.min(u32::MAX.into()) as u32)
+    } else {
+        let length = lengths.lower_half_if(nth_length, true);
+        let start = starts.word_at_least_zero(starts.lower_half_if(number, true));
+        let in_front = if are_ends { start } else { 0 };
+        let len = lengths.word_at_least_zero(length).saturating_sub(keys_less).saturating_sub(in_front);
+        (row + u64::from(start), len)
+    };
     let in_buffer = call.keys_len.saturating_sub(first).min(call.size.max as u64) as u32;
     (first, len.min(in_buffer))
 }

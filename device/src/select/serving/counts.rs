@@ -6,17 +6,17 @@ use crate::arch::thread::WARP;
 use crate::arch::{opaque, warp};
 use crate::primitives::{Bucket, strided, warp_exclusive_sum, warp_inclusive_sum};
 
-/// The sum of the 32 counts of part `lane`, among 32 such parts. Loading them `AT_ONCE` is quicker, and takes
-/// a register for each.
+/// The sum of the 32 counts of part `lane`, among 32 such parts. It loads so many vectors `at_once`, a
+/// constant: 2, 4 or all 8. More are quicker, and take four registers each.
 #[inline(always)]
-pub(super) fn sum_of_part<const AT_ONCE: bool>(counts: Shared<u32>, lane: u32) -> u32 {
+pub(super) fn sum_of_part(counts: Shared<u32>, lane: u32, at_once: u32) -> u32 {
     // Each lane begins with other banks.
     let four = |nth: u32| counts.load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
-    if AT_ONCE {
+    if at_once == 8 {
         return (0..8).map(four).sum();
     }
     // Opaque, so that the loop is not unrolled.
-    strided(0, opaque(8), 4).map(|first| (0..4).map(|nth| four(first + nth)).sum::<u32>()).sum()
+    strided(0, opaque(8), at_once).map(|first| (0..at_once).map(|nth| four(first + nth)).sum::<u32>()).sum()
 }
 
 /// The lane of the item of `rank`, from 1 on, if each has `count` items. It is 32 if they have too few.

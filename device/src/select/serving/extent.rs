@@ -1,6 +1,7 @@
 //! Where the keys of a row begin, and how many it has, as the call's numbers say.
 
 use crate::arch::global::Global;
+use crate::primitives::numbers::{Numbers, wide_extent};
 use crate::primitives::segment::{derived_size, read};
 use cluster_topk_abi::params::{SegmentForm, ServingParams, UsualFlags, UsualRows};
 
@@ -14,6 +15,8 @@ pub(super) struct Extent {
 
 impl Extent {
     pub(super) const UNKNOWN: Self = Self { start: 0, len: u32::MAX };
+    /// Stands for this start and all greater ones.
+    pub(super) const FAR: u32 = u32::MAX;
 
     #[inline(always)]
     pub(super) fn is_known(self) -> bool {
@@ -44,6 +47,9 @@ impl Extent {
     /// As for [`StoredLength::load`].
     #[inline(always)]
     pub(super) unsafe fn of_usual_row(rows: &UsualRows, row: u32) -> Self {
+        if rows.has.intersects(UsualFlags::WIDE_LENGTHS.union(UsualFlags::WIDE_STARTS)) {
+            return Self::of_wide_numbers(rows, row);
+        }
         let stored = StoredLength::load(rows, row, true);
         if !rows.has.contains(UsualFlags::STARTS) {
             return Self { start: 0, len: stored.keys(rows, 0) };
@@ -52,9 +58,22 @@ impl Extent {
         let start = if start & rows.negative_start == 0 { start } else { 0 };
         Self { start, len: stored.keys(rows, if rows.has.contains(UsualFlags::ENDS) { start } else { 0 }) }
     }
+
+    /// The same in arithmetic of 64 bits.
+    ///
+    /// # Safety
+    ///
+    /// As for [`StoredLength::load`].
+    #[inline(always)]
+    pub(super) unsafe fn of_wide_numbers(rows: &UsualRows, row: u32) -> Self {
+        let numbers = [Numbers::new(rows.starts()), Numbers::new(rows.lengths())];
+        let [start, len] =
+            wide_extent(numbers, row, rows.length_of(row), rows.has.contains(UsualFlags::ENDS));
+        Self { start: start.min(Self::FAR.into()) as u32, len: len.min(rows.bound.into()) as u32 }
+    }
 }
 
-/// The length of a usual row as it lies in memory. Its load may still be under way.
+/// The length of a usual row as it lies in memory, if it has 32 bits. Its load may still be under way.
 #[derive(Clone, Copy)]
 pub(super) struct StoredLength {
     word: u32,
@@ -72,7 +91,8 @@ impl StoredLength {
     pub(super) unsafe fn load(rows: &UsualRows, row: u32, is_wanted: bool) -> Self {
         let (index, keys_less) = rows.length_of(row);
         let lengths = Global::<u32>::new(rows.lengths, u64::MAX);
-        Self { word: lengths.load_here_if(index, is_wanted && rows.lengths != 0, rows.bound), keys_less }
+        let is_loaded = is_wanted && rows.has.contains(UsualFlags::NARROW_LENGTHS);
+        Self { word: lengths.load_here_if(index, is_loaded, rows.bound), keys_less }
     }
 
     /// The keys of the row, if the length also counts so many `in_front` of it.

@@ -6,7 +6,7 @@
 //! the [`general`] one what that does not decide. The other modules here are shared by the paths.
 //!
 //! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
-//! each path.
+//! each path. The other form writes them in any order, or sorted by key.
 //!
 //! A *group* is one block or a cluster. Items are ordered by key and then by
 //! [preference](crate::primitives::ties), so no contract changes the steps.
@@ -67,7 +67,9 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         if outcome == Outcome::OPEN {
             outcome = usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(own_extent));
         }
-        if outcome != Outcome::DONE {
+        if !IS_ASCENDING && outcome == Outcome::GATHERED {
+            usual::write_sorted::<K, THREADS, IN_CLUSTER>(parameter);
+        } else if outcome != Outcome::DONE {
             let mut job = job(Extent::UNKNOWN);
             if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
                 job.reader = Reader::ALONE;

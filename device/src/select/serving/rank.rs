@@ -19,6 +19,7 @@ const AT_ONCE: u32 = 4;
 pub(super) struct Ranked {
     /// Its place among the items.
     pub(super) place: u32,
+    pub(super) value: u32,
     pub(super) preference: u32,
     pub(super) rank: u32,
 }
@@ -52,7 +53,7 @@ pub(super) unsafe fn each_rank<const THREADS: u32>(
             .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
         // The lanes take turns at getting their item.
         if helper == (first - places.start) / at_once && place < places.end {
-            each(Ranked { place, preference: item as u32, rank });
+            each(Ranked { place, value: (item >> 32) as u32, preference: item as u32, rank });
         }
     }
 }

@@ -22,17 +22,33 @@ const _: () = assert!(16 * TURN == ServingPlan::TURN_BYTES);
 /// vector. From vector `end` on, the last one is copied again.
 #[inline(always)]
 pub(super) fn request<K: Key>(keys: Global<K>, turn: u32, end: u32, buffer: Shared<u32>) {
-    let per_vector = K::PER_VEC16 as u64;
-    let vector = |number: u32| keys.slice(u64::from(number) * per_vector, u64::MAX);
     if turn + TURN <= end {
-        let first = vector(turn + lane());
-        for ahead in (0..BATCH as u32).map(|nth| nth * WARP) {
-            copy::start(buffer.slice(4 * ahead, 4), first.slice(u64::from(ahead) * per_vector, per_vector));
-        }
+        copy_turn(keys, turn, buffer);
     } else if turn < end {
-        for ahead in strided(0, opaque(TURN), WARP) {
-            copy::start(buffer.slice(4 * ahead, 4), vector((turn + lane() + ahead).min(end - 1)));
-        }
+        each_vector(turn, end, buffer, |to, number| copy::start(to, vector(keys, number)));
     }
     copy::commit();
+}
+
+/// Starts the copies of a whole turn.
+#[inline(always)]
+pub(super) fn copy_turn<K: Key>(keys: Global<K>, turn: u32, buffer: Shared<u32>) {
+    let first = vector(keys, turn + lane());
+    for ahead in (0..BATCH as u32).map(|nth| nth * WARP) {
+        copy::start(buffer.slice(4 * ahead, 4), vector(first, ahead));
+    }
+}
+
+/// Calls `each` with this lane's places in the `buffer`, and with the vector below `end` that belongs there.
+#[inline(always)]
+pub(super) fn each_vector(turn: u32, end: u32, buffer: Shared<u32>, each: impl Fn(Shared<u32>, u32)) {
+    for ahead in strided(0, opaque(TURN), WARP) {
+        each(buffer.slice(4 * ahead, 4), (turn + lane() + ahead).min(end - 1));
+    }
+}
+
+/// The `keys` from vector `number` on.
+#[inline(always)]
+pub(super) fn vector<K: Key>(keys: Global<K>, number: u32) -> Global<K> {
+    keys.slice(u64::from(number) * K::PER_VEC16 as u64, u64::MAX)
 }

@@ -130,7 +130,7 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
 }
 
 /// Whether the call has what [`Flags::PADDED`] says.
-pub(super) fn is_padded(call: &DeviceCall, shape: &DeviceShape) -> bool {
+fn is_padded(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let SegmentsForm::Rows { size: Number { source: NumberSource::Sequence(sizes), .. }, .. } = call.segments
     else {
         return false;

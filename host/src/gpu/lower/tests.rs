@@ -477,6 +477,8 @@ fn changes_of_usual_rows() -> Vec<Change> {
             call.element_stride = 2;
         }),
         ("lengths", |call| call.segments = rows(3, lengths(ScalarType::I32), 64)),
+        ("wide lengths", |call| call.segments = rows(3, lengths(ScalarType::I64), 64)),
+        ("lengths beyond the buffer", |call| call.segments = rows(3, lengths(ScalarType::I64), 65)),
         ("narrow lengths", |call| call.segments = rows(3, lengths(ScalarType::U16), 64)),
         ("ragged", |call| {
             let offsets = integers(4, 4, ScalarType::U32);
@@ -486,6 +488,7 @@ fn changes_of_usual_rows() -> Vec<Change> {
         ("narrow offsets", |call| call.index_offset = Some(lengths(ScalarType::U16))),
         ("wide offsets", |call| call.index_offset = Some(lengths(ScalarType::I64))),
         ("wide starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::I64))),
+        ("narrow starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::I16))),
         ("starts and lengths at an odd pitch", |call| {
             call.segments = rows(3, lengths(ScalarType::I32), 61);
             call.indexer.starts = Some(integers(11, 3, ScalarType::I32));
@@ -498,6 +501,7 @@ fn changes_of_usual_rows() -> Vec<Change> {
         ("offset of 0", |call| call.index_offset = Some(known(0))),
         ("pages", |call| call.page_table = Some(pages(15, 16, ScalarType::I32))),
         ("wide entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I64))),
+        ("narrow entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I16))),
         ("pages of 24", |call| call.page_table = Some(pages(15, 24, ScalarType::I32))),
         ("too few pages", |call| {
             call.segments = rows(3, lengths(ScalarType::I32), 64);

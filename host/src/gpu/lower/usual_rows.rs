@@ -1,83 +1,69 @@
 //! Whether the serving kernel's usual paths will take the rows of a call. The planner must know before any
 //! address is.
 
-use super::params::is_padded;
-use super::{DeviceCall, DeviceShape, KthRegions, Number, NumberSource, PayloadRegions, SegmentsForm};
+use super::{DeviceCall, DeviceShape, Integers, KthRegions, NumberSource, PayloadRegions, SegmentsForm};
+use crate::key::Direction;
 use cluster_topk_abi::key_order::KeyKind;
-use cluster_topk_abi::params::ValueKind;
 
 impl DeviceCall {
-    /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows), if its keys begin at a multiple of
-    /// 16 bytes.
+    /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows).
     pub(in crate::gpu) fn has_usual_rows(&self, shape: &DeviceShape) -> bool {
-        let writes_narrow_indices = matches!(
-            self.payload,
-            PayloadRegions::Index { kind: ValueKind::IndexU32 | ValueKind::IndexI32, .. }
-        );
-        self.takes_any_float()
-            && writes_narrow_indices
-            && !self.contract.is_sorted()
+        let SegmentsForm::Rows { size, .. } = &self.segments else { return false };
+        let eligible = &self.eligible;
+        let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
+        // With starts the kernel checks where each row ends.
+        let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_size };
+
+        self.key_type.kind() == KeyKind::Float
+            && !eligible.by_magnitude
+            && eligible.mask.is_none()
+            && eligible.first == 0
+            && eligible.last == 0
+            && (eligible.skipped == 0 || self.direction == Direction::Largest)
+            && !matches!(self.payload, PayloadRegions::Values { .. })
             && self.kth == KthRegions::NONE
             && self.element_stride == 1
-            && (self.has_rows_of_vectors(shape) || self.has_simple_starts(shape))
-            && self.has_simple_map(shape)
-    }
-
-    /// Whether its keys are floats that compare by their values, and all may be selected.
-    pub(super) fn takes_any_float(&self) -> bool {
-        self.key_type.kind() == KeyKind::Float && self.eligible.keeps_indices() && !self.eligible.by_magnitude
-    }
-
-    /// Whether every row, up to its bound, consists of whole vectors of 16 bytes that lie within the buffer.
-    fn has_rows_of_vectors(&self, shape: &DeviceShape) -> bool {
-        let are_rows =
-            matches!(self.segments, SegmentsForm::Rows { .. }) && (self.is_known() || is_padded(self, shape));
-        let per_vector = 16 / u64::from(self.key_type.width().bytes());
-        let end = last_row(shape).saturating_add(shape.max_size.next_multiple_of(per_vector));
-        are_rows
-            && (shape.num_segments <= 1 || shape.row_pitch.is_multiple_of(per_vector))
-            && end <= shape.readable_elements
-    }
-
-    /// Whether the rows have starts and lengths of 32 bits, and one `k`.
-    fn has_simple_starts(&self, shape: &DeviceShape) -> bool {
-        let SegmentsForm::Rows { size: Number { source: NumberSource::Sequence(sizes), .. }, .. } =
-            self.segments
-        else {
-            return false;
-        };
-        self.indexer.starts.is_some_and(|starts| starts.scalar.bytes() == 4)
-            && sizes.scalar.bytes() == 4
             && matches!(self.k.source, NumberSource::Immediate(_))
-            && last_row(shape) <= shape.readable_elements
+            && is_known_or_words(size.source)
+            && self.indexer.starts.is_none_or(are_words)
+            && last_row(shape).saturating_add(reached_in_last_row) <= shape.readable_elements
+            && self.shares_lengths_exactly(shape)
+            && (is_known_or_words(offset) || matches!(offset, NumberSource::Deferred(one) if are_words(one)))
+            && (self.page_table.is_none() || offset == NumberSource::Immediate(0))
+            && self.page_table.is_none_or(|table| table.page_size.is_power_of_two())
+            && self.page_table.is_none_or(|table| are_words(table.entries))
+            && self.indexer.page_rows.is_none_or(are_words)
+            && self.has_a_page_for_every_key(shape)
     }
 
-    /// Whether there is an offset of at least 32 bits, or a page table of 32 bits whose rows are as long as
-    /// the segments, or neither.
-    fn has_simple_map(&self, shape: &DeviceShape) -> bool {
-        let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
-        let Some(table) = self.page_table else {
-            return match offset {
-                NumberSource::Immediate(_) => true,
-                NumberSource::Deferred(offsets) | NumberSource::Sequence(offsets) => {
-                    offsets.scalar.bytes() >= 4
-                }
-            };
-        };
-        let entries = table.entries.region.len;
-        let segments = shape.num_segments as usize;
-        let rows = table.rows.count(entries, segments);
-        let has_rows = match self.indexer.page_rows {
-            None => rows >= segments,
-            Some(row_map) => rows > 0 && row_map.scalar.bytes() == 4,
-        };
+    /// Whether a multiplication of 32 bits finds the length that a row shares with others.
+    pub(super) fn shares_lengths_exactly(&self, shape: &DeviceShape) -> bool {
+        shape.num_segments.saturating_mul(self.indexer.sizes.next_n as u64) <= 1 << 31
+    }
+
+    /// Whether its page table, if there is one, has a row for each segment that is as long as the longest.
+    fn has_a_page_for_every_key(&self, shape: &DeviceShape) -> bool {
+        let Some(table) = self.page_table else { return true };
+        let (entries, segments) = (table.entries.region.len, shape.num_segments as usize);
+        let needed_rows = if self.indexer.page_rows.is_none() { segments } else { 1 };
         let pitch = table.rows.pitch(entries, segments) as u64;
-        table.page_size.is_power_of_two()
-            && table.entries.scalar.bytes() == 4
-            && offset == NumberSource::Immediate(0)
-            && has_rows
-            && pitch <= u32::MAX.into()
+        table.rows.count(entries, segments) >= needed_rows
+            && pitch < 1 << 31
             && pitch.saturating_mul(table.page_size as u64) >= shape.max_size
+    }
+}
+
+/// Whether they have 32 or 64 bits.
+pub(super) const fn are_words(integers: Integers) -> bool {
+    integers.scalar.bytes() >= 4
+}
+
+/// Whether the host knows the number, or each row has its own, of 32 or 64 bits.
+pub(super) const fn is_known_or_words(number: NumberSource) -> bool {
+    match number {
+        NumberSource::Immediate(_) => true,
+        NumberSource::Sequence(each) => are_words(each),
+        NumberSource::Deferred(_) => false,
     }
 }
 

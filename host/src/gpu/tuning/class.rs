@@ -140,7 +140,7 @@ const fn lengths(demand: &Demand) -> &'static str {
     }
 }
 
-/// The usual path takes only floats and indices of 32 bits, among other things.
+/// The usual path takes only floats with one `k` and no mask, among other things.
 const fn path(demand: &Demand) -> &'static str {
     if demand.has_usual_rows { "usual" } else { "general" }
 }

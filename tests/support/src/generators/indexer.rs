@@ -3,7 +3,10 @@
 use super::options::{full_rows, ragged, sizes};
 use super::{Case, FormKind, Shape, deferred_sizes, log_uniform, pick, rng, scores, specials, spoil};
 use crate::key::{TestKey, negative_infinity};
-use crate::request::{Direction, IndexType, Number, Order, Pages, Part, StartsForm, Written};
+use crate::request::{
+    Bound, Direction, Form, IndexMap, IndexType, Int, Number, Options, Order, Pages, Part, Request,
+    StartsForm, Written,
+};
 use core::cmp::Ordering;
 use rand::RngExt;
 
@@ -123,17 +126,88 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// The same call with indices of 32 bits, without which the serving kernel takes no usual path.
+    /// An indexer's call whose numbers in device memory have 64 bits, or some of them.
     #[must_use]
-    pub fn with_narrow_indices(mut self) -> Self {
-        self.request.written = match self.request.written {
-            Written::Indices(IndexType::I64) | Written::Keys | Written::Pairs(_) => {
-                Written::Indices(IndexType::I32)
-            }
-            Written::KeysAndIndices(IndexType::I64) => Written::KeysAndIndices(IndexType::I32),
-            narrow => narrow,
-        };
+    pub fn with_wide_numbers(mut self) -> Self {
+        let request = &mut self.request;
+        let rng = &mut rng(request.seed ^ 1 << 59);
+        if let Form::Rows { size: Number::Sequence(_, int, _), .. } = &mut request.form {
+            *int = pick(rng, &[Int::I64, Int::I64, Int::U64, Int::I32]);
+        }
+        let has_row_map = request.index_map.pages.as_ref().is_some_and(|pages| pages.row_map.is_some());
+        let with_lengths = if has_row_map { StartsForm::Narrow } else { StartsForm::Wide };
+        request.starts_form = pick(rng, &[StartsForm::WideWithEnds, StartsForm::WideWithEnds, with_lengths]);
+        if let Some(pages) = &mut request.index_map.pages {
+            pages.int = pick(rng, &[Int::I64, Int::I64, Int::U64, Int::U32]);
+        }
         self
+    }
+
+    /// An indexer's call with indices of 64 bits, which its offsets or its page table mostly need. It loses
+    /// its options, which the runners have only for `u32` indices.
+    #[must_use]
+    pub fn with_wide_indices(mut self) -> Self {
+        let segments = self.layout().segments.len();
+        let request = &mut self.request;
+        let rng = &mut rng(request.seed ^ 1 << 58);
+        request.options = Options::NONE;
+        request.written =
+            pick(rng, &[Written::Indices(IndexType::I64), Written::KeysAndIndices(IndexType::I64)]);
+        let (int, far) = pick(
+            rng,
+            &[(Int::I32, -1 << 30), (Int::U32, 3 << 30), (Int::I64, -5 << 32), (Int::U64, 9 << 32)],
+        );
+        if let Some(pages) = &mut request.index_map.pages {
+            pages.int = int;
+            pages.entries.iter_mut().for_each(|entry| *entry += far);
+        } else {
+            request.index_map.offset = match rng.random_range(0..5) {
+                0 => Some(Number::Immediate(far, int, None)),
+                1 => Some(Number::Deferred(far, int, Bound::None)),
+                2 => Some(Number::Sequence((far..).take(segments).collect(), int, Bound::None)),
+                _ => None,
+            };
+        }
+        self
+    }
+
+    /// An indexer's call that skips −∞, of which it gets none, many, or so many that fewer than `k` keys are
+    /// left.
+    #[must_use]
+    pub fn with_skipped_keys(mut self) -> Self {
+        let rng = &mut rng(self.request.seed ^ 1 << 57);
+        let share = pick(rng, &[0.0, 0.5, 0.97, 0.999, 1.0]);
+        let skipped = K::from_bits64(negative_infinity::<K>());
+        self.keys.iter_mut().filter(|_| rng.random_bool(share)).for_each(|key| *key = skipped);
+        self.request.options.skips_negative_infinity = true;
+        self.request.direction = Direction::Largest;
+        self
+    }
+
+    /// An indexer's call as it is, or with some of what other callers of the usual paths ask for: sorted
+    /// items, numbers and indices of 64 bits, no indices, or skipped keys.
+    #[must_use]
+    pub fn with_any_usual_form(mut self) -> Self {
+        let rng = &mut rng(self.request.seed ^ 1 << 56);
+        let orders = [Order::Unsorted, Order::Unsorted, Order::Sorted, Order::StableSorted];
+        self.request.requirement.order = Some(pick(rng, &orders));
+        if rng.random_bool(0.4) {
+            self = self.with_wide_numbers();
+        }
+        match rng.random_range(0..12) {
+            0..4 => self.with_wide_indices(),
+            4..7 => self.with_skipped_keys(),
+            7 => {
+                let request = Request {
+                    options: Options::NONE,
+                    index_map: IndexMap::NONE,
+                    written: Written::Keys,
+                    ..self.request
+                };
+                Self { request, ..self }
+            }
+            _ => self,
+        }
     }
 
     /// Ragged scores: one row is full, one too long for a warp, and the others are short.

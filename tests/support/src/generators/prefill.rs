@@ -47,8 +47,12 @@ impl<K: TestKey> Case<K> {
             request.written = pick(rng, &OUTPUTS);
             request.index_map = IndexMap::NONE;
             case.request = with_mapped_indices(case.request, case.keys.len());
+        } else if rng.random_bool(0.3) {
+            case = case.with_wide_indices();
         }
-        case
+        // The entries of other page tables may not fit another type.
+        let has_plain_entries = case.request.written == Written::KeysAndIndices(IndexType::U32);
+        if has_plain_entries && rng.random_bool(0.5) { case.with_wide_numbers() } else { case }
     }
 }
 

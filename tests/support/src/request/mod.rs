@@ -110,6 +110,8 @@ pub enum StartsForm {
     Narrow,
     /// Likewise, and with ends in place of the lengths.
     WithEnds,
+    /// Starts, ends and row map as `i64`, as torch makes them.
+    WideWithEnds,
 }
 
 /// What is written.

@@ -57,12 +57,15 @@ impl<B> Buffers<B> {
         let page_rows = pages.and_then(|pages| pages.row_map.as_ref());
         let mask = request.options.mask.as_ref();
         let mask_rows = mask.and_then(|mask| mask.row_map.as_ref());
-        let is_narrow = request.starts_form != StartsForm::Wide;
-        let starts_int = if is_narrow { Int::I32 } else { Int::I64 };
+        let (starts_int, page_rows_int) = match request.starts_form {
+            StartsForm::Wide => (Int::I64, Int::I16),
+            StartsForm::Narrow | StartsForm::WithEnds => (Int::I32, Int::I32),
+            StartsForm::WideWithEnds => (Int::I64, Int::I64),
+        };
         let row_ends = match (&request.form, &request.row_starts, request.starts_form) {
-            (Form::Rows { size, .. }, Some(starts), StartsForm::WithEnds) => Some(Vec::from_iter(
-                starts.iter().enumerate().map(|(row, start)| start + size.get(row) as i64),
-            )),
+            (Form::Rows { size, .. }, Some(starts), StartsForm::WithEnds | StartsForm::WideWithEnds) => Some(
+                Vec::from_iter(starts.iter().enumerate().map(|(row, start)| start + size.get(row) as i64)),
+            ),
             _ => None,
         };
         Self {
@@ -72,9 +75,8 @@ impl<B> Buffers<B> {
             index_offsets: store(seed >> 4, offset_int, &offsets),
             pages: store(seed >> 4, page_int, entries),
             row_starts: request.row_starts.as_ref().map(|starts| store(seed >> 5, starts_int, &wide(starts))),
-            row_ends: row_ends.map(|ends| store(seed >> 9, Int::I32, &wide(&ends))),
-            page_rows: page_rows
-                .map(|rows| store(seed >> 6, if is_narrow { Int::I32 } else { Int::I16 }, &wide(rows))),
+            row_ends: row_ends.map(|ends| store(seed >> 9, starts_int, &wide(&ends))),
+            page_rows: page_rows.map(|rows| store(seed >> 6, page_rows_int, &wide(rows))),
             mask: mask.map(|mask| store(seed >> 7, Int::U32, &wide(&mask.words))),
             mask_rows: mask_rows.map(|rows| store(seed >> 8, Int::I32, &wide(rows))),
         }
@@ -113,12 +115,15 @@ impl<B: Stored> Buffers<B> {
                 }
                 if let Some(starts) = &self.row_starts {
                     rows = match request.starts_form {
-                        StartsForm::Wide => rows.starts(starts.get::<i64>()),
+                        StartsForm::Wide | StartsForm::WideWithEnds => rows.starts(starts.get::<i64>()),
                         StartsForm::Narrow | StartsForm::WithEnds => rows.starts(starts.get::<i32>()),
                     };
                 }
                 if let Some(ends) = &self.row_ends {
-                    rows = rows.ends(ends.get::<i32>());
+                    rows = match request.starts_form {
+                        StartsForm::WideWithEnds => rows.ends(ends.get::<i64>()),
+                        _ => rows.ends(ends.get::<i32>()),
+                    };
                 }
                 return AnySegments::Rows(rows.element_stride(request.stride));
             }
@@ -168,6 +173,7 @@ impl<B: Stored> Buffers<B> {
         if let Some(rows) = &self.page_rows {
             table = match request.starts_form {
                 StartsForm::Wide => table.row_map(rows.get::<i16>()),
+                StartsForm::WideWithEnds => table.row_map(rows.get::<i64>()),
                 StartsForm::Narrow | StartsForm::WithEnds => table.row_map(rows.get::<i32>()),
             };
         }

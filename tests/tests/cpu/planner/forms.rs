@@ -2,6 +2,7 @@
 
 use super::{AMPERE, built, choice};
 use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::params::Start;
 use cluster_topk_abi::plan::{Around, Choice, Demand, DeviceLimits, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride;
@@ -63,7 +64,7 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
                     &planner,
                     &Demand {
                         has_options,
-                        has_usual_rows: !demand.sorts,
+                        has_usual_rows: true,
                         lengths_vary: true,
                         is_known: false,
                         ..demand
@@ -145,5 +146,43 @@ fn long_rows_get_the_launches_that_were_the_fastest() {
             Demand { has_options: true, has_usual_rows: true, lengths_vary: true, is_known: false, ..plain };
         let found = choice(&Planner::H200, &demand).launch.shape;
         assert_eq!((found.blocks, found.threads, found.cluster_width), shape, "{rows} x {len}");
+    }
+}
+
+/// Python's `topk` and the sampler sort their items, and the transformers adapter skips −∞.
+#[test]
+fn sorted_rows_and_skipped_keys_get_a_usual_path() {
+    let shapes = [
+        (1, 32_768, 50),
+        (1, 151_936, 20),
+        (32, 50_257, 50),
+        (32, 151_936, 50),
+        (256, 151_936, 50),
+        (1024, 100_000, 10),
+        (8, 32_768, 2048),
+        (64, 131_072, 2048),
+        (512, 131_072, 2048),
+        (8, 131_072, 4096),
+    ];
+    for (planner, key_width) in
+        [(Planner::H200, KeyWidth::W32), (Planner::H200, KeyWidth::W16), (AMPERE, KeyWidth::W32)]
+    {
+        for (rows, len, k) in shapes {
+            let plain = Demand { has_usual_rows: true, ..Demand::rows(key_width, rows, len, k) };
+            for demand in [
+                Demand { sorts: true, ..plain },
+                Demand { sorts: true, is_known: false, lengths_vary: true, ..plain },
+                Demand {
+                    has_options: true,
+                    has_absent_keys: true,
+                    around: Around::Compaction(1 << 20),
+                    ..plain
+                },
+            ] {
+                let chosen = choice(&planner, &demand);
+                let is_usual = chosen.launch.serving.is_some_and(|plan| plan.start != Start::General);
+                assert!(is_usual, "{demand:?} gets {}", chosen.variant);
+            }
+        }
     }
 }

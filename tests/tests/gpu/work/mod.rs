@@ -35,6 +35,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(paths::the_longest_path, "132");
     add!(paths::a_stream_is_under_way_and_has_few_barriers, "132");
     add!(usual::usual_calls_take_a_usual_path, "8");
+    add!(usual::usual_forms_take_a_usual_path, "8");
+    add!(usual::usual_paths_take_long_plateaus, "8");
     add!(usual::structured_keys_stay_on_the_usual_path, "8");
     add!(usual::hopeless_rows_are_left_before_they_are_read, "8");
     add!(prefill::a_prefill_reads_its_rows_once_or_twice, "8");

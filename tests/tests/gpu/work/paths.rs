@@ -2,6 +2,7 @@
 
 use super::call::{Call, logits};
 use super::counts::{counted, counting, stream};
+use cluster_topk::NanOrder;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
@@ -36,8 +37,7 @@ pub(super) fn the_usual_path() {
     }
 }
 
-/// Where the serving kernel was faster than the plain ones on an H200. Sorted output is not for that path,
-/// and keeps its kernels.
+/// Where the serving kernel was faster than the plain ones on an H200.
 pub(super) fn plain_calls_take_the_usual_path() {
     let stream = &stream();
     for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
@@ -48,22 +48,31 @@ pub(super) fn plain_calls_take_the_usual_path() {
     let work = Call::plain(1, 1 << 20, 1024).of_normal_keys(stream);
     assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving_cluster")), "{work:?}");
     assert!(work.stages.contains("long") && !work.stages.contains("general"), "{work:?}");
-    // A row of whole vectors, whose indices have 64 bits; one that ends within a vector; one of integers.
+    // Indices of 64 bits, a row that ends within a vector, and Python's default take it, too. Integers do
+    // not.
     let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
     let floats = logits(stream, 32_768);
     let odd = logits(stream, 32_767);
     let integers = stream.clone_htod(&Vec::from_iter(0..32_768u32)).unwrap();
     let mut wide = stream.alloc_zeros::<i64>(2048).unwrap();
+    let mut values = stream.alloc_zeros::<f32>(50).unwrap();
     let mut narrow = stream.alloc_zeros::<u32>(2048).unwrap();
     let work = counted(stream, &floats, || {
         max_indices(Segments::rows(&floats, 1, 32_768), 2048, &mut wide).run(&env).unwrap();
         max_indices(Segments::rows(&odd, 1, 32_767), 2048, &mut narrow).run(&env).unwrap();
-        max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
+        let stable = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
+        let top_k = max_keys_and_indices(Segments::rows(&floats, 1, 32_768), 50, &mut values, &mut wide);
+        top_k.nan_order(NanOrder::Largest).run(&stable).unwrap();
     });
     assert!(
-        work.steps.len() == 3 && !work.steps.iter().any(|kernel| kernel.starts_with("serving")),
+        work.steps.len() == 3 && work.steps.iter().all(|kernel| kernel.starts_with("serving")),
         "{work:?}"
     );
+    assert!(!work.stages.contains("general"), "{work:?}");
+    let work = counted(stream, &floats, || {
+        max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
+    });
+    assert!(matches!(&work.steps[..], [kernel] if !kernel.starts_with("serving")), "{work:?}");
 }
 
 /// On the general path the loads are those of the length, of the keys, and of the page table.

@@ -1,9 +1,14 @@
 //! Which rows the usual paths of the serving kernel decide, by the stages that it begins.
 
-use super::counts::Work;
+use super::call::{Call, logits};
+use super::counts::{Work, counted, counting, stream};
 use super::indexer::Indexer;
 use crate::kernels::divided;
-use cluster_topk::requirement::OutputOrdering::{SortedByIndex, Unsorted};
+use cluster_topk::args::DeferredSequence;
+use cluster_topk::env::Env;
+use cluster_topk::requirement::OutputOrdering::{SortedByIndex, StableSorted, Unsorted};
+use cluster_topk::requirement::{Contract, Determinism, TieBreak};
+use cluster_topk::{Gpu, NanOrder, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
 use half::{bf16, f16};
@@ -67,12 +72,84 @@ pub(super) fn structured_keys_stay_on_the_usual_path() {
     }
 }
 
-/// A plateau shows in the sample. The row is then read once, and what the rings hold once more.
+/// What Python's `topk`, torch's tensors and the sampler ask for, at an odd pitch in a slice of a buffer.
+pub(super) fn usual_forms_take_a_usual_path() {
+    let stream = &stream();
+    for forced in launches() {
+        let gpu = forced.into_iter().fold(counting(stream), Gpu::with_variant);
+        for (len, k, ordering) in [
+            (5001, 50, StableSorted),
+            (39_001, 50, StableSorted),
+            (5001, 1500, StableSorted),
+            (39_001, 1500, StableSorted),
+            (39_001, 1500, Unsorted),
+        ] {
+            let buffer = logits(stream, 2 * len + 1);
+            let keys = buffer.slice(1..);
+            let lengths = stream.clone_htod(&[len as i64, 40]).unwrap();
+            let (mut values, mut indices) =
+                (stream.alloc_zeros::<f32>(2 * k).unwrap(), stream.alloc_zeros::<i64>(2 * k).unwrap());
+            let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
+            let contract = Contract {
+                determinism: Determinism::GpuToGpu,
+                tie_break: TieBreak::PreferSmallerIndex,
+                ordering,
+            };
+            let env = Env::gpu(gpu.clone()).require_contract(contract).unwrap();
+            let rows = Segments::rows(&keys, 2, DeferredSequence::new(&lengths).bounds(0..=len));
+            let request = max_keys_and_indices(rows, k, &mut values, &mut indices)
+                .nan_order(NanOrder::Largest)
+                .skip_negative_infinity()
+                .workspace(&mut workspace);
+            let work = counted(stream, &buffer, || request.run(&env).unwrap());
+
+            let case = format!("{forced:?}, {k} of {len}, {ordering:?}: {work:?}");
+            assert_eq!(paths(&work), [len > 16_384, false], "{case}");
+            assert_eq!(work.stages.contains("sort"), ordering == StableSorted, "{case}");
+            let mut values = stream.clone_dtoh(&values).unwrap()[..k].to_vec();
+            if ordering == Unsorted {
+                values.sort_by(|one, other| other.total_cmp(one));
+            }
+            let mut expected = stream.clone_dtoh(&keys).unwrap()[..len].to_vec();
+            expected.sort_by(|one, other| other.total_cmp(one));
+            assert_eq!(values, expected[..k], "{case}");
+        }
+    }
+}
+
+/// Each is read once, besides its sample and the keys among which ties are looked for.
+pub(super) fn usual_paths_take_long_plateaus() {
+    const LEN: usize = 1 << 17;
+    type Keys = fn(usize, f32) -> f32;
+    let all: [(&str, Keys); 5] = [
+        ("masked keys", |_, z| if z > 3.0 { z } else { f32::NEG_INFINITY }),
+        ("a ReLU", |_, z| if z > 3.0 { z } else { 0.0 }),
+        ("padding", |i, z| if i < LEN / 128 { z } else { f32::NEG_INFINITY }),
+        ("equal keys", |_, _| 1.0),
+        ("four keys", |_, z| (z.to_bits() >> 3 & 3) as f32),
+    ];
+    for forced in launches() {
+        for ((name, key), (k, ordering)) in
+            all.into_iter().flat_map(|one| [(one, (2048, SortedByIndex)), (one, (50, Unsorted))])
+        {
+            let work = Indexer { forced, ordering, ..Indexer::of(&[LEN], LEN, k) }.work(key);
+            let is_read_once = work.read < 4 * LEN * 3 / 2;
+            assert!(paths(&work) == [true, false] && is_read_once, "{name}, {forced:?}, k {k}: {work:?}");
+        }
+    }
+}
+
+/// NaNs show in the sample. The row is then read once, and what the rings hold once more.
 pub(super) fn hopeless_rows_are_left_before_they_are_read() {
     const LEN: usize = 1 << 18;
     for forced in &launches()[..2] {
-        let call = Indexer { forced: *forced, ..Indexer::of(&[LEN], LEN, 2048) };
-        let work = call.work(|_, z| if z > 3.0 { z } else { 0.0 });
+        let call = Call {
+            length: Some(LEN),
+            options: &["nans"],
+            forced: forced.map(|one| (one.family, 2)),
+            ..Call::plain(1, LEN, 2048)
+        };
+        let work = call.work(&stream(), |i, z| if i % 16 == 0 { f32::NAN } else { z });
         assert!(paths(&work) == [true, true] && work.read < 4 * LEN * 3 / 2, "{forced:?}: {work:?}");
     }
 }

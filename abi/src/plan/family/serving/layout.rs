@@ -20,12 +20,15 @@ const ROOMY_STEP: u32 = 12;
 const STREAMING_BUCKETS: u32 = 1024;
 /// Fewer blocks share a multiprocessor if fewer of its warps would stream. Each has 4 KiB in flight.
 const LEAST_READERS: u32 = 24;
+/// If the keys of sorted items leave a block room for fewer warps that stream, it takes the general path.
+const LEAST_SORTING_READERS: u32 = 4;
 /// The slots of a turn, which is what a warp reads at a time.
 const SLOTS_OF_TURN: u32 = ServingPlan::TURN_BYTES / 4;
 /// The capacity is a multiple of this, so that the rings at the end of both halves of the slots are aligned.
 const CAPACITY_STEP: u32 = ServingMemory::SLOTS_ALIGN / 4;
 
 /// What a layout depends on.
+#[derive(Clone, Copy)]
 pub(super) struct Layout<'a> {
     /// The threads of a block.
     pub(super) threads: u32,
@@ -48,6 +51,18 @@ impl Layout<'_> {
     /// A launch with a block or a cluster for each segment, or a divided one. None if a block cannot list or
     /// sort so many items.
     pub(super) fn plan(&self) -> Option<(LaunchShape, ServingPlan)> {
+        let planned = self.plan_in_mode();
+        if !self.demand.sorts || !self.tries_usual_paths() {
+            return planned;
+        }
+        // To sort, the usual paths need more shared memory than the general one.
+        let is_held = self.share() <= self.keys_in_registers();
+        planned
+            .filter(|(_, plan)| is_held || plan.readers >= LEAST_SORTING_READERS)
+            .or_else(|| Self { mode: ServingMode::General, ..*self }.plan_in_mode())
+    }
+
+    fn plan_in_mode(&self) -> Option<(LaunchShape, ServingPlan)> {
         let Self { threads, width, is_divided, demand, limits, .. } = *self;
         let sorts_too_many = demand.sorts && demand.items() > SORTED_ITEMS_OF_THREAD * threads;
         if !demand.can_be_listed() || sorts_too_many {
@@ -169,6 +184,8 @@ impl Layout<'_> {
     fn memory(&self, buckets: u32, capacity: u32) -> ServingMemory {
         let order = if self.demand.by_index {
             ServingOrder::Ascending(self.threads)
+        } else if self.demand.sorts && self.tries_usual_paths() {
+            ServingOrder::SortedWithKeys(self.threads)
         } else if self.demand.sorts {
             ServingOrder::Sorted(self.threads)
         } else {
@@ -194,7 +211,7 @@ impl Layout<'_> {
     fn tries_usual_paths(&self) -> bool {
         matches!(self.mode, ServingMode::Usual | ServingMode::AfterLength)
             && self.demand.has_usual_rows
-            && self.are_keys_adjacent()
+            && self.demand.loads == Loads::Bulk
     }
 
     /// Early loads are in vain for a row that is streamed, and in a later wave they delay those of other
@@ -232,9 +249,10 @@ impl Layout<'_> {
         ServingPlan::TURN_BYTES / self.demand.key_width.bytes()
     }
 
-    /// Whether the place of a key tells its index: there is no stride, and no key is left out.
+    /// Whether the place of a key tells its index: there is no stride, and no key is left out. The usual
+    /// paths leave out only the worst keys, which they hold like any other.
     fn are_keys_adjacent(&self) -> bool {
-        self.demand.loads == Loads::Bulk && !self.demand.has_absent_keys
+        self.demand.loads == Loads::Bulk && (!self.demand.has_absent_keys || self.tries_usual_paths())
     }
 }
 

@@ -109,7 +109,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         begin_stage!("scan");
         block::sync();
         if thread_index() < WARP {
-            shared::<u32>(Memory::COARSE, WARP).store(lane(), sum_of_part::<true>(self.histogram(), lane()));
+            shared::<u32>(Memory::COARSE, WARP).store(lane(), sum_of_part(self.histogram(), lane(), 8));
         }
         if self.group.has_peers() {
             self.group.sync();

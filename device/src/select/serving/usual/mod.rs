@@ -3,12 +3,17 @@
 //!
 //! Both count keys in [`buckets`] of equal width, and rank those of the k-th key's bucket, the *splitter*. A
 //! row that they cannot decide, such as one with a NaN, is left to the general path, and nothing is written.
+//!
+//! If the k-th key has too many ties to rank, both take these in the order of preference: see [`plateau`].
+//! For sorted output both end by gathering their items in the leader, which [sorts](sorted) them.
 
 mod buckets;
 mod long;
 mod output;
+mod plateau;
 mod row;
 mod short;
+mod sorted;
 
 use super::assign::Job;
 use super::extent::Extent;
@@ -18,6 +23,7 @@ use crate::arch::{begin_stage, warp};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
 use row::Row;
+pub(super) use sorted::write_sorted;
 
 /// How a usual path has ended. It is a word, since the compiler would test an `enum` with more instructions.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,15 +34,17 @@ impl Outcome {
     pub(super) const DONE: Self = Self(0);
     /// The job is left to the general path.
     pub(super) const LEFT: Self = Self(1);
-    /// Likewise, but the other blocks of the split row are done.
+    /// Likewise, but if the row is split, its other blocks are done.
     pub(super) const LEFT_TO_THIS_BLOCK: Self = Self(2);
     /// [`select`] is still to try it.
     pub(super) const OPEN: Self = Self(3);
+    /// The block has all items of the row, and [`write_sorted`] follows.
+    pub(super) const GATHERED: Self = Self(4);
 }
 
 /// The call with the fewest instructions: a short row of a [direct](UsualFlags::DIRECT) launch. A kernel has
-/// the path for short rows once more for it, without what starts and jobs add. Also returns the row's extent
-/// if that has been loaded.
+/// the path for short rows twice more for it, without what starts and jobs add: for rows with a head, and
+/// for those without. Also returns the row's extent if that has been loaded.
 ///
 /// # Safety
 ///
@@ -52,7 +60,7 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
         return (Outcome::OPEN, Extent::UNKNOWN);
     }
     // The compiler then knows that they are clear.
-    let rows = &UsualRows { has: rows.has.difference(UsualFlags::STARTS.union(UsualFlags::ROW_MAP)), ..rows };
+    let rows = &UsualRows { has: rows.has.difference(UsualFlags::ROW_MAP), ..rows }.without_starts();
     let number = Group::<THREADS, IN_CLUSTER>::number();
     let mut row = Row::<K, THREADS, IN_CLUSTER>::up_to_early_len(rows, parameter, number);
     // A branch, so that early loads do not wait for the length.
@@ -63,8 +71,20 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
             return (Outcome::OPEN, extent);
         }
     }
-    let is_done = short::select::<K, THREADS, IN_CLUSTER, true>(row);
-    (if is_done { Outcome::DONE } else { Outcome::LEFT }, Extent::UNKNOWN)
+    if rows.has.contains(UsualFlags::UNALIGNED) {
+        row.align();
+        if !short::holds(&row) {
+            // The registers have no room for the head, so all keys are loaded one by one.
+            row.head = 0;
+        }
+        // Such a launch has no table, which leaves registers for the head.
+        let has = rows.has.difference(UsualFlags::PAGES | UsualFlags::SMALL_PAGES | UsualFlags::WIDE_ENTRIES);
+        let unmapped = &UsualRows { has, table: 0, page_shift: 31, ..*rows };
+        return (short::select(row.with(unmapped), 2), Extent::UNKNOWN);
+    }
+    let aligned =
+        &UsualRows { has: rows.has.difference(UsualFlags::UNALIGNED | UsualFlags::CUT_VECTORS), ..*rows };
+    (short::select(row.with(aligned), 2 * K::BYTES), Extent::UNKNOWN)
 }
 
 /// Selects from the row of a job.
@@ -78,7 +98,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
 ) -> Outcome {
-    let rows = &UsualRows { early_len: 0, ..parameter.get().usual };
+    let rows = parameter.get().usual;
+    let rows = &UsualRows { early_len: 0, has: rows.has.difference(UsualFlags::DIRECT), ..rows };
     if rows.k == 0 {
         return Outcome::LEFT;
     }
@@ -90,11 +111,11 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         Outcome::LEFT
     } else if !short::holds(&row) {
         long::select(row, job.reader)
-    } else if !IN_CLUSTER && job.reader.rank > 0 || short::select::<K, THREADS, IN_CLUSTER, false>(row) {
+    } else if !IN_CLUSTER && job.reader.rank > 0 {
         // Of the blocks of a split row, the first takes one that it can hold.
         Outcome::DONE
     } else {
-        Outcome::LEFT_TO_THIS_BLOCK
+        short::select(row, 4)
     }
 }
 

@@ -4,25 +4,29 @@ use super::row::Row;
 use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
 use crate::output::row;
+use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
+use crate::primitives::translation::Translation;
+use crate::primitives::vectors::key_of_number;
 use cluster_topk_abi::params::UsualFlags;
+use core::array::from_fn;
 
-/// The offset of a row, or its entries of the page table. Without a table the row counts as one page, whose
-/// entry is the offset.
+/// The offset of a row, or its entries of the page table. Without a table the row counts as one page.
 #[derive(Clone, Copy)]
 pub(super) struct IndexMap {
-    table: Global<u32>,
-    pub(super) has_table: bool,
-    /// The entry of every page if there is no table to load.
-    pub(super) offset: u32,
+    translation: Translation,
     pub(super) page_shift: u32,
-    /// From an entry to what becomes of its page's first index.
-    entry_shift: u32,
 }
 
 impl IndexMap {
+    /// Whether its entries must be loaded.
+    #[inline(always)]
+    pub(super) fn has_table(self) -> bool {
+        self.translation.entries.is_in_memory()
+    }
+
     #[inline(always)]
     pub(super) fn page_of(self, index: u32) -> u32 {
         index.wrapping_shr(self.page_shift)
@@ -39,10 +43,10 @@ impl IndexMap {
         index & !u32::MAX.wrapping_shl(self.page_shift)
     }
 
-    /// Starts the load of the entry of a page, if that `is_there`.
+    /// Starts the load of the lower half of the entry of a page, if that `is_there`.
     #[inline(always)]
     pub(super) fn entry_if(self, page: u32, is_there: bool) -> u32 {
-        self.table.load_here_if(page, self.has_table && is_there, self.offset)
+        self.translation.entries.lower_half_if(page, is_there)
     }
 
     /// Starts the load of the entry for a key of the row.
@@ -51,19 +55,29 @@ impl IndexMap {
         self.entry_if(self.page_of(index), true)
     }
 
-    /// What is written for the key whose page has this `entry`.
+    /// The lower 32 bits of what is written for the key whose page has this `entry`.
     #[inline(always)]
     pub(super) fn translated(self, index: u32, entry: u32) -> u32 {
-        entry.wrapping_mul(1u32.wrapping_shl(self.entry_shift)).wrapping_add(self.in_page(index))
+        self.translation.narrow(entry, self.in_page(index))
+    }
+
+    /// All 64 bits of it, for an item that `is_there`. Its entry is mostly in the cache.
+    #[inline(always)]
+    fn translated_wide(self, Item { index, is_there, .. }: Item) -> u64 {
+        self.translation
+            .wide(self.translation.entries.halves_if(self.page_of(index), is_there), self.in_page(index))
     }
 
     /// Asks for the entries of the keys from `first` to `end` to be brought to the cache. A block of so many
     /// `threads`, of which each asks for a sector.
     #[inline(always)]
     pub(super) fn prefetch(self, first: u32, end: u32, threads: u32) {
-        let end = if self.has_table { self.pages(end) } else { 0 };
-        strided(self.page_of(first) + 8 * thread::index(), end, 8 * threads)
-            .for_each(|page| self.table.prefetch(page.into()));
+        if self.has_table() {
+            let entries = self.translation.entries;
+            let apart = entries.in_sector();
+            strided(self.page_of(first) + apart * thread::index(), self.pages(end), apart * threads)
+                .for_each(|page| entries.prefetch(page));
+        }
     }
 }
 
@@ -73,23 +87,75 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         let rows = self.rows;
         let mut table_row = self.number;
         if self.has(UsualFlags::ROW_MAP) {
-            let is_negative = self.mapped & rows.negative_row != 0;
-            table_row = if is_negative { 0 } else { self.mapped.min(rows.last_row) };
+            table_row = self.row_map().table_row(self.number, self.mapped, rows.last_row);
         }
         // SAFETY: the host checked that the buffer holds all rows of the table.
-        let table = unsafe { Global::new(rows.table, u64::MAX) };
-        IndexMap {
-            table: table.slice(u64::from(table_row) * u64::from(rows.table_pitch), rows.table_pitch.into()),
-            has_table: rows.table != 0,
-            offset: rows.offset,
-            entry_shift: if self.has(UsualFlags::PAGES) { rows.page_shift } else { 0 },
-            page_shift: rows.page_shift,
-        }
+        let all = unsafe { Numbers::new(rows.entries()) };
+        let translation = Translation {
+            entries: all.skip_words(u64::from(table_row) * u64::from(rows.table_pitch)),
+            page_size: 1u32.wrapping_shl(if self.has(UsualFlags::PAGES) { rows.page_shift } else { 0 }),
+        };
+        IndexMap { translation, page_shift: rows.page_shift }
     }
 
     #[inline(always)]
     pub(super) fn output(&self) -> Output<'_, K, THREADS, IN_CLUSTER> {
         Output { row: *self, indices: self.output_row(self.rows.out) }
+    }
+
+    /// Writes items to whichever outputs the call has, and loads what that needs of the page table.
+    #[inline(always)]
+    pub(super) fn write_any<const N: usize>(&self, items: [Item; N]) {
+        self.write_with(items, || {
+            if !self.has(UsualFlags::MAPS_INDICES) {
+                return items.map(|item| item.index);
+            }
+            let map = self.afresh().map();
+            let entries = items.map(|item| map.entry_if(map.page_of(item.index), item.is_there));
+            from_fn(|nth| map.translated(items[nth].index, entries[nth]))
+        });
+    }
+
+    /// The same if indices of 32 bits are to be these `translated` ones.
+    #[inline(always)]
+    fn write_with<const N: usize>(&self, items: [Item; N], translated: impl FnOnce() -> [u32; N]) {
+        let rows = self.rows;
+        if self.has(UsualFlags::NARROW_INDICES) {
+            let translated = translated();
+            store_each(self.output_row(rows.out), items, |nth| translated[nth]);
+            if self.has(UsualFlags::RAW_INDICES) {
+                store_each(self.output_row(rows.raw_out), items, |nth| items[nth].index);
+            }
+        } else if self.has(UsualFlags::WIDE_INDICES) {
+            let raw = |nth: usize| u64::from(items[nth].index);
+            if self.has(UsualFlags::MAPS_INDICES) {
+                let row = self.afresh();
+                let map = row.map();
+                store_each(row.output_row(rows.out), items, |nth| map.translated_wide(items[nth]));
+            } else {
+                store_each(self.output_row(rows.out), items, raw);
+            }
+            if self.has(UsualFlags::RAW_INDICES) {
+                store_each(self.output_row(rows.raw_out), items, raw);
+            }
+        }
+        if self.has(UsualFlags::KEYS) {
+            self.write_keys(items);
+        }
+    }
+
+    #[inline(always)]
+    fn write_keys<const N: usize>(&self, items: [Item; N]) {
+        #[allow(clippy::float_cmp, reason = "both zeros are meant, and nothing else")]
+        let is_lost = |nth: usize| items[nth].is_there & (items[nth].key == LOST_KEY);
+        let keys: [K; N] = if (0..N).fold(false, |any, nth| any | is_lost(nth)) {
+            // All loads are in flight together.
+            let keys = self.keys_by_index();
+            items.map(|item| keys.load(if item.is_there { item.index.into() } else { 0 }))
+        } else {
+            items.map(|item| key_of_number(item.key * self.sign(), self.has_halves()))
+        };
+        store_each(self.output_row(self.rows.keys_out), items, |nth| keys[nth]);
     }
 
     /// The row in the output at `address`.
@@ -101,13 +167,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     }
 }
 
+/// Stands for a key that must be loaded again. A true zero must be, too, since it has lost its sign.
+pub(super) const LOST_KEY: f32 = 0.0;
+
 /// What a thread writes for a selected key.
 #[derive(Clone, Copy)]
 pub(super) struct Item {
     /// Its place in the output row.
     pub(super) nth: u32,
     pub(super) index: u32,
-    pub(super) translated: u32,
+    /// The key as the paths have it, or [`LOST_KEY`].
+    pub(super) key: f32,
     /// False if the thread has fewer items, and writes nothing for this one.
     pub(super) is_there: bool,
 }
@@ -119,34 +189,26 @@ pub(super) struct Output<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Output<'_, K, THREADS, IN_CLUSTER> {
-    /// Writes item `nth`.
+    /// Writes item `nth`. `translated` is the lower 32 bits of what becomes of its index.
     #[inline(always)]
-    pub(super) fn write(&self, nth: u32, index: u32, translated: u32) {
-        self.write_each([Item { nth, index, translated, is_there: true }]);
+    pub(super) fn write(&self, nth: u32, index: u32, translated: u32, key: f32) {
+        self.write_each([Item { nth, index, key, is_there: true }], [translated]);
     }
 
-    /// Writes several items, with one branch for the outputs that few calls have.
+    /// Writes several items, with one branch for the outputs that servers do not have.
     #[inline(always)]
-    pub(super) fn write_each<const N: usize>(&self, items: [Item; N]) {
-        let rows = self.row.rows;
-        if N == 1 {
-            store_each(self.indices, items, items.map(|item| item.translated));
-        } else {
-            (0..N).for_each(|nth| {
-                self.indices.store_if(items[nth].nth, items[nth].is_there, items[nth].translated)
-            });
-        }
+    pub(super) fn write_each<const N: usize>(&self, items: [Item; N], translated: [u32; N]) {
         if self.row.has(UsualFlags::MORE_OUTPUTS) {
-            let row = self.row.afresh();
-            if rows.raw_out != 0 {
-                store_each(row.output_row(rows.raw_out), items, items.map(|item| item.index));
-            }
-            if rows.keys_out != 0 {
-                let keys = row.buffer().slice(row.first_element(), u64::MAX);
-                let load = |item: Item| keys.load(if item.is_there { item.index.into() } else { 0 });
-                store_each(row.output_row(rows.keys_out), items, items.map(load));
-            }
+            self.row.with(&self.row.parameter.get().usual).afresh().write_with(items, || translated);
+        } else {
+            self.write_narrow(items, translated);
         }
+    }
+
+    /// The same for a call that writes only indices of 32 bits.
+    #[inline(always)]
+    pub(super) fn write_narrow<const N: usize>(&self, items: [Item; N], translated: [u32; N]) {
+        store_each(self.indices, items, |nth| translated[nth]);
     }
 
     /// Fills the row behind its `count` items, and writes their number.
@@ -162,11 +224,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Output<'_, K, THREADS, 
 }
 
 #[inline(always)]
-fn store_each<T: Scalar, const N: usize>(row: Global<T>, items: [Item; N], values: [T; N]) {
+fn store_each<T: Scalar, const N: usize>(row: Global<T>, items: [Item; N], value_of: impl Fn(usize) -> T) {
     // An iterator would put the arrays into local memory.
-    for nth in 0..N {
-        if items[nth].is_there {
-            row.store(items[nth].nth.into(), values[nth]);
-        }
-    }
+    (0..N).for_each(|nth| row.store_if(items[nth].nth, items[nth].is_there, value_of(nth)));
 }

@@ -1,21 +1,38 @@
 //! A usual row, as all threads that work on it see it.
 //!
-//! It is read in aligned vectors of 16 bytes. Behind a start, the first of these has a *head* of keys that
-//! are not the row's. A key's *position* counts these, too, and its index does not.
+//! It is read in [vectors](crate::primitives::vectors), and may have a head.
 
 use super::super::extent::Extent;
+use super::super::{Memory, shared};
+use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
-use crate::arch::opaque;
 use crate::arch::parameter::Parameter;
+use crate::arch::{Vec16, opaque};
+use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
-use crate::primitives::vectors::number_of;
+use crate::primitives::vectors::{bits_of, by_position, head_of, number_of};
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{Flags, ServingParams, UsualFlags, UsualRows};
 use core::marker::PhantomData;
 
+/// The four words of a [noted](Row::note) row. Those before them are for [sorting](super::sorted).
+const NOTE: u32 = Memory::FOUND + 16;
+
 /// The usual paths make each key an `f32` of which the largest is the best. This is the order of these.
 pub(super) const ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
+
+/// Such a key as the value of an item to [rank](super::super::rank), of which the least is the best.
+#[inline(always)]
+pub(super) fn value_of(key: f32) -> u32 {
+    !ORDER.ordered(key.to_bits())
+}
+
+/// The key of such a value. A zero is +0.
+#[inline(always)]
+pub(super) fn key_of(value: u32) -> f32 {
+    f32::from_bits(ORDER.bits(!value))
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Row<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
@@ -26,14 +43,13 @@ pub(super) struct Row<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     pub(super) start: u32,
     pub(super) head: u32,
     pub(super) len: u32,
-    /// Its number in the row map of the page table, if there is one. The load may still be under way.
+    /// The lower half of its number in the row map of the page table, if there is one. The load may still be
+    /// under way.
     pub(super) mapped: u32,
     key: PhantomData<K>,
 }
 
 impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS, IN_CLUSTER> {
-    pub(super) const PER_VECTOR: u32 = K::PER_VEC16 as u32;
-
     /// Row `number`, with the keys that may be loaded before its length is known.
     ///
     /// # Safety
@@ -49,24 +65,58 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
         Self { rows, parameter, number, start: 0, head: 0, len: rows.early_len, mapped: 0, key: PhantomData }
     }
 
+    /// The row that the block has [noted](Self::note), without its head. The assembler cannot tell that it is
+    /// the same, so it keeps nothing of earlier steps in its registers.
+    ///
+    /// # Safety
+    ///
+    /// As above, and a barrier has followed the note.
+    #[inline(always)]
+    pub(super) unsafe fn noted(rows: &'p UsualRows, parameter: Parameter<ServingParams>) -> Self {
+        let Vec16([number, start, len, mapped]) = shared::<u32>(NOTE, 4).load16(0);
+        Self { rows, parameter, number, start, head: 0, len, mapped, key: PhantomData }
+    }
+
+    /// Notes it in shared memory for later steps.
+    ///
+    /// # Safety
+    ///
+    /// One thread calls it, once for a row.
+    #[inline(always)]
+    pub(super) unsafe fn note(&self) {
+        shared::<u32>(NOTE, 4).store16(0, Vec16([self.number, self.start, self.len, self.mapped]));
+    }
+
     /// Starts the load of its number in the row map, which should come together with its length.
     #[inline(always)]
     pub(super) fn load_mapped(&mut self) {
-        // SAFETY: the host checked that a row map has a number for each row.
-        let row_map = unsafe { Global::<u32>::new(self.rows.row_map, u64::MAX) };
-        self.mapped = row_map.load_here_if(self.number, self.has(UsualFlags::ROW_MAP), 0);
+        self.mapped = self.row_map().lower_half_if(self.number, self.has(UsualFlags::ROW_MAP));
     }
 
-    /// Returns false if the row's vectors then leave the buffer, and must not be read.
+    /// The row map, if the call has one.
+    #[inline(always)]
+    pub(super) fn row_map(&self) -> Numbers {
+        // SAFETY: the host checked that a row map has a number for each row, and nothing is loaded without
+        // one.
+        unsafe { Numbers::in_memory(self.rows.row_map()) }
+    }
+
+    /// Returns false if the row then leaves the buffer or starts too far behind, and must not be read.
     #[inline(always)]
     pub(super) fn set_extent(&mut self, extent: Extent) -> bool {
         self.len = extent.len;
-        if !self.has(UsualFlags::STARTS) {
+        if !self.has(UsualFlags::UNALIGNED) {
             return true;
         }
         self.start = extent.start;
-        self.head = self.first_element() as u32 % Self::PER_VECTOR;
-        self.first_element() + u64::from(self.len) <= self.rows.keys_in_vectors
+        self.align();
+        (self.start != Extent::FAR) & (self.first_element() + u64::from(self.len) <= self.rows.keys_len)
+    }
+
+    /// Gives it the head with which its vectors are aligned.
+    #[inline(always)]
+    pub(super) fn align(&mut self) {
+        self.head = head_of::<K>(self.address());
     }
 
     #[inline(always)]
@@ -76,8 +126,14 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
 
     /// That of its first key in the buffer.
     #[inline(always)]
-    pub(super) fn first_element(&self) -> u64 {
+    fn first_element(&self) -> u64 {
         u64::from(self.number) * self.rows.pitch + u64::from(self.start)
+    }
+
+    /// That of its first key.
+    #[inline(always)]
+    pub(super) fn address(&self) -> u64 {
+        self.rows.keys.wrapping_add(self.first_element().wrapping_mul(K::BYTES.into()))
     }
 
     /// The position behind its last key.
@@ -86,17 +142,19 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
         self.head + self.len
     }
 
-    /// The keys of all rows.
+    /// Its keys by their indices.
     #[inline(always)]
-    pub(super) fn buffer(&self) -> Global<K> {
-        // SAFETY: the host has checked that the row's vectors lie within the buffer, or `set_extent` has.
-        unsafe { Global::new(self.rows.keys, u64::MAX) }
+    pub(super) fn keys_by_index(&self) -> Global<K> {
+        // SAFETY: the host has checked that the row lies within the buffer, or `set_extent` has.
+        unsafe { Global::new(self.address(), self.len.into()) }
     }
 
-    /// The keys of its vectors, by their positions.
+    /// The keys of its vectors, by their positions, once it is [aligned](Self::align).
     #[inline(always)]
     pub(super) fn keys(&self) -> Global<K> {
-        self.buffer().slice(self.first_element() - u64::from(self.head), u64::MAX)
+        // SAFETY: as above. So do its vectors, unless the call has `CUT_VECTORS`; then only the row's own
+        // keys are loaded from the first and the last.
+        unsafe { by_position(self.address(), u64::MAX) }
     }
 
     /// The same row, for which the compiler keeps no address of an earlier step in its registers.
@@ -105,17 +163,49 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
         Self { number: opaque(self.number), ..*self }
     }
 
+    /// The same row with another copy of the parameter's `rows`. With one that is read anew, the compiler
+    /// keeps nothing of an earlier step for the next, and computes nothing ahead of a branch.
+    #[inline(always)]
+    pub(super) fn with<'r>(&self, rows: &'r UsualRows) -> Row<'r, K, THREADS, IN_CLUSTER> {
+        let Self { parameter, number, start, head, len, mapped, key, .. } = *self;
+        Row { rows, parameter, number, start, head, len, mapped, key }
+    }
+
     /// The number of a key whose bits are the highest ones of a word.
     #[inline(always)]
     pub(super) fn number_of(&self, bits: u32) -> f32 {
-        number_of(bits, K::BYTES == 2 && self.has(UsualFlags::HALVES))
+        number_of(bits, self.has_halves())
+    }
+
+    #[inline(always)]
+    pub(super) fn has_halves(&self) -> bool {
+        K::BYTES == 2 && self.has(UsualFlags::HALVES)
+    }
+
+    /// 1 or −1: the factor that makes the best key the largest.
+    #[inline(always)]
+    pub(super) fn sign(&self) -> f32 {
+        if self.has(UsualFlags::SMALLEST) { -1.0 } else { 1.0 }
+    }
+
+    /// The key with these highest bits as the paths have it. Both zeros become +0.
+    #[inline(always)]
+    pub(super) fn signed(&self, bits: u32) -> f32 {
+        multiply_add(self.number_of(bits), self.sign(), 0.0)
+    }
+
+    /// Loads keys of the row as the paths have them, all at once.
+    #[inline(always)]
+    pub(super) fn load_signed<const N: usize>(&self, indices: [u32; N]) -> [f32; N] {
+        let keys = self.keys_by_index();
+        indices.map(|index| bits_of(keys.load(index.into()))).map(|bits| self.signed(bits))
     }
 
     /// The least magnitude of the keys that models use as masks or as forced choices: the greatest `f16`, or
     /// 1e9 even as a `bf16`. Such keys would stretch the range of the buckets.
     #[inline(always)]
     pub(super) fn huge(&self) -> f32 {
-        if K::BYTES == 2 && self.has(UsualFlags::HALVES) { 65_504.0 } else { 9e8 }
+        if self.has_halves() { 65_504.0 } else { 9e8 }
     }
 
     #[inline(always)]
@@ -125,7 +215,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
 
     /// A key of the splitter as an item to [rank](super::super::rank).
     #[inline(always)]
-    pub(super) fn item(&self, ordered: u32, index: u32) -> u64 {
-        u64::from(ordered) << 32 | u64::from(self.preference().of_index(index))
+    pub(super) fn item(&self, value: u32, index: u32) -> u64 {
+        u64::from(value) << 32 | u64::from(self.preference().of_index(index))
     }
 }

@@ -82,16 +82,15 @@ impl Builder<'_> {
     }
 
     fn replace_rows(&mut self, size: Number) -> Result<u64, Error> {
-        // Rows may be off the usual path only because they are not whole vectors. An odd length that ends
-        // with the buffer keeps them off it.
-        let is_usual = self.own.demand.has_usual_rows;
-        if !is_usual && self.bound > 2 && self.bound.is_multiple_of(2) {
-            self.bound -= 1;
-        }
         let span = self.bound.saturating_mul(self.call.element_stride);
-        let misalignment = if is_usual { 0 } else { self.own.shape.row_pitch as usize % 16 };
-        let pitch = span.min(isize::MAX as usize).next_multiple_of(16) + misalignment;
-        let last_row = if is_usual { pitch } else { span };
+        let pitch = span.min(isize::MAX as usize).next_multiple_of(16);
+        // Rows may be off the usual paths only because the buffer has no room for a full last one. A buffer
+        // that ends a key early keeps them off.
+        let own = &self.own.shape;
+        let own_end =
+            own.row_pitch.saturating_mul(own.num_segments.saturating_sub(1)).saturating_add(own.max_size);
+        let ends_early = !self.own.demand.has_usual_rows && own_end > own.readable_elements;
+        let last_row = if ends_early { span.saturating_sub(1) } else { pitch };
         self.call.keys.len = pitch.saturating_mul(self.rows - 1).saturating_add(last_row);
 
         let lengths = self.lengths_scaled(self.bound as u64, self.own.shape.max_size);

@@ -1,13 +1,16 @@
 //! The end of the path for long rows, if the items may come in any order.
 
-use super::super::output::Item;
+use super::super::output::{Item, LOST_KEY};
+use super::super::row::key_of;
 use super::LongRow;
-use super::batch::{AT_ONCE, Judged, places, undecided};
+use super::batch::{AT_ONCE, Judged, WITH_KEYS, places, undecided};
+use super::memory::Filter;
 use super::verdict::Splitter;
 use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
 use crate::select::serving::rank::{LANES_OF_ITEM, each_winner};
 use crate::select::serving::thread_index;
+use cluster_topk_abi::params::UsualFlags;
 use core::array::from_fn;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -27,7 +30,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             |batch| self.each_within(splitter, batch, |place, item| group.send(undecided(), place, item));
         self.each_batch(splitter, send);
         // The stores follow the arrival, or a cluster's barrier would wait until they are in memory.
-        group.sync_around(|| self.each_batch(splitter, |batch| self.write_better(splitter, batch)));
+        group.sync_around(|| self.write_better(splitter));
         if group.rank == 0 {
             // The entry of the first item that a thread ranks is on its way meanwhile.
             let index_of = |preference| self.row.preference().index_of(preference);
@@ -37,26 +40,49 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             each_winner::<THREADS>(undecided(), splitter.count, splitter.wanted, |item| {
                 let index = index_of(item.preference);
                 let entry = if item.place == own { own_entry } else { map.entry_of(index) };
-                output.write(item.rank, index, map.translated(index, entry));
+                let key = if Filter::load().has_lost_keys { LOST_KEY } else { key_of(item.value) };
+                output.write(item.rank, index, map.translated(index, entry), key);
             });
         }
     }
 
-    /// Writes the keys of a batch that are better than the splitter.
+    /// Writes this block's keys that are better than the splitter.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together.
+    /// All threads of the block call it together, with the splitter that has decided.
     #[inline(always)]
-    unsafe fn write_better(&self, splitter: Splitter, batch: [Judged; AT_ONCE]) {
-        let map = self.row.map();
-        let entries = batch.map(|one| map.entry_if(map.page_of(one.index), one.is_better));
-        let places = places(batch);
-        self.row.output().write_each::<AT_ONCE>(from_fn(|nth| Item {
-            nth: splitter.wanted + splitter.better_ahead + places[nth],
-            index: batch[nth].index,
-            translated: map.translated(batch[nth].index, entries[nth]),
-            is_there: batch[nth].is_better,
-        }));
+    unsafe fn write_better(&self, splitter: Splitter) {
+        // A loop for each case: together they would take more registers than there are.
+        if self.row.has(UsualFlags::MORE_OUTPUTS) {
+            return self.each_batch::<WITH_KEYS>(splitter, |batch| {
+                let items = items_of(splitter, batch);
+                self.row.with(&self.row.parameter.get().usual).write_any(items);
+            });
+        }
+        self.each_batch::<AT_ONCE>(splitter, |batch| {
+            let map = self.row.map();
+            let entries = batch.map(|one| map.entry_if(map.page_of(one.index), one.is_better));
+            let items = items_of(splitter, batch);
+            self.row
+                .output()
+                .write_narrow(items, from_fn(|nth| map.translated(items[nth].index, entries[nth])));
+        });
     }
+}
+
+/// The keys of a batch that are better than the splitter, with their places in the output row.
+///
+/// # Safety
+///
+/// All lanes of the warp call it together.
+#[inline(always)]
+unsafe fn items_of<const N: usize>(splitter: Splitter, batch: [Judged; N]) -> [Item; N] {
+    let places = places(batch);
+    from_fn(|nth| Item {
+        nth: splitter.wanted + splitter.better_ahead + places[nth],
+        index: batch[nth].index,
+        key: batch[nth].key,
+        is_there: batch[nth].is_better,
+    })
 }

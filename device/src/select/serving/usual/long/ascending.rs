@@ -4,7 +4,7 @@
 //! Mostly a bitmap has a bit for each of its keys, and an item's place is the number of bits before its own.
 //! With more keys than that holds it takes an [`IndexOrder`].
 
-use super::super::output::Item;
+use super::super::output::{Item, LOST_KEY};
 use super::LongRow;
 use super::batch::{AT_ONCE, places, undecided};
 use super::memory::{candidates, counters, rings};
@@ -163,7 +163,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let group = self.group();
         let (first_index, keys) = self.own_keys();
         let list = Shared::<u32>::carve(self.row.rows.list, self.row.rows.k);
-        self.each_batch(splitter, |batch| {
+        self.each_batch::<AT_ONCE>(splitter, |batch| {
             let places = places(batch);
             for nth in 0..AT_ONCE {
                 if batch[nth].is_better {
@@ -216,14 +216,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     fn write_list(&self, list: Shared<u32>, first: Listed, place_of: impl Fn(u32) -> u32) {
         begin_stage!("write");
         let map = self.row.map();
+        // What the other outputs need would take more uniform registers than there are.
+        let mut row = self.row;
+        row.parameter = row.parameter.in_each_lane();
         let mut listed = first;
         while listed.place < list.len() {
-            self.row.output().write_each::<2>(from_fn(|nth| Item {
+            let items: [Item; 2] = from_fn(|nth| Item {
                 nth: place_of(listed.indices[nth]),
                 index: listed.indices[nth],
-                translated: map.translated(listed.indices[nth], listed.entries[nth]),
+                key: LOST_KEY,
                 is_there: nth == 0 || listed.place + THREADS < list.len(),
-            }));
+            });
+            let translated = from_fn(|nth| map.translated(listed.indices[nth], listed.entries[nth]));
+            row.output().write_each(items, translated);
             if listed.place + 2 * THREADS >= list.len() {
                 return;
             }

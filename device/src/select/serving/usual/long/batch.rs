@@ -1,7 +1,8 @@
 //! Sorting out the candidates once the splitter is known. A thread takes several at a time, without a branch,
 //! so that their loads are in flight together.
 
-use super::super::row::ORDER;
+use super::super::output::LOST_KEY;
+use super::super::row::value_of;
 use super::LongRow;
 use super::memory::{Candidate, Filter, candidates, counters};
 use super::verdict::Splitter;
@@ -18,14 +19,18 @@ use core::hint::select_unpredictable;
 
 /// The candidates of a thread.
 pub(super) const AT_ONCE: usize = 4;
+/// Those of a step that needs their keys, too, or indices of 64 bits. More would spill registers.
+pub(super) const WITH_KEYS: usize = 2;
 
 /// A candidate, and where it stands beside the splitter. One beyond the block's last is worse.
 #[derive(Clone, Copy)]
 pub(super) struct Judged {
     slot: u32,
     pub(super) index: u32,
+    /// The key, or [`LOST_KEY`].
+    pub(super) key: f32,
     pub(super) is_better: bool,
-    is_within: bool,
+    pub(super) is_within: bool,
 }
 
 /// The items of the splitter.
@@ -44,7 +49,7 @@ pub(super) unsafe fn undecided() -> Shared<u64> {
 ///
 /// All lanes of the warp call it together.
 #[inline(always)]
-pub(super) unsafe fn places(batch: [Judged; AT_ONCE]) -> [u32; AT_ONCE] {
+pub(super) unsafe fn places<const N: usize>(batch: [Judged; N]) -> [u32; N] {
     let mut of_warp = 0;
     let in_warp = batch.map(|one| {
         let lanes = warp::ballot(warp::ALL, one.is_better);
@@ -65,11 +70,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// With the splitter that has decided.
     #[inline(always)]
-    pub(super) unsafe fn each_batch(&self, splitter: Splitter, each: impl Fn([Judged; AT_ONCE])) {
-        let buckets = Filter::load().buckets;
+    pub(super) unsafe fn each_batch<const N: usize>(&self, splitter: Splitter, each: impl Fn([Judged; N])) {
+        let Filter { buckets, has_lost_keys, .. } = Filter::load();
         // The last warps begin, since the first ones rank.
-        let of_warp = (THREADS - 1 - thread_index()) / WARP * WARP * AT_ONCE as u32;
-        for first in strided(of_warp, splitter.kept, THREADS * AT_ONCE as u32) {
+        let of_warp = (THREADS - 1 - thread_index()) / WARP * WARP * N as u32;
+        for first in strided(of_warp, splitter.kept, THREADS * N as u32) {
             let first = first + lane();
             each(from_fn(|nth| {
                 let slot = first + nth as u32 * WARP;
@@ -79,6 +84,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 Judged {
                     slot,
                     index,
+                    key: if has_lost_keys { LOST_KEY } else { key },
                     is_better: bucket < splitter.bucket,
                     is_within: bucket == splitter.bucket,
                 }
@@ -105,7 +111,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let place = splitter.ahead + counters().fetch_add(opaque(Memory::SENT), 1);
             let Candidate { key, index } =
                 Candidate::of_word(candidates(self.row.rows).load(batch[0].slot + nth * WARP));
-            send(place, self.row.item(!ORDER.ordered(key.to_bits()), index));
+            send(place, self.row.item(value_of(key), index));
         });
     }
 }

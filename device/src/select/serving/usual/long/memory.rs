@@ -153,12 +153,22 @@ pub(super) struct Filter {
     pub(super) buckets: Buckets,
     /// False if there is an obstacle, and no key needs to be read.
     pub(super) is_open: bool,
+    /// Whether [narrowing](super::narrow) has replaced the keys of the candidates.
+    pub(super) has_lost_keys: bool,
 }
 
 impl Filter {
+    /// No bound lets −∞ pass. Where it would, −∞ counts as a [plateau](super::plateau).
     #[inline(always)]
     pub(super) fn new(bound: f32, buckets: Buckets) -> Self {
-        Self { minus_bound: 0.0 - bound, buckets, is_open: true }
+        let bound = if bound > f32::MIN { bound } else { f32::MIN };
+        Self { minus_bound: 0.0 - bound, buckets, is_open: true, has_lost_keys: false }
+    }
+
+    /// Whether all keys pass but −∞.
+    #[inline(always)]
+    pub(super) fn admits_all_others(self) -> bool {
+        self.minus_bound >= f32::MAX
     }
 
     /// # Safety
@@ -167,7 +177,8 @@ impl Filter {
     #[inline(always)]
     pub(super) unsafe fn store(self) {
         let [scale, offset] = self.buckets.words();
-        let words = Vec16([self.minus_bound.to_bits(), scale, offset, self.is_open.into()]);
+        let state = u32::from(self.is_open) | u32::from(self.has_lost_keys) << 1;
+        let words = Vec16([self.minus_bound.to_bits(), scale, offset, state]);
         Shared::<u32>::carve(Memory::CUTOFF, 4).store16(0, words);
     }
 
@@ -176,8 +187,13 @@ impl Filter {
     /// See the module.
     #[inline(always)]
     pub(super) unsafe fn load() -> Self {
-        let Vec16([minus_bound, scale, offset, is_open]) = Shared::<u32>::carve(Memory::CUTOFF, 4).load16(0);
+        let Vec16([minus_bound, scale, offset, state]) = Shared::<u32>::carve(Memory::CUTOFF, 4).load16(0);
         let buckets = Buckets::of_words([scale, offset]);
-        Self { minus_bound: f32::from_bits(minus_bound), buckets, is_open: is_open != 0 }
+        Self {
+            minus_bound: f32::from_bits(minus_bound),
+            buckets,
+            is_open: state != 0,
+            has_lost_keys: state > 1,
+        }
     }
 }

@@ -9,17 +9,20 @@
 //! one warp finds the splitter in the group's counts     verdict
 //! find the keys that are better, and the splitter's     batch
 //! rank the latter, and write                            any_order, ascending
+//! or the leader gets all items, to sort them            gather
 //! ```
 //!
 //! If the sample has misled, the row is streamed again with a better bound. If the splitter has too many keys
-//! to rank, they are counted again in [finer](narrow) buckets. A NaN, or a sample that is mostly one key,
-//! leaves the row to the general path.
+//! to rank, they are counted again in [finer](narrow) buckets. If the bound falls on a [`plateau`], its ties
+//! are no candidates, and are looked for afterwards. A NaN leaves the row to the general path.
 
 mod any_order;
 mod ascending;
 mod batch;
+mod gather;
 mod memory;
 mod narrow;
+mod plateau;
 mod sample;
 mod split;
 mod stream;
@@ -32,6 +35,7 @@ use super::Outcome;
 use super::row::Row;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::params::UsualFlags;
 use memory::Filter;
 use split::Candidates;
 use verdict::{Splitter, Verdict};
@@ -67,22 +71,35 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     block::sync();
     long.start_stream();
     long.prefetch_entries();
-    long.find_bound(sample);
-    if !IN_CLUSTER && !Filter::load().is_open {
-        copy::wait::<0>();
-        return Outcome::LEFT;
+    long.prefetch_edges();
+    let columns = long.find_bound(sample);
+    if !Filter::load().is_open {
+        long.look_for_plateau(columns);
+        if !IN_CLUSTER && !Filter::load().is_open {
+            copy::wait::<0>();
+            return Outcome::LEFT;
+        }
     }
-    let (verdict, splitter) = long.find_splitter();
+    let (mut verdict, mut splitter) = long.find_splitter();
+    let rows = &row.parameter.get().usual;
+    let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter);
+    noted.head = row.head;
+    let long = LongRow { row: noted, reader: long.reader };
+    if verdict == Verdict::ON_PLATEAU {
+        (verdict, splitter) = long.add_ties(splitter);
+    }
     if verdict != Verdict::DECIDED {
         return if verdict == Verdict::HANDED_OVER { Outcome::DONE } else { Outcome::LEFT_TO_THIS_BLOCK };
     }
     if IS_ASCENDING {
         long.write_ascending(splitter);
+    } else if long.row.has(UsualFlags::SORTED) {
+        return long.gather(splitter);
     } else {
         long.write_in_any_order(splitter);
     }
     if long.group().rank == 0 {
-        row.output().finish(row.rows.k);
+        long.row.output().finish(rows.k - splitter.missing());
     }
     Outcome::DONE
 }
@@ -125,7 +142,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 }
             }
             let (verdict, splitter) = self.judge(pass, room);
-            if verdict == Verdict::DECIDED {
+            if (verdict == Verdict::DECIDED) | (verdict == Verdict::ON_PLATEAU) {
                 return (verdict, splitter);
             }
             // What follows clears what peers may still be reading.

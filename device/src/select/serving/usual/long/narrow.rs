@@ -49,7 +49,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let span = top - least;
         let buckets = Buckets::below(top + span * MARGIN, span, 1.0 - 2.0 * MARGIN);
         if thread_index() == 0 {
-            Filter { buckets, ..filter }.store();
+            Filter { buckets, has_lost_keys: true, ..filter }.store();
         }
         for slot in own_slots() {
             let Candidate { key, index } = Candidate::of_word(slots.load(slot));

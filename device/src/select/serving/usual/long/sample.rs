@@ -25,6 +25,9 @@ use core::array::from_fn;
 
 const COLUMNS: usize = 2;
 
+/// The best key of each of a thread's columns, or a NaN.
+pub(super) type Columns = [f32; COLUMNS];
+
 /// A thread's keys of the first rounds. Their loads may still be under way.
 pub(super) struct Sample {
     step: u32,
@@ -40,36 +43,41 @@ struct Round {
 /// What a bound follows from, besides the counts of the sample.
 #[derive(Clone, Copy)]
 pub(super) struct Sampled {
-    least: f32,
-    top: f32,
+    pub(super) least: f32,
+    pub(super) top: f32,
     /// How many of the `k` best keys the sample is expected to have.
-    mean: f32,
+    pub(super) mean: f32,
+    /// The key just below the first bound, if that is a [plateau](super::plateau). Otherwise a NaN.
+    pub(super) plateau: f32,
 }
 
 impl Sampled {
     /// The words behind those of the [`Filter`].
     const WORDS: u32 = Memory::CUTOFF + 16;
+    /// The byte of the plateau, which peers read.
+    pub(super) const PLATEAU: u32 = Self::WORDS + 12;
 
     /// # Safety
     ///
     /// A barrier has followed [`LongRow::find_bound`].
     #[inline(always)]
     pub(super) unsafe fn load() -> Self {
-        let [least, top, mean, _] = Shared::<u32>::carve(Self::WORDS, 4).load16(0).0.map(f32::from_bits);
-        Self { least, top, mean }
+        let [least, top, mean, plateau] =
+            Shared::<u32>::carve(Self::WORDS, 4).load16(0).0.map(f32::from_bits);
+        Self { least, top, mean, plateau }
     }
 
     /// # Safety
     ///
     /// One thread of a block on this path calls it, and a barrier follows.
     #[inline(always)]
-    unsafe fn store(self) {
-        let words = [self.least, self.top, self.mean, 0.0].map(f32::to_bits);
+    pub(super) unsafe fn store(self) {
+        let words = [self.least, self.top, self.mean, self.plateau].map(f32::to_bits);
         Shared::<u32>::carve(Self::WORDS, 4).store16(0, Vec16(words));
     }
 
     #[inline(always)]
-    fn buckets(self) -> Buckets {
+    pub(super) fn buckets(self) -> Buckets {
         Buckets::below(self.top, self.top - self.least, 1.0)
     }
 
@@ -117,7 +125,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let hash = scrambled(!of_first_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
         let run = (round * (4 * THREADS / RUN) + of_first_round) * step + drawn(hash, step);
         let at = run * RUN + 4 * thread::index() % RUN;
-        // What lies before a start may be anything, such as NaNs.
+        // What lies before the row may be anything, such as NaNs.
         let at = if round == 0 { at.max(self.row.head.next_multiple_of(4)) } else { at };
         Round { keys: load_four(self.row.keys(), at, self.sampled_end()), is_there: at < self.sampled_end() }
     }
@@ -140,11 +148,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         Sample { step, rounds }
     }
 
-    /// The best key of each of this thread's columns, or a NaN.
     #[inline(always)]
-    fn columns(&self, Sample { step, rounds }: Sample) -> [f32; COLUMNS] {
-        let best_of = |round: Round| -> [f32; COLUMNS] {
-            let key = |nth| self.signed(key_of_vector::<K>(round.keys, nth));
+    fn columns(&self, Sample { step, rounds }: Sample) -> Columns {
+        let best_of = |round: Round| -> Columns {
+            let key = |nth| self.row.signed(key_of_vector::<K>(round.keys, nth));
             from_fn(|column| max_or_nan(key(2 * column), key(2 * column + 1)))
         };
         let mut best = best_of(rounds[0]);
@@ -174,7 +181,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together.
     #[inline(always)]
-    unsafe fn range(&self, [first, second]: [f32; COLUMNS]) -> [f32; 2] {
+    unsafe fn range(&self, [first, second]: Columns) -> [f32; 2] {
         let huge = self.row.huge();
         let top = max_or_nan(first, second);
         let top = if top >= huge { -huge } else { top };
@@ -185,26 +192,27 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)))
     }
 
-    /// Counts the sample, and stores the [`Filter`]. Notes an obstacle if the sample has a NaN, or shows that
-    /// no bound leaves few keys.
+    /// Counts the sample, stores the [`Filter`], and notes the row. Notes an obstacle if the sample has a
+    /// NaN, or shows that no bound leaves few keys.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together. A barrier has followed the clearing of the counts.
     #[inline(always)]
-    pub(super) unsafe fn find_bound(&self, sample: Sample) {
+    pub(super) unsafe fn find_bound(&self, sample: Sample) -> Columns {
         begin_stage!("bound");
         let rows = self.row.rows;
         let step = sample.step;
         let columns = self.columns(sample);
         let [least, top] = self.range(columns);
-        let mut sampled = Sampled { least, top, mean: 0.0 };
+        let mut sampled = Sampled { least, top, mean: 0.0, plateau: f32::NAN };
         let buckets = sampled.buckets();
         columns.into_iter().for_each(|key| histogram(OF_SAMPLE).add(buckets.bucket(key), 1));
         block::sync();
         if thread_index() < WARP {
             sampled.mean = rows.k as f32 * reciprocal(step as f32);
             let (filter, bucket) = sampled.filter(sampled.safe_rank());
+            sampled.plateau = if filter.admits_all_others() { f32::NEG_INFINITY } else { f32::NAN };
             let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS as u32 * THREADS / 4;
             let room = if self.is_split() {
                 self.row.parameter.get().plan.slab
@@ -216,9 +224,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             if thread_index() == 0 {
                 Filter { is_open: !is_obstacle, ..filter }.store();
                 sampled.store();
+                self.row.note();
                 counters().store(Memory::OBSTACLES, is_obstacle.into());
             }
         }
         block::sync();
+        columns
     }
 }

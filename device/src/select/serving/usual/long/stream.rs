@@ -12,8 +12,8 @@ use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::vectors::{bits_of, key_of_vector, number_of};
-use crate::select::serving::keys::BATCH;
-use crate::select::serving::ring::{TURN, request};
+use crate::select::serving::keys::{BATCH, each_bit};
+use crate::select::serving::ring::{TURN, copy_turn, each_vector, vector};
 use crate::select::serving::runs::drawn;
 use crate::select::serving::{Memory, lane, thread_index};
 use cluster_topk_abi::params::{LongRows, ServingPlan, UsualFlags};
@@ -49,18 +49,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         ((self.group().rank * keys).wrapping_sub(self.row.head), keys)
     }
 
-    /// 1 or −1: the factor that makes the best key the largest.
-    #[inline(always)]
-    fn sign(&self) -> f32 {
-        if self.row.has(UsualFlags::SMALLEST) { -1.0 } else { 1.0 }
-    }
-
-    /// The key with these highest bits as the path has it. Both zeros become +0.
-    #[inline(always)]
-    pub(super) fn signed(&self, bits: u32) -> f32 {
-        multiply_add(self.row.number_of(bits), self.sign(), 0.0)
-    }
-
     /// # Safety
     ///
     /// All lanes of the warp call it together.
@@ -94,8 +82,84 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     pub(super) unsafe fn start_stream(&self) {
         let Turns { first, stride, end, buffers } = self.turns();
-        request(self.row.keys(), first, end, buffers[0]);
-        request(self.row.keys(), first + stride, end, buffers[1]);
+        let inner_turns = self.inner_turns(end);
+        // The first turn is like any other if the row's first vector may be read whole.
+        let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(UsualFlags::CUT_VECTORS);
+        self.request(first, is_first_whole | Self::is_inner(first, inner_turns), end, buffers[0]);
+        self.request(first + stride, Self::is_inner(first + stride, inner_turns), end, buffers[1]);
+    }
+
+    /// The last vector with which a turn may begin that ends before vector `end`, and within the row.
+    #[inline(always)]
+    fn inner_turns(&self, end: u32) -> u32 {
+        // Opaque, so that it takes no register from the sample.
+        end.min(opaque(self.row.end()) / Self::PER_VECTOR).saturating_sub(TURN)
+    }
+
+    /// Whether a turn is such a one, and not the row's first. That takes one comparison.
+    #[inline(always)]
+    fn is_inner(turn: u32, inner_turns: u32) -> bool {
+        turn.wrapping_sub(1) < inner_turns
+    }
+
+    /// Asks for a turn, unless it begins at vector `end` or behind it.
+    #[inline(always)]
+    fn request(&self, turn: u32, is_whole: bool, end: u32, buffer: Shared<u32>) {
+        if is_whole {
+            copy_turn(self.row.keys(), turn, buffer);
+        } else if turn < end {
+            let [first, end] = self.read_whole().map(|position| position / Self::PER_VECTOR);
+            each_vector(turn, end, buffer, |to, number| {
+                copy::start(to, vector(self.row.keys(), number.max(first)))
+            });
+        }
+        copy::commit();
+    }
+
+    /// The positions at which the vectors begin and end that may be read whole. The row's other keys are its
+    /// *edges*.
+    #[inline(always)]
+    fn read_whole(&self) -> [u32; 2] {
+        // Opaque, so that nothing is computed ahead for the few turns that need it.
+        let inwards = opaque(if self.row.has(UsualFlags::CUT_VECTORS) { Self::PER_VECTOR - 1 } else { 0 });
+        [self.row.head + inwards, self.row.end() + (Self::PER_VECTOR - 1) - inwards]
+            .map(|position| position & !(Self::PER_VECTOR - 1))
+    }
+
+    /// Asks for the edges to be brought to the cache.
+    #[inline(always)]
+    pub(super) fn prefetch_edges(&self) {
+        if self.row.has(UsualFlags::CUT_VECTORS) && thread_index() < 2 {
+            let position = if thread_index() == 0 { self.row.head } else { self.row.end() - 1 };
+            self.row.keys().prefetch(position.into());
+        }
+    }
+
+    /// Corrects the `marks` of a lane whose first key has this `position`, in the first or the last turn. It
+    /// loads the edges into its `buffer`.
+    #[inline(always)]
+    fn marks_in_row(&self, marks: u32, position: u32, buffer: Shared<u32>, filter: Filter) -> u32 {
+        let between = |[first, end]: [u32; 2]| Self::before(end, position) & !Self::before(first, position);
+        let in_row = between([self.row.head, self.row.end()]);
+        if !self.row.has(UsualFlags::CUT_VECTORS) {
+            return marks & in_row;
+        }
+        let whole = between(self.read_whole());
+        let mut marks = marks & whole;
+        each_bit(in_row & !whole, |bit| {
+            let ahead = Self::ahead_of(bit);
+            let key = self.row.keys().load((position + ahead).into());
+            buffer.cast::<K>().store(ahead, key);
+            let fails = self.row.signed(bits_of(key)) < -filter.minus_bound;
+            marks |= u32::from(!fails) << bit;
+        });
+        marks
+    }
+
+    /// How far the key that has this `bit` of the marks lies behind the lane's first.
+    #[inline(always)]
+    fn ahead_of(bit: u32) -> u32 {
+        bit.wrapping_add(opaque(bit / Self::PER_VECTOR).wrapping_mul((WARP - 1) * Self::PER_VECTOR))
     }
 
     /// Asks for the page table's entries that the block may need. Those of a split row are left to its
@@ -105,7 +169,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         if IN_CLUSTER || self.reader.rank == 0 {
             let keys = self.own_keys().1;
             let first = self.group().rank * keys;
-            self.row.map().prefetch(first, self.row.len.min(first + keys), THREADS);
+            let rows = &self.row.parameter.get().usual;
+            self.row.with(rows).map().prefetch(first, self.row.len.min(first + keys), THREADS);
         }
     }
 
@@ -120,20 +185,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         begin_stage!("filter");
         let filter = Filter::load();
         let Turns { first, stride, end, buffers: [mut buffer, mut next_buffer] } = self.turns();
-        let whole_turns = (self.row.end() / Self::PER_VECTOR).saturating_sub(TURN);
+        let inner_turns = self.inner_turns(end);
         let mut greatest = 0.0;
         let mut turn = if filter.is_open { first } else { end };
         while turn < end {
             copy::wait::<1>();
             let mut marks = self.marks(from_fn(|nth| buffer.load16(4 * WARP * nth as u32)), filter);
             let position = (turn + lane()) * Self::PER_VECTOR;
-            // One comparison finds the first turn and the last.
-            if turn.wrapping_sub(1) >= whole_turns {
-                let position = opaque(position);
-                marks &= Self::before(self.row.end(), position) & !Self::before(self.row.head, position);
+            if !Self::is_inner(turn, inner_turns) {
+                marks = self.marks_in_row(marks, opaque(position), buffer, filter);
             }
             self.keep_marked(marks, buffer, position.wrapping_sub(self.row.head), filter, &mut greatest);
-            request(self.row.keys(), turn + 2 * stride, end, buffer);
+            let requested = turn + 2 * stride;
+            self.request(requested, requested <= inner_turns, end, buffer);
             turn += stride;
             (buffer, next_buffer) = (next_buffer, buffer);
         }
@@ -154,10 +218,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let marks_of = |number_of: &dyn Fn(u32) -> f32| {
             let key =
                 |nth: usize| number_of(key_of_vector::<K>(batch[nth / K::PER_VEC16], nth % K::PER_VEC16));
-            let difference = |nth| multiply_add(key(nth), self.sign(), filter.minus_bound);
+            let difference = |nth| multiply_add(key(nth), self.row.sign(), filter.minus_bound);
             !(0..BATCH * K::PER_VEC16).rev().map(difference).fold(u32::MAX, push_sign)
         };
-        if K::BYTES == 2 && self.row.has(UsualFlags::HALVES) {
+        if self.row.has_halves() {
             marks_of(&|bits| number_of(bits, true))
         } else {
             marks_of(&f32::from_bits)
@@ -197,9 +261,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let is_there = marks != 0;
             let bit = highest_bit(marks);
             marks &= !1u32.wrapping_shl(bit);
-            let ahead =
-                bit.wrapping_add(opaque(bit / Self::PER_VECTOR).wrapping_mul((WARP - 1) * Self::PER_VECTOR));
-            let key = self.signed(bits_of(buffer.cast::<K>().load_below(ahead, bit, 32, K::ZERO)));
+            let ahead = Self::ahead_of(bit);
+            let key = self.row.signed(bits_of(buffer.cast::<K>().load_below(ahead, bit, 32, K::ZERO)));
             *greatest = max_or_nan(*greatest, key);
             count(filter.buckets.bucket(key), is_there);
             if is_there & (slot < room) {

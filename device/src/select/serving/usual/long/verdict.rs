@@ -34,6 +34,8 @@ impl Verdict {
     pub(super) const HOPELESS: Self = Self(3);
     /// Another block of the split row selects.
     pub(super) const HANDED_OVER: Self = Self(4);
+    /// There are too few candidates, but the first bound lay just above a [plateau](super::plateau).
+    pub(super) const ON_PLATEAU: Self = Self(5);
 }
 
 /// The bucket of the k-th key, as a block of the group sees it.
@@ -52,6 +54,19 @@ pub(super) struct Splitter {
 
 impl Splitter {
     pub(super) const NONE: Self = Self { bucket: 0, count: 0, wanted: 0, better_ahead: 0, ahead: 0, kept: 0 };
+
+    /// One that is behind all buckets, so that all candidates are selected. If the row has fewer items than
+    /// `k`, it is so many buckets further behind: no register is free for that number.
+    #[inline(always)]
+    pub(super) fn behind_all(kept: u32, better_ahead: u32, missing: u32) -> Self {
+        Self { bucket: BUCKETS + missing, better_ahead, kept, ..Self::NONE }
+    }
+
+    /// How many items the row has fewer than `k`.
+    #[inline(always)]
+    pub(super) fn missing(self) -> u32 {
+        self.bucket.saturating_sub(BUCKETS)
+    }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -149,6 +164,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let are_too_few = splitter.index >= BUCKETS;
         if !are_too_few && !has_overflowed {
             return if pass + 1 < PASSES { Verdict::CROWDED } else { Verdict::HOPELESS };
+        }
+        // Any block's plateau counts, so that all decide alike even if keys have changed.
+        let plateau = f32::from_bits(self.group().load_of_lane(Shared::carve(Sampled::PLATEAU, 1), 0));
+        if are_too_few & (pass == 0) & (warp::ballot(warp::ALL, !plateau.is_nan()) != 0) {
+            return if has_overflowed { Verdict::HOPELESS } else { Verdict::ON_PLATEAU };
         }
         let filter = if are_too_few {
             let sampled = Sampled::load();

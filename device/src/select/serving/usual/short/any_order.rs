@@ -1,5 +1,7 @@
 //! The end of the path for a row in registers, if its items may come in any order.
 
+use super::super::output::LOST_KEY;
+use super::super::row::key_of;
 use super::tile::Tile;
 use super::{Decided, counter};
 use crate::arch::shared::Shared;
@@ -46,7 +48,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             for nth in strided(THREADS - 1 - thread_index, counter(Memory::LISTED).load(0), THREADS) {
                 let mark = list.load(nth);
                 let index = index_of(mark >> 5, mark & 31);
-                output.write(splitter.rank + splitter.better_ahead + nth, index, entries.translated(index));
+                output.write(
+                    splitter.rank + splitter.better_ahead + nth,
+                    index,
+                    entries.translated(index),
+                    LOST_KEY,
+                );
             }
         });
         if group.rank == 0 {
@@ -55,6 +62,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
                     item.rank,
                     row.preference().index_of(item.preference),
                     translated.load(item.place),
+                    key_of(item.value),
                 );
             });
         }

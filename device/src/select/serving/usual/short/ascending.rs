@@ -1,6 +1,7 @@
 //! The ascending form's end of the path for a row in registers. Blocks, warps and vectors hold adjacent keys,
 //! so sums over the marks give each item its place, and nothing is sorted.
 
+use super::super::output::LOST_KEY;
 use super::tile::Tile;
 use super::{Decided, counter};
 use crate::arch::shared::Shared;
@@ -125,7 +126,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let output = self.row.output();
         for nth in strided(lane, of_warp, WARP) {
             let index = self.entries.first_index.wrapping_add(list.load(nth) / 2);
-            output.write(ahead + in_front + nth, index, self.entries.translated(index));
+            output.write(ahead + in_front + nth, index, self.entries.translated(index), LOST_KEY);
         }
     }
 }

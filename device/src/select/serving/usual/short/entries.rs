@@ -41,8 +41,8 @@ impl Entries {
     #[inline(always)]
     pub(super) fn load_own(self, end: u32) -> u32 {
         // A branch keeps these instructions behind the loads of the keys.
-        if !self.map.has_table {
-            return self.map.offset;
+        if !self.map.has_table() {
+            return self.map.entry_if(0, false);
         }
         let page = self.first_page().wrapping_add(opaque(thread::index()));
         self.map.entry_if(page, page < self.map.pages(end))

@@ -6,24 +6,28 @@
 //! one warp finds the splitter                           splitter, plateau
 //! list the keys that are better; send the splitter's to the leader
 //! each block writes its list, while the leader ranks    any_order, ascending
+//! or the leader gets all items, to sort them            gather
 //! ```
 
 mod any_order;
 mod ascending;
 mod entries;
+mod gather;
 mod plateau;
 mod splitter;
 mod tile;
 
-use super::super::extent::StoredLength;
+use super::super::extent::{Extent, StoredLength};
 use super::super::group::Group;
 use super::super::{IS_ASCENDING, Memory};
+use super::Outcome;
+use super::output::LOST_KEY;
 use super::row::Row;
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::{UsualFlags, UsualRows};
 use entries::Entries;
 use splitter::{BUCKETS, Splitter};
 use tile::Tile;
@@ -54,16 +58,18 @@ struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     within: u32,
 }
 
-/// Selects from a row. Returns false if the general path must. With early loads the row's length is not yet
-/// known, and it has its bound. If it [`IS_DIRECT`](super::select_direct), no start or job takes registers.
+/// Selects from a row. With early loads the row's length is not yet
+/// known, and it has its bound. Beside its keys the caller leaves registers for so many `spare_vectors`: a
+/// constant, 2, 4 or 8.
 ///
 /// # Safety
 ///
 /// As for [`super::select`].
 #[inline(always)]
-pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     mut row: Row<'_, K, THREADS, IN_CLUSTER>,
-) -> bool {
+    spare_vectors: u32,
+) -> Outcome {
     let rows = row.rows;
     let cluster = Group::<THREADS, IN_CLUSTER>::whole();
     let held = keys_of_block(THREADS);
@@ -73,43 +79,56 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     let is_early = rows.early_len != 0;
 
     let stored_length = StoredLength::load(rows, row.number, is_early);
-    let vectors = Tile::<K>::load(row.keys(), first_position, row.end());
+    let vectors = Tile::<K>::load(&row, first_position);
     let entries = Entries::of(&row, first_index);
     let own_entry = entries.load_own(row.len.min(first_index.wrapping_add(held)));
     if is_early {
-        row.len = stored_length.keys(rows, 0);
+        row.len = if row.has(UsualFlags::WIDE_LENGTHS) {
+            // Read anew, so that nothing is computed ahead of this branch.
+            let rows = row.parameter.get().usual.without_starts();
+            Extent::of_wide_numbers(&rows, row.afresh().number).len
+        } else {
+            stored_length.keys(rows, 0)
+        };
     }
     if !holds(&row) {
-        return false;
+        return Outcome::LEFT_TO_THIS_BLOCK;
     }
-    let group = if row.end() > held && row.len > rows.k { cluster } else { Group::ALONE };
+    // Keys that are sorted, or that may be absent, must be looked at even if there is no choice.
+    let looks_at_all = rows.has.intersects(UsualFlags::SORTED.union(UsualFlags::SKIPS_WORST));
+    let is_copied = row.len <= if looks_at_all { 0 } else { rows.k };
+    let group = if row.end() > held && !is_copied { cluster } else { Group::ALONE };
     if cluster.rank >= group.size {
-        return true;
+        return Outcome::DONE;
     }
     entries.keep_own(own_entry);
-    if row.len <= rows.k {
+    if is_copied {
         write_all(&row, entries);
-        return true;
+        return Outcome::DONE;
     }
 
     clear_counts::<THREADS>();
     let tile = Tile::<K>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
-    let (splitter, [better, within]) = decide::<K, THREADS, IN_CLUSTER, IS_DIRECT>(&row, group, &tile);
+    let (splitter, [better, within]) = decide(&row, group, &tile, spare_vectors);
     if !splitter.can_be_ranked() {
         // The general path clears what other blocks may still be reading.
         group.sync();
-        return false;
+        return Outcome::LEFT_TO_THIS_BLOCK;
     }
+    let rows = &row.parameter.get().usual;
+    let row = row.with(rows).afresh();
     let decided = Decided { row, group, entries, tile, splitter, better, within };
     if IS_ASCENDING {
         decided.write_ascending();
+    } else if row.has(UsualFlags::SORTED) {
+        return decided.gather();
     } else {
         decided.write_in_any_order();
     }
     if group.rank == 0 {
-        row.output().finish(rows.k);
+        row.output().finish(rows.k - splitter.missing);
     }
-    true
+    Outcome::DONE
 }
 
 /// Writes a row of at most `k` keys.
@@ -125,7 +144,7 @@ unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let output = row.output();
     block::sync();
     strided(thread::index(), row.len, THREADS)
-        .for_each(|index| output.write(index, index, entries.translated(index)));
+        .for_each(|index| output.write(index, index, entries.translated(index), LOST_KEY));
     output.finish(row.len);
 }
 
@@ -155,20 +174,25 @@ unsafe fn counter(nth: u32) -> Shared<u32> {
 ///
 /// All threads of the group call it together. The group has another barrier before a block exits.
 #[inline(always)]
-unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
+unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Row<'_, K, THREADS, IN_CLUSTER>,
     group: Group<THREADS, IN_CLUSTER>,
     tile: &Tile<K>,
+    spare_vectors: u32,
 ) -> (Splitter, [u32; 2]) {
     let (buckets, has_nan) = tile.buckets(group, row.huge());
     if has_nan {
         return (Splitter::NONE, [0; 2]);
     }
-    tile.count(buckets);
-    let splitter = Splitter::find::<THREADS, IN_CLUSTER, IS_DIRECT>(group, row.rows.k);
-    let [better, within] = tile.marks(buckets, splitter.bucket);
-    if splitter.can_be_ranked() {
-        return (splitter, [better, within]);
+    let mut within = 0;
+    if row.len > row.rows.k {
+        tile.count(buckets);
+        let splitter = Splitter::find(group, row.rows.k, spare_vectors);
+        let marks = tile.marks(buckets, splitter.bucket);
+        if splitter.can_be_ranked() {
+            return (splitter, marks);
+        }
+        within = marks[1];
     }
     let (splitter, selected) = plateau::select(row, tile, within, group);
     (splitter, [selected, 0])

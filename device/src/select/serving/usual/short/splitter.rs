@@ -32,11 +32,14 @@ pub(super) struct Splitter {
     /// How many keys the blocks of a lower rank have in better buckets, and in this one.
     pub(super) better_ahead: u32,
     pub(super) ahead: u32,
+    /// How many items the row has fewer than `k`.
+    pub(super) missing: u32,
 }
 
 impl Splitter {
     /// That of a row that is not decided.
-    pub(super) const NONE: Self = Self { bucket: 0, count: u32::MAX, rank: 0, better_ahead: 0, ahead: 0 };
+    pub(super) const NONE: Self =
+        Self { bucket: 0, count: u32::MAX, rank: 0, better_ahead: 0, ahead: 0, missing: 0 };
 
     #[inline(always)]
     pub(super) fn can_be_ranked(self) -> bool {
@@ -44,16 +47,17 @@ impl Splitter {
     }
 
     /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies
-    /// outside the row, so its count is more than any.
+    /// outside the row, so its count is more than any. [`sum_of_part`] has the meaning of `at_once`.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once they have counted. The group has another barrier
     /// before a block exits.
     #[inline(always)]
-    pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool, const IS_DIRECT: bool>(
+    pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
         group: Group<THREADS, IN_CLUSTER>,
         k: u32,
+        at_once: u32,
     ) -> Self {
         begin_stage!("scan");
         let coarse = Shared::<u32>::carve(Memory::COARSE, WARP);
@@ -62,7 +66,7 @@ impl Splitter {
         let lane = thread::index() % WARP;
         block::sync();
         if is_first_warp {
-            coarse.store(lane, sum_of_part::<IS_DIRECT>(histogram(), lane));
+            coarse.store(lane, sum_of_part(histogram(), lane, at_once));
         }
         if group.has_peers() {
             group.sync();
@@ -98,6 +102,6 @@ impl Splitter {
         block::sync();
         let Vec16([both, count, rank, better_ahead]) = found.load16(0);
         let [ahead, better_ahead] = if IN_CLUSTER { [both >> 16, better_ahead] } else { [0; 2] };
-        Self { bucket: both & 0xffff, count, rank, better_ahead, ahead }
+        Self { bucket: both & 0xffff, count, rank, better_ahead, ahead, missing: 0 }
     }
 }

@@ -2,13 +2,14 @@
 //! only one warp meets the end of a row.
 
 use super::super::buckets::ROUNDING;
-use super::super::row::ORDER;
+use super::super::row::{ORDER, Row, key_of};
 use super::splitter::{BUCKETS, histogram};
 use crate::arch::float::{max_or_nan, multiply_add, multiply_add_saturated, of_half};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Vec16, begin_stage, opaque};
+use crate::arch::{Vec16, begin_stage, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::vectors::vector_of;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::{Extremes, picked};
 use cluster_topk_abi::params::{UsualFlags, UsualRows};
@@ -39,16 +40,57 @@ impl<K: Key> Tile<K> {
             + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
     }
 
-    /// Starts the loads of a block whose keys begin with position `first` of a row's `keys`. It loads the
-    /// vectors that begin before position `end`.
+    /// Starts the loads of a block whose keys begin with position `first` of a row. It loads the vectors that
+    /// begin before the row's end.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of the warp call it together.
     #[inline(always)]
-    pub(super) fn load(keys: Global<K>, first: u32, end: u32) -> [Vec16; 4] {
+    pub(super) unsafe fn load<const THREADS: u32, const IN_CLUSTER: bool>(
+        row: &Row<'_, K, THREADS, IN_CLUSTER>,
+        first: u32,
+    ) -> [Vec16; 4] {
+        let (keys, end) = (Self::by_position(row), row.end());
         let own = first + Self::place(thread::index(), 0);
+        let lacks_head =
+            row.has(UsualFlags::DIRECT | UsualFlags::UNALIGNED) && keys.elements_to_align16() != 0;
+        let has_edge = || {
+            let of_warp = first + thread::warp_index() * WARP * KEYS as u32;
+            // The lanes agree, but the assembler computes no vote ahead of its branch.
+            warp::ballot(warp::ALL, (of_warp < row.head) | (end.wrapping_sub(of_warp) < WARP * KEYS as u32))
+                != 0
+        };
+        if lacks_head || row.has(UsualFlags::CUT_VECTORS) && has_edge() {
+            return Self::load_singly(row, opaque(own));
+        }
         let keys = keys.slice(own.into(), u64::MAX);
         from_fn(|nth| match nth as u32 * WARP * Self::PER_VECTOR {
             ahead if ahead < WARP * KEYS as u32 => keys.load16_once_below(ahead.into(), own + ahead, end),
             _ => Vec16([0; 4]),
         })
+    }
+
+    /// The keys of a row by their positions. They are not aligned if it lacks its head.
+    #[inline(always)]
+    fn by_position<const THREADS: u32, const IN_CLUSTER: bool>(
+        row: &Row<'_, K, THREADS, IN_CLUSTER>,
+    ) -> Global<K> {
+        row.keys_by_index().slice(u64::from(row.head).wrapping_neg(), u64::MAX)
+    }
+
+    /// [Loads](Self::load) key by key, for a thread whose first one has position `own`.
+    #[inline(always)]
+    fn load_singly<const THREADS: u32, const IN_CLUSTER: bool>(
+        row: &Row<'_, K, THREADS, IN_CLUSTER>,
+        own: u32,
+    ) -> [Vec16; 4] {
+        let own_keys = Self::by_position(row).slice(own.into(), u64::MAX);
+        let keys: [K; KEYS] = from_fn(|nth| {
+            let ahead = Self::place(0, 2 * nth as u32);
+            own_keys.load_once_below(ahead.into(), (own + ahead).wrapping_sub(row.head), row.len, K::ZERO)
+        });
+        from_fn(|nth| vector_of(&keys, nth))
     }
 
     /// The keys of these vectors. The block's first key has `first_index`, and the row ends `len` keys behind
@@ -159,7 +201,7 @@ impl<K: Key> Tile<K> {
         if !self.has_keys {
             return [0; 2];
         }
-        let other = f32::from_bits(ORDER.bits(!ordered));
+        let other = key_of(ordered);
         #[allow(clippy::float_cmp, reason = "ties are exact")]
         let mark = |key: f32| if key > other { 2 } else { u32::from(key == other) };
         let marks = (0..KEYS).fold(0, |marks, nth| marks | mark(self.keys[nth]) << (2 * nth));

@@ -1,0 +1,41 @@
+//! The lengths, starts, row maps and page tables that the usual paths and the prefill kernel take.
+
+use super::{ScalarForm, ScalarSource, ScalarType};
+
+/// An array of numbers of 32 or 64 bits, or one number that the host knows in place of them all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct NumberArray {
+    /// Their device address; 0 if the host knows the number.
+    pub address: u64,
+    /// The number that the host knows; 0 if there is an array.
+    pub known: u64,
+    /// A number in the array has two to this power of words: 0 or 1.
+    pub word_shift: u32,
+    /// The highest bit of a word if the numbers in the array have a sign.
+    pub sign: u32,
+}
+
+impl NumberArray {
+    /// A number for each row. None if they have another form, or fewer bits.
+    pub(super) fn of(numbers: &ScalarSource) -> Option<Self> {
+        match numbers.form {
+            ScalarForm::Immediate => Some(Self { known: numbers.immediate as u64, ..Self::default() }),
+            ScalarForm::DeferredSequence => Self::at(numbers.address, numbers.scalar),
+            ScalarForm::Deferred => None,
+        }
+    }
+
+    /// None if the numbers have fewer bits.
+    pub(super) fn at(address: u64, scalar: ScalarType) -> Option<Self> {
+        let sign = u32::from(scalar.is_signed()) << 31;
+        (scalar.bytes() >= 4).then_some(Self { address, known: 0, word_shift: scalar.bytes() / 8, sign })
+    }
+
+    /// Whether the numbers in the array have 64 bits.
+    #[must_use]
+    #[inline(always)]
+    pub const fn is_wide(&self) -> bool {
+        self.word_shift != 0
+    }
+}

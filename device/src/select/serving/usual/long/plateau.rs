@@ -1,0 +1,134 @@
+//! A long row whose bound falls on a [plateau](super::super::plateau), so that too many keys would pass.
+//!
+//! The bound is then raised just above the plateau. If fewer than `k` keys pass, all of them are selected,
+//! and each block reads its keys again, from the preferred end on, until it has the ties that are wanted.
+//! These are a large part of the row, so that is soon.
+
+use super::super::plateau::{Found, Share};
+use super::super::row::{key_of, value_of};
+use super::LongRow;
+use super::memory::{Candidate, Filter, candidates, counters};
+use super::sample::{Columns, Sampled};
+use super::verdict::{Splitter, Verdict};
+use crate::arch::compare::highest_bit;
+use crate::arch::thread::WARP;
+use crate::arch::{begin_stage, block, opaque, warp};
+use crate::output::team::Team;
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use crate::select::serving::group::Group;
+use crate::select::serving::keys::Extremes;
+use crate::select::serving::{IS_ASCENDING, Memory, lane, thread_index};
+use cluster_topk_abi::params::UsualFlags;
+use core::array::from_fn;
+
+/// The keys that a thread reads at a time in the search for ties.
+const AT_ONCE: usize = 12;
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
+    /// Opens the filter for the keys above a plateau, if the sample has one in the bucket of its bound.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, behind [`find_bound`](Self::find_bound).
+    #[inline(always)]
+    pub(super) unsafe fn look_for_plateau(&self, columns: Columns) {
+        begin_stage!("plateau");
+        let sampled = Sampled::load();
+        let (filter, bucket) = sampled.filter(sampled.safe_rank());
+        let [first, second] = columns.map(|key| sampled.buckets().bucket(key) == bucket.index);
+        // Each lane shows a column of the bucket. A warp names the last one if most show the same.
+        let shown = value_of(if first { columns[0] } else { columns[1] });
+        let showing = warp::ballot(warp::ALL, first | second);
+        let last = warp::shuffle(warp::ALL, shown, highest_bit(showing) % WARP);
+        let agreeing = warp::ballot(warp::ALL, shown == last).count_ones();
+        let names_a_key = (showing != 0) & (agreeing > (showing.count_ones() / 2).max(1));
+        let named = if names_a_key { Extremes { least: last, biased: last } } else { Extremes::NONE };
+        let best = Group::<THREADS, false>::ALONE.exchange(named).least;
+
+        // If no warp has named a key, this is a NaN. No bound lies above +∞.
+        let plateau = key_of(best);
+        if (thread_index() == 0) & (plateau < f32::INFINITY) & !sampled.top.is_nan() {
+            Filter::new(key_of(best - 1), filter.buckets).store();
+            Sampled { plateau, ..sampled }.store();
+            counters().store(Memory::OBSTACLES, 0);
+        }
+        block::sync();
+    }
+
+    /// Adds the selected ties to the candidates, which are too few. Returns a splitter behind them all.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, with the splitter of [`Verdict::ON_PLATEAU`].
+    #[inline(always)]
+    pub(super) unsafe fn add_ties(&self, Splitter { kept, wanted, .. }: Splitter) -> (Verdict, Splitter) {
+        begin_stage!("ties");
+        let plateau = Sampled::load().plateau;
+        let is_worst = plateau == f32::NEG_INFINITY;
+        let are_absent = is_worst & self.row.has(UsualFlags::SKIPS_WORST);
+        // The ties may take the place of the rings. Together with the block's candidates they are at most
+        // `k`.
+        let have_room = self.row.rows.k <= self.row.parameter.get().plan.capacity;
+        let ties = self.keep_ties(plateau, kept, if have_room & !are_absent { wanted } else { 0 });
+        block::sync();
+        let share = Share::of(&self.row, self.group(), Found { better: kept, ties, is_worst });
+        if !(share.is_right & have_room) {
+            // The general path clears what peers may still be reading.
+            self.group().sync();
+            return (Verdict::HOPELESS, Splitter::NONE);
+        }
+        let kept = kept + share.ties;
+        if IS_ASCENDING {
+            if thread_index() >= WARP {
+                self.clear_bitmap(kept);
+            }
+            block::sync();
+        }
+        (Verdict::DECIDED, Splitter::behind_all(kept, share.ahead, share.missing))
+    }
+
+    /// Puts up to `wanted` of this block's ties into the slots from `first_slot` on, in the order of
+    /// preference. Returns their number.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together. Nobody uses these slots.
+    #[inline(always)]
+    unsafe fn keep_ties(&self, plateau: f32, first_slot: u32, wanted: u32) -> u32 {
+        let row = &self.row;
+        let (first_index, keys) = self.own_keys();
+        let from = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
+        let to = first_index.wrapping_add(keys).min(row.len);
+        let index_of = |nth: u32| from + row.preference().among(to - from).index_of(nth);
+
+        let mut found = 0;
+        let mut done = 0;
+        while (found < wanted) & (done < to - from) {
+            // A warp takes adjacent keys, of which its lanes take one each in turn.
+            let first = done + thread_index() / WARP * WARP * AT_ONCE as u32 + lane();
+            let numbers: [u32; AT_ONCE] = from_fn(|nth| first + nth as u32 * WARP);
+            let keys = row.load_signed(numbers.map(|nth| index_of(nth.min(to - from - 1))));
+            #[allow(clippy::float_cmp, reason = "ties are exact")]
+            let is_tie = |nth: usize| (numbers[nth] < to - from) & (keys[nth] == plateau);
+            let marks = (0..AT_ONCE).fold(0, |marks, nth| marks | u32::from(is_tie(nth)) << nth);
+
+            let (before, of_block) = Team::<THREADS, false>::new().sums(marks.count_ones());
+            let mut next = found + warp::shuffle(warp::ALL, before, 0);
+            // Opaque, so that the loop is not unrolled.
+            for nth in strided(0, opaque(if next < wanted { AT_ONCE as u32 } else { 0 }), 1) {
+                let is_tie = marks >> nth & 1 != 0;
+                let lanes = warp::ballot(warp::ALL, is_tie);
+                let place = next + (lanes & warp::lanes_below()).count_ones();
+                if is_tie & (place < wanted) {
+                    let tie = Candidate { key: plateau, index: index_of(first + nth * WARP) };
+                    candidates(row.rows).store(first_slot + place, tie.word());
+                }
+                next += lanes.count_ones();
+            }
+            found += of_block;
+            done += THREADS * AT_ONCE as u32;
+        }
+        found.min(wanted)
+    }
+}

@@ -1,0 +1,47 @@
+//! The end of the path for a row in registers, if its items are [sorted](super::super::sorted).
+
+use super::super::Outcome;
+use super::super::sorted::{Gathering, item_of, items};
+use super::tile::Tile;
+use super::{Decided, counter};
+use crate::arch::{begin_stage, opaque, thread};
+use crate::primitives::ordered_key::Key;
+use crate::select::serving::Memory;
+use crate::select::serving::keys::each_bit;
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
+    /// Sends the leader the keys that are better than the splitter, and those in it.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    pub(super) unsafe fn gather(&self) -> Outcome {
+        begin_stage!("gather");
+        let Self { row, group, entries, splitter, better, within, .. } = *self;
+        let gathering = Gathering {
+            better: row.rows.k - splitter.missing - splitter.rank,
+            count: splitter.count,
+            wanted: splitter.rank,
+        };
+        let list = items(row.rows);
+        let index_of = |bit| entries.first_index.wrapping_add(Tile::<K>::place(thread::index(), bit));
+        if better != 0 {
+            let in_block = counter(Memory::LISTED).fetch_add(0, better.count_ones());
+            let mut next = splitter.count + splitter.better_ahead + in_block;
+            each_bit(better, |bit| {
+                group.send(list, next, item_of(self.tile.ordered(bit), index_of(bit)));
+                next += 1;
+            });
+        }
+        each_bit(within, |bit| {
+            // Opaque, so that the assembler does not add up the few lanes that come here.
+            let place = splitter.ahead + counter(Memory::SENT).fetch_add(opaque(0), 1);
+            group.send(list, place, row.item(self.tile.ordered(bit), index_of(bit)));
+        });
+        if thread::index() == THREADS - 1 {
+            row.note();
+        }
+        gathering.end(&row, group)
+    }
+}

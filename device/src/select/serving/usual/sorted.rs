@@ -1,0 +1,200 @@
+//! The end of both usual paths if the items are sorted by key. The blocks *gather* the keys that are better
+//! than the splitter in the leader, beside the splitter's own, and the leader sorts them.
+//!
+//! An item is a word of 64 bits, as for [ranking](super::super::rank). Ties are selected by their preference,
+//! but sorted by their index. So the splitter's items have the former, and all others the latter.
+
+use super::super::group::Group;
+use super::super::rank::each_winner;
+use super::super::{Memory, shared, thread_index};
+use super::Outcome;
+use super::output::Item;
+use super::row::{Row, key_of};
+use crate::arch::compare::count_if_less;
+use crate::arch::parameter::Parameter;
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use crate::stages::sort::{ITEMS, SortBuffer};
+use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
+
+/// Up to so many items are sorted by comparing each with all others. For more, buckets take less time.
+const COMPARED: u32 = 208;
+/// The lanes that compare one such item, and the other items that they load at a time.
+const LANES_OF_ITEM: u32 = 2;
+const AT_ONCE: u32 = 8 * LANES_OF_ITEM;
+const _: () =
+    assert!(COMPARED + AT_ONCE <= Memory::BEYOND_SELECTED && UsualRows::RANKED <= Memory::BEYOND_SELECTED);
+
+/// The items that the leader gets.
+#[derive(Clone, Copy)]
+pub(super) struct Gathering {
+    /// The keys that are better than the splitter.
+    pub(super) better: u32,
+    /// The splitter's, and how many of them are selected.
+    pub(super) count: u32,
+    pub(super) wanted: u32,
+}
+
+/// The list of the items: first the splitter's, and then the better ones.
+///
+/// # Safety
+///
+/// On a usual path of a call that sorts. A barrier lies between a store and the loads of other threads.
+#[inline(always)]
+pub(super) unsafe fn items(rows: &UsualRows) -> Shared<u64> {
+    Shared::carve(rows.list, u32::MAX)
+}
+
+/// The item of a better key.
+#[inline(always)]
+pub(super) fn item_of(value: u32, index: u32) -> u64 {
+    u64::from(value) << 32 | u64::from(index)
+}
+
+/// The words of the [`Gathering`], for [`write_sorted`]. A kernel has several copies of the paths, and only
+/// one of the sort.
+///
+/// # Safety
+///
+/// As for [`items`].
+#[inline(always)]
+unsafe fn notes() -> Shared<u32> {
+    shared(Memory::FOUND, 4)
+}
+
+impl Gathering {
+    /// Ends the gathering. Only the leader goes on.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, once they have sent their items and noted the row.
+    #[inline(always)]
+    pub(super) unsafe fn end<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+        self,
+        row: &Row<'_, K, THREADS, IN_CLUSTER>,
+        group: Group<THREADS, IN_CLUSTER>,
+    ) -> Outcome {
+        // The last threads have the fewest keys.
+        let nth = THREADS - 1 - thread_index();
+        if nth < AT_ONCE {
+            let all = self.better + self.count;
+            if all <= COMPARED {
+                items(row.rows).store(all + nth, u64::MAX);
+            }
+            if nth == 0 {
+                notes().store16(0, Vec16([self.better, self.count, self.wanted, 0]));
+            }
+        }
+        group.sync();
+        if group.rank == 0 { Outcome::GATHERED } else { Outcome::DONE }
+    }
+}
+
+/// Sorts and writes the items of a row.
+///
+/// # Safety
+///
+/// All threads of the block call it together, after a usual path has [gathered](Outcome::GATHERED) them.
+#[inline(always)]
+pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    parameter: Parameter<ServingParams>,
+) {
+    begin_stage!("sort");
+    let rows = &parameter.get().usual;
+    let Vec16([better, count, wanted, _]) = notes().load16(0);
+    let gathering = Gathering { better, count, wanted };
+    // The order of the output then also says which of the splitter's items are selected.
+    let is_one_order = !rows.has.contains(UsualFlags::PREFER_LARGER_INDEX);
+    if is_one_order & (better + count <= COMPARED) {
+        write_by_ranks::<K, THREADS, IN_CLUSTER>(parameter, gathering);
+    } else if better + count > 0 {
+        write_by_buckets::<K, THREADS, IN_CLUSTER>(parameter, gathering, is_one_order);
+    }
+    if better + wanted < rows.finished_below {
+        Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().usual, parameter)
+            .output()
+            .finish(better + wanted);
+    }
+}
+
+/// Writes the best of a few items, behind which lie some that are worse than any.
+///
+/// # Safety
+///
+/// As for [`write_sorted`].
+#[inline(always)]
+unsafe fn write_by_ranks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    parameter: Parameter<ServingParams>,
+    Gathering { better, count, wanted }: Gathering,
+) {
+    let rows = &parameter.get().usual;
+    let (list, all) = (items(rows), better + count);
+    let index = thread_index();
+    let helper = index % LANES_OF_ITEM;
+    for first in strided(index / WARP * (WARP / LANES_OF_ITEM), all, THREADS / LANES_OF_ITEM) {
+        let own = list.load(first + index % WARP / LANES_OF_ITEM);
+        let mut before = 0;
+        for next in strided(0, all, AT_ONCE) {
+            let others = list.slice(next + 2 * helper, AT_ONCE);
+            for nth in 0..AT_ONCE / (2 * LANES_OF_ITEM) {
+                let pair = others.load16(2 * LANES_OF_ITEM * nth);
+                before = count_if_less(count_if_less(before, pair.get(0), own), pair.get(1), own);
+            }
+        }
+        let rank = before + warp::shuffle_xor(warp::ALL, before, 1);
+        if (helper == 0) & (own != u64::MAX) & (rank < better + wanted) {
+            let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter);
+            let key = key_of((own >> 32) as u32);
+            row.write_any([Item { nth: rank, index: own as u32, key, is_there: true }]);
+        }
+    }
+}
+
+/// Writes the best of many items. Unless they can all be sorted in one order, the splitter's winners are
+/// found first.
+///
+/// # Safety
+///
+/// As for [`write_sorted`]. There is an item.
+#[inline(always)]
+unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    parameter: Parameter<ServingParams>,
+    Gathering { better, count, wanted }: Gathering,
+    is_one_order: bool,
+) {
+    let rows = &parameter.get().usual;
+    let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter);
+    let mut unsorted = items(rows).slice(0, better + count);
+    if !is_one_order | (unsorted.len() > THREADS * ITEMS as u32) {
+        let mut winner = (u32::MAX, 0);
+        each_winner::<THREADS>(unsorted, count, wanted, |item| {
+            winner = (item.rank, item_of(item.value, row.preference().index_of(item.preference)));
+        });
+        block::sync();
+        unsorted = unsorted.slice(count - wanted, better + wanted);
+        if winner.0 < wanted {
+            unsorted.store(winner.0, winner.1);
+        }
+        block::sync();
+    }
+    // The sort spreads ties by their indices only if it sees that keys have few values. So it does not get
+    // the bits that a narrow key lacks.
+    let lacking = if row.has_halves() { 13 } else { 32 - 8 * K::BYTES };
+    let halves = unsorted.cast::<u32>();
+    SortBuffer::<u32, THREADS, ITEMS>::carve(rows.slots, unsorted.len()).sort(
+        unsorted.len(),
+        row.len - 1,
+        |at| halves.load(2 * at),
+        |at, _| halves.load(2 * at + 1) >> lacking,
+        |place, value, index| {
+            if place < better + wanted {
+                let bits = key_of(value << lacking).to_bits() & u32::MAX << lacking;
+                let item = Item { nth: place, index, key: f32::from_bits(bits), is_there: true };
+                row.with(&parameter.get().usual).write_any([item]);
+            }
+        },
+    );
+}
