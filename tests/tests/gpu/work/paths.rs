@@ -51,6 +51,7 @@ pub(super) fn plain_calls_take_the_usual_path() {
     // Indices of 64 bits, a row that ends within a vector, and Python's default take it, too. Integers do
     // not.
     let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
+    let stable = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
     let floats = logits(stream, 32_768);
     let odd = logits(stream, 32_767);
     let integers = stream.clone_htod(&Vec::from_iter(0..32_768u32)).unwrap();
@@ -60,7 +61,6 @@ pub(super) fn plain_calls_take_the_usual_path() {
     let work = counted(stream, &floats, || {
         max_indices(Segments::rows(&floats, 1, 32_768), 2048, &mut wide).run(&env).unwrap();
         max_indices(Segments::rows(&odd, 1, 32_767), 2048, &mut narrow).run(&env).unwrap();
-        let stable = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
         let top_k = max_keys_and_indices(Segments::rows(&floats, 1, 32_768), 50, &mut values, &mut wide);
         top_k.nan_order(NanOrder::Largest).run(&stable).unwrap();
     });
