@@ -84,7 +84,9 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
     }
     let aligned =
         &UsualRows { has: rows.has.difference(UsualFlags::UNALIGNED | UsualFlags::CUT_VECTORS), ..*rows };
-    (short::select(row.with(aligned), 2 * K::BYTES), Extent::UNKNOWN)
+    // With more spare vectors, ptxas 12.9 spills on sm_90.
+    let spare_vectors = if IN_CLUSTER { 2 * K::BYTES } else { 4 };
+    (short::select(row.with(aligned), spare_vectors), Extent::UNKNOWN)
 }
 
 /// Selects from the row of a job.
