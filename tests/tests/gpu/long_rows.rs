@@ -68,7 +68,7 @@ pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     };
     let scores = normal(seed, segments * row).into_iter().enumerate();
     case.keys = scores.map(|(at, normal)| of_score(sign * score(at % row, normal))).collect();
-    case.request.options.skips_negative_infinity = seed % KINDS == 8 && seed % 3 != 0;
+    case.request.options.skips_negative_infinity = seed % KINDS == 8 && !seed.is_multiple_of(3);
     if seed.is_multiple_of(2) { case.into_prefill(shape) } else { case }
 }
 
