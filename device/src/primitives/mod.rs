@@ -3,14 +3,16 @@
 //!
 //! | for | modules |
 //! | --- | --- |
-//! | a segment | [`segment`], and what [`options`] do to its keys |
+//! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
+//! | its length and its indices, on a GPU only | `numbers`, `translation` |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
-//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
+//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
 //!
 //! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads
 //! may still read it after the function returns, so nobody may write it before the next block barrier.
 
+pub mod afresh;
 mod bucket;
 pub mod bucket_sort;
 mod clear;
@@ -18,6 +20,8 @@ pub mod distribution;
 pub mod extremes;
 pub mod interval;
 pub mod items;
+#[cfg(target_arch = "nvptx64")]
+pub mod numbers;
 pub mod options;
 pub mod ordered_key;
 pub mod radix_sort;
@@ -29,6 +33,9 @@ pub mod sort;
 mod strided;
 pub mod subwarp;
 pub mod ties;
+#[cfg(target_arch = "nvptx64")]
+pub mod translation;
+pub mod vectors;
 pub mod warp_sort;
 
 pub use bucket::{Bucket, clear_result, find_bucket, find_bucket_scratch};

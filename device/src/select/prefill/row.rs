@@ -1,13 +1,12 @@
-//! A row, as all threads of its block see it.
-//!
-//! It is read in aligned *vectors* of 16 bytes. The first of these may have a *head* of keys that are not the
-//! row's. A key's *position* counts these, too, and its *index* does not.
+//! A row, as all threads of its block see it. It is read in [vectors](crate::primitives::vectors).
 
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
-use crate::arch::{Vec16, begin_stage, thread};
+use crate::arch::{begin_stage, thread};
+use crate::primitives::numbers::{Numbers, wide_extent};
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::{Flags, PrefillParams, RowWords};
+use crate::primitives::vectors::{bits_of, by_position, head_of};
+use cluster_topk_abi::params::{Flags, PrefillParams};
 use cluster_topk_abi::policy::PrefillMemory;
 use core::ops::Range;
 
@@ -20,7 +19,7 @@ pub(super) struct Row<K, const THREADS: u32> {
     pub(super) end: u32,
     /// The items of its output row.
     pub(super) k: u32,
-    /// Its word of the [map](PrefillParams::map): an offset, or a row of the page table.
+    /// The lower half of its number in the [map](PrefillParams::map): an offset, or a row of the page table.
     pub(super) map_word: u32,
 }
 
@@ -35,19 +34,12 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
         begin_stage!("row");
         let params = &parameter.get();
         let number = number(params);
-        let map_word = load_word(&params.map.words, number);
+        let map_word = Numbers::new(params.map.of_rows).lower_half_if(number, true);
         let (first, len) = extent(params, number);
         let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
-        let head = address as u32 % 16 / K::BYTES;
+        let head = head_of::<K>(address);
         let end = head + len;
-        Self {
-            parameter,
-            keys: Global::new(address & !15, end.into()),
-            head,
-            end,
-            k: params.rows.k,
-            map_word,
-        }
+        Self { parameter, keys: by_position(address, end.into()), head, end, k: params.rows.k, map_word }
     }
 
     /// Each step reads the parameter anew, so that it takes no registers from the others.
@@ -96,38 +88,17 @@ impl<K: Key, const THREADS: u32> Row<K, THREADS> {
     /// The bits of the key at a position, in the highest ones of a word.
     #[inline(always)]
     pub(super) fn load(&self, position: u32) -> u32 {
-        (self.keys.load(position.into()).widen() as u32) << Self::UNUSED_BITS
+        bits_of(self.keys.load(position.into()))
     }
 
     /// Those of a word that a key leaves.
     pub(super) const UNUSED_BITS: u32 = 32 - 8 * K::BYTES;
 }
 
-/// The bits of key `nth` of a vector, in the highest ones of a word.
-#[inline(always)]
-pub(super) fn key_of_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
-    let word = vector.0[nth * K::BYTES as usize / 4];
-    match (K::BYTES, nth % 2) {
-        (4, _) => word,
-        (_, 0) => word << 16,
-        _ => word & 0xffff_0000,
-    }
-}
-
 /// The number of this block's row. In a prefill the last rows are the longest, so they start first.
 #[inline(always)]
 pub(super) fn number(params: &PrefillParams) -> u32 {
     params.call.num_segments - 1 - thread::block_index()
-}
-
-/// Starts the load of number `nth`.
-///
-/// # Safety
-///
-/// There is such a number in live device memory, unless the host knows it.
-#[inline(always)]
-unsafe fn load_word(words: &RowWords, nth: u32) -> u32 {
-    Global::<u32>::new(words.address, u64::MAX).load_here_if(nth, words.address != 0, words.known)
 }
 
 /// The element of a row's first key, and its length, [sanitized](cluster_topk_abi::sanitize). Its length and
@@ -140,12 +111,19 @@ unsafe fn load_word(words: &RowWords, nth: u32) -> u32 {
 unsafe fn extent(params: &PrefillParams, number: u32) -> (u64, u32) {
     let PrefillParams { rows, call, .. } = params;
     let (nth_length, keys_less) = rows.length_of(number, call.next_n);
-    let length = load_word(&rows.lengths, nth_length);
-    let start = rows.starts.at_least_zero(load_word(&rows.starts, number));
-
-    let in_front = if call.flags.contains(Flags::ENDS) { start } else { 0 };
-    let len = rows.lengths.at_least_zero(length).saturating_sub(keys_less).saturating_sub(in_front);
-    let first = u64::from(number) * call.segment_stride + u64::from(start);
+    let (starts, lengths) = (Numbers::new(rows.starts), Numbers::new(rows.lengths));
+    let are_ends = call.flags.contains(Flags::ENDS);
+    let row = u64::from(number) * call.segment_stride;
+    let (first, len) = if rows.are_wide != 0 {
+        let [start, len] = wide_extent([starts, lengths], number, (nth_length, keys_less), are_ends);
+        (row.saturating_add(start), len.min(u32::MAX.into()) as u32)
+    } else {
+        let length = lengths.lower_half_if(nth_length, true);
+        let start = starts.word_at_least_zero(starts.lower_half_if(number, true));
+        let in_front = if are_ends { start } else { 0 };
+        let len = lengths.word_at_least_zero(length).saturating_sub(keys_less).saturating_sub(in_front);
+        (row + u64::from(start), len)
+    };
     let in_buffer = call.keys_len.saturating_sub(first).min(call.size.max as u64) as u32;
     (first, len.min(in_buffer))
 }

@@ -6,7 +6,7 @@
 //! the [`general`] one what that does not decide. The other modules here are shared by the paths.
 //!
 //! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
-//! each path.
+//! each path. The other form writes them in any order, or sorted by key.
 //!
 //! A *group* is one block or a cluster. Items are ordered by key and then by
 //! [preference](crate::primitives::ties), so no contract changes the steps.
@@ -34,8 +34,7 @@ mod split;
 mod usual;
 
 use crate::arch::parameter::Parameter;
-use crate::arch::shared::Shared;
-use crate::arch::{Scalar, opaque, thread};
+use crate::primitives::afresh::{carve as shared, lane, thread_index};
 use crate::primitives::ordered_key::Key;
 use assign::{Job, Reader};
 use cluster_topk_abi::params::{ServingParams, UsualFlags};
@@ -68,7 +67,9 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         if outcome == Outcome::OPEN {
             outcome = usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(own_extent));
         }
-        if outcome != Outcome::DONE {
+        if !IS_ASCENDING && outcome == Outcome::GATHERED {
+            usual::write_sorted::<K, THREADS, IN_CLUSTER>(parameter);
+        } else if outcome != Outcome::DONE {
             let mut job = job(Extent::UNKNOWN);
             if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
                 job.reader = Reader::ALONE;
@@ -80,27 +81,4 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         }
         (outcome, own_extent) = (Outcome::OPEN, Extent::UNKNOWN);
     }
-}
-
-/// `len` elements of shared memory from byte `offset` on.
-///
-/// # Safety
-///
-/// They lie within one part of [`ServingMemory`](Memory), in a launch of [`run`].
-#[inline(always)]
-unsafe fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
-    Shared::carve(opaque(offset), len)
-}
-
-/// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and
-/// stages, where that would take registers.
-#[inline(always)]
-fn thread_index() -> u32 {
-    opaque(thread::index())
-}
-
-/// The thread's lane, likewise.
-#[inline(always)]
-fn lane() -> u32 {
-    thread_index() % thread::WARP
 }
