@@ -93,8 +93,8 @@ licences() {
 # One of the two commands that newcomers are given, word for word.
 readme_command() { # readme_command LINE [FURTHER_OPTION]
     local lines
-    mapfile -t lines < <(awk '/^```/ { fence++; next } fence == 1' README.md)
-    ((${#lines[@]} == 2)) || { echo "README's first code block holds ${#lines[@]} lines instead of 2"; return 1; }
+    mapfile -t lines < <(awk '/^```/ { if (found) exit; fence = NR } NR == fence + 1 && /^cargo run/ { found = 1 } found' README.md)
+    ((${#lines[@]} == 2)) || { echo "README's block that begins with cargo run holds ${#lines[@]} lines instead of 2"; return 1; }
     bash -xeuo pipefail -c "${lines[$1 - 1]} ${2-}"
 }
 

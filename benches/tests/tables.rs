@@ -44,9 +44,12 @@ raft-pairs-nondet,f32,64,1024,512,normal,full,2
 
     // CUB's faster program counts. Indices alone are less than pairs.
     assert_eq!(rows(&runs, "times"), ["| 64 × 1,024, 512 | 10.0 | 80.0 |  |"]);
-    let headline = "| keys and indices | CUB, FlashInfer | **2.00** (0.50–8.00) |";
-    assert_eq!(rows(&runs, "headlines"), [headline]);
-    assert_eq!(rows(&runs, "standing"), [format!("{headline} 1/2 | bf16 2 × 1,000, 5, sorted, short |")]);
+    let speed = "CUB, FlashInfer | **2.00** (0.50–8.00)";
+    assert_eq!(rows(&runs, "headlines"), [format!("| unsorted top-k with values and indices | {speed} |")]);
+    assert_eq!(
+        rows(&runs, "standing"),
+        [format!("| keys and indices | {speed} | 1/2 | bf16 2 × 1,000, 5, sorted, short |")]
+    );
     assert_eq!(Figures::of(&runs).unwrap().table("other").unwrap_err(), "there is no table `other`");
 }
 
@@ -85,10 +88,14 @@ flashinfer-index-det,f32,1,131072,2048,normal,mixed,8
     assert_eq!(rows(&runs, "indexer"), ["| 1 × 131,072, 2,048, mixed | 4.0 | 10.0 | 5.0 |"]);
     assert_eq!(
         rows(&runs, "headlines"),
+        ["| indexer in decoding, with a page table | SGLang | **2.00** (2.00–2.00) |"]
+    );
+    assert_eq!(
+        rows(&runs, "standing"),
         [
-            "| paged indexer, ascending | SGLang | **2.00** (2.00–2.00) |",
-            "| indexer, ascending | FlashInfer | **4.00** (4.00–4.00) |",
-            "| paged indexer, any order | SGLang | **2.50** (2.50–2.50) |",
+            "| paged indexer, ascending | SGLang | **2.00** (2.00–2.00) | 0/1 |  |",
+            "| indexer, ascending | FlashInfer | **4.00** (4.00–4.00) | 0/1 |  |",
+            "| paged indexer, any order | SGLang | **2.50** (2.50–2.50) | 0/1 |  |",
         ]
     );
 }

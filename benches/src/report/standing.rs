@@ -30,13 +30,13 @@ pub(super) struct Kind {
     rivals: &'static [&'static str],
     /// Our options that they need not have.
     waived: Options,
-    /// Whether README shows it, too.
-    is_headline: bool,
+    /// What README calls it, if README shows it. Its readers do not know the summary's words.
+    headline: Option<&'static str>,
 }
 
 impl Kind {
     const fn new(words: &'static str, part: &'static str, counts: fn(&Row) -> bool) -> Self {
-        Self { words, part, counts, rivals: &[], waived: Options::NONE, is_headline: false }
+        Self { words, part, counts, rivals: &[], waived: Options::NONE, headline: None }
     }
 
     const fn against(self, rivals: &'static [&'static str]) -> Self {
@@ -47,8 +47,8 @@ impl Kind {
         Self { rivals, waived: WAIVED_FOR_SERVERS, ..self }
     }
 
-    const fn headline(self) -> Self {
-        Self { is_headline: true, ..self }
+    const fn headline(self, words: &'static str) -> Self {
+        Self { headline: Some(words), ..self }
     }
 }
 
@@ -64,11 +64,11 @@ const DEPENDENT: Kind = Kind::new("paged indexer, dependent launches", "dependen
 });
 
 pub(super) const KINDS: &[Kind] = &[
-    PAGED_ASCENDING.against_indexers(SGLANG).headline(),
-    PAGED_ASCENDING.against_indexers(GVR).headline(),
-    UNPAGED_ASCENDING.against_indexers(&["vLLM"]).headline(),
-    UNPAGED_ASCENDING.against(FLASHINFER).headline(),
-    PAGED_ANY_ORDER.against(SGLANG).headline(),
+    PAGED_ASCENDING.against_indexers(SGLANG).headline("indexer in decoding, with a page table"),
+    PAGED_ASCENDING.against_indexers(GVR).headline("indexer in decoding, with a page table"),
+    UNPAGED_ASCENDING.against_indexers(&["vLLM"]).headline("indexer in decoding"),
+    UNPAGED_ASCENDING.against(FLASHINFER),
+    PAGED_ANY_ORDER.against(SGLANG),
     PAGED_ANY_ORDER.against(GVR),
     Kind::new("indexer, any order", "indexer", |row| row.name == INDEXER).against(&["vLLM"]),
     Kind::new("paged indexer, bf16", "bf16", |row| row.name == PAGED).against(&["DeepSelect"]),
@@ -76,26 +76,26 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("paged indexer, ascending, rows of 1,024 keys", "indexer", |row| {
         ascends(row, PAGED) && row.length == SHORTEST
     })
-    .against_indexers(GVR)
-    .headline(),
+    .against_indexers(GVR),
     Kind::new("prefill, ascending", "prefill", |row| row.name == PREFILL)
         .against_indexers(SERVERS)
-        .headline(),
+        .headline("indexer in prefill"),
     Kind::new("prefill, ascending", "prefill", |row| row.name == PREFILL)
         .against_indexers(&["FlashInfer", "GVR V2"]),
     Kind::new("paged prefill, ascending", "prefill", |row| row.name == PAGED_PREFILL || ascends(row, PAGED))
         .against_indexers(SERVERS),
     Kind::new("packed prefill, ascending", "prefill-packed", |row| row.name == PAGED_PREFILL)
         .against_indexers(SGLANG),
-    Kind::new("keys and indices", "peers", |row| row.name == USUAL).against(LIBRARIES).headline(),
+    Kind::new("keys and indices", "peers", |row| row.name == USUAL)
+        .against(LIBRARIES)
+        .headline("unsorted top-k with values and indices"),
     Kind::new("indices, large calls", "peers", |row| is_served(row) && !is_small(row)).against(SERVERS),
     Kind::new("indices, small calls", "peers", |row| is_served(row) && is_small(row)).against(SERVERS),
     Kind::new("sampler with a top-k", "jobs", |row| row.name == "ours-sample" && row.k < row.length)
         .against(FLASHINFER)
-        .headline(),
+        .headline("`sample` with top-k and top-p"),
     Kind::new("sampler without a top-k", "jobs", |row| row.name == "ours-sample" && row.k == row.length)
-        .against(FLASHINFER)
-        .headline(),
+        .against(FLASHINFER),
     Kind::new("sampler, SGLang's joint filters", "jobs", |row| row.name == "ours-sample-joint")
         .against(FLASHINFER),
     Kind::new("`filter_logits`", "jobs", |row| row.name == "ours-filter").against(FLASHINFER),
@@ -104,8 +104,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("router, many tokens", "jobs", |row| row.name == "ours-route" && row.segments > FEW_TOKENS)
         .against(FLASHINFER),
     Kind::new("router, few tokens", "jobs", |row| row.name == "ours-route" && row.segments <= FEW_TOKENS)
-        .against(FLASHINFER)
-        .headline(),
+        .against(FLASHINFER),
 ];
 
 fn ascends(row: &Row, call: &str) -> bool {
@@ -167,8 +166,9 @@ pub(super) fn summary(standings: &[Standing<'_>]) -> String {
 /// README's kinds.
 pub(super) fn headlines(standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "against", "our speed"]);
-    for standing in standings.iter().filter(|standing| standing.kind.is_headline) {
-        table.push(vec![standing.kind.words.into(), standing.rivals.clone(), standing.speed()]);
+    for standing in standings {
+        let Some(words) = standing.kind.headline else { continue };
+        table.push(vec![words.into(), standing.rivals.clone(), standing.speed()]);
     }
     table.markdown()
 }
