@@ -4,7 +4,11 @@ import re
 from importlib.metadata import metadata
 from pathlib import Path
 
+import numpy as np
 import pytest
+from process import run
+
+import cluster_topk
 
 _HERE = Path(__file__).parent
 # `ci.sh` puts the pages beside its copy of the tests. That for PyPI comes with the wheel.
@@ -43,6 +47,49 @@ def test_a_program_runs(kind, page, program):
     exec(compile(program, f"<{page}>", "exec"), names)
     if kind.device == "cuda":
         assert {each.device.type for each in names.values() if isinstance(each, kind.xp.Tensor)} == {"cuda"}
+
+
+def _as_source(argument):
+    """Source code for an argument like this one, whose arrays lie on the emulated GPU."""
+    if hasattr(argument, "shape"):
+        return f"empty({tuple(argument.shape)}, {_as_source(argument.dtype)})"
+    return repr(str(argument).removeprefix("torch.")) if str(argument).startswith("torch.") else repr(argument)
+
+
+@pytest.mark.only("torch-cuda")
+def test_every_selection_from_long_rows_takes_the_fast_path_on_an_h200(kind, monkeypatch):
+    calls = []
+
+    def recording(function, **implied):
+        def call(x, *arguments, **keywords):
+            if x.shape[-1] > 4096:
+                named = [f"{name}={_as_source(each)}" for name, each in {**implied, **keywords}.items()]
+                calls.append(", ".join([*map(_as_source, (x, *arguments)), *named]))
+            return function(x, *arguments, **keywords)
+
+        return call
+
+    monkeypatch.setattr(cluster_topk, "topk", recording(cluster_topk.topk))
+    monkeypatch.setattr(cluster_topk, "select", recording(cluster_topk.select, values=True))
+    # The programs run on the CPU, which is faster than the emulated GPU.
+    monkeypatch.setattr(kind.xp.cuda, "is_available", lambda: False)
+    for program in (program for programs in PROGRAMS.values() for program in programs):
+        if re.search(r"\b(topk|select)\(", program) and not re.search(r"torch\.cuda\.graph|\bjax\b", program):
+            exec(program, {"__name__": "__main__"})
+    assert sum("lengths=" in call for call in calls) >= 2
+    assert sum("lengths=" not in call for call in calls) >= 2
+
+    plans = "".join(f"plan({call})\n" for call in calls)
+    said = run(f"from emulated import empty\nfrom cluster_topk import plan\n{plans}", EMULATED_GPU="H200")
+    paths = re.findall(r"^path +(.*)$", said, re.MULTILINE)
+    assert len(paths) == len(calls)
+    assert [(call, path) for call, path in zip(calls, paths, strict=True) if not path.startswith("fast: ")] == []
+
+
+@pytest.mark.only("emulated")
+def test_a_plan_names_the_argument_that_rules_out_the_fast_path(kind):
+    keys, mask = kind.put(np.zeros((2, 40_000), "float32")), kind.put(np.ones(1250, "int32"))
+    assert "path      not the fast path, because of `mask`" in cluster_topk.plan(keys, 50, mask=mask)
 
 
 @pytest.mark.only("numpy")

@@ -1,5 +1,5 @@
-//! The cubins of `cluster-topk` for sm_90. They have a package of their own, so that none comes near the 10 MB
-//! that crates.io allows.
+//! The cubins of `cluster-topk` for sm_90. They have a package of their own, so that none comes near the 10
+//! MB that crates.io allows.
 //!
 //! This crate has no items. The build script of `cluster-topk` embeds each file of the folder `modules` that
 //! belongs to the library's PTX.

@@ -1,6 +1,6 @@
 //! The GPU part of a plan.
 
-use super::{Backend, GridMethod, KernelCode, Waves, WidthReason};
+use super::{Backend, GridMethod, KernelCode, KernelPath, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
@@ -46,6 +46,9 @@ pub struct GpuPlan {
     /// Whether [`kernel`](Self::kernel) runs as the library's machine code, or the driver compiles it. A
     /// serialized plan leaves this out, so that it keeps its form.
     pub code: KernelCode,
+    /// Whether the call takes the fast path, or which argument rules that out. A serialized plan leaves this
+    /// out, too.
+    pub path: KernelPath,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -141,6 +144,7 @@ impl fmt::Display for GpuPlan {
                 writeln!(f, "{}, up to {} keys each ({})", self.worker, self.keys_per_worker, self.why)?;
             }
         }
+        writeln!(f, "path      {}", self.path)?;
         writeln!(f, "code      {}", self.code)?;
         write!(
             f,
@@ -267,6 +271,7 @@ mod tests {
             workspace_bytes: 0,
             wanted_workspace: None,
             code: KernelCode::Cubin { arch: "sm_90" },
+            path: KernelPath::Prefill,
         }
     }
 
@@ -288,6 +293,7 @@ mod tests {
             plan(Some(cluster.clone())).to_string(),
             "backend   cluster: a cluster of 16 thread blocks per segment (longer segments than the baseline covers; \
              least time by estimate, of all widths)\n\
+             path      fast: the prefill kernel\n\
              code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              waves     2 waves of up to 8 clusters at once\n\
@@ -362,6 +368,7 @@ mod tests {
         assert_eq!(
             grid(GridMethod::Sample, 0),
             "backend   grid: 33 thread blocks per segment (forced)\n\
+             path      fast: the prefill kernel\n\
              code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              segments  up to 4 at once"
@@ -377,6 +384,7 @@ mod tests {
         assert_eq!(
             plan.to_string(),
             "backend   baseline: a warp per segment, up to 64 keys each (forced)\n\
+             path      fast: the prefill kernel\n\
              code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32"
         );

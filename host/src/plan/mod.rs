@@ -6,6 +6,7 @@ use core::fmt;
 
 mod code;
 mod gpu;
+mod path;
 #[cfg(feature = "serde")]
 mod serialize;
 
@@ -14,6 +15,7 @@ pub use cluster_topk_abi::plan::{GridMethod, Waves, WidthReason};
 pub use cluster_topk_abi::selector::Backend;
 pub use code::KernelCode;
 pub use gpu::{ClusterPlan, GpuPlan, GridPlan, OrderPlan};
+pub use path::{KernelPath, Obstacle};
 
 /// The decisions made for one request.
 ///

@@ -57,7 +57,7 @@ structures! {
         reason,
     }
     CpuPlan { threads, splits_segments, strategy, scratch_bytes_per_worker, }
-    GpuPlan without code {
+    GpuPlan without code, path {
         compute_capability => Text(compute_capability),
         backend => Text(backend),
         why,
@@ -126,7 +126,7 @@ impl Serialize for CpuStrategy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Backend, KernelCode, WidthReason};
+    use crate::plan::{Backend, KernelCode, KernelPath, WidthReason};
     use crate::prelude::*;
     use cluster_topk_abi::arch::ComputeCapability;
     use serde_json::{json, to_value};
@@ -174,6 +174,7 @@ mod tests {
             workspace_bytes: 0,
             wanted_workspace: None,
             code: KernelCode::Cubin { arch: "sm_90" },
+            path: KernelPath::Prefill,
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

@@ -24,7 +24,7 @@ def repeating_order(x: Tensor, order: str) -> str:
 
 
 def _ascends_cheaply(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
-    """Whether the kernels for rows with lengths serve the call. To sort by value takes these off their usual paths."""
+    """Whether the kernels for rows with lengths serve the call. These take longer to sort by value."""
     has_lengths = any(options.get(name) is not None for name in ("lengths", "ends", "offsets"))
     # `k` is unchecked only in calls without lengths, so it is compared last.
     return has_lengths and x.element_size() in (2, 4) and holds(k <= _MOST_ASCENDING)

@@ -26,6 +26,7 @@ mod eligible;
 mod emulated;
 mod errors;
 mod every_kernel;
+mod fast_path;
 mod faults;
 mod fuzz;
 mod gpus;
@@ -131,6 +132,7 @@ fn main() -> ExitCode {
     gpus::add(&mut tests);
     machines::add(&mut tests);
     images::add(&mut tests);
+    fast_path::add(&mut tests);
     nccl::add(&mut tests);
 
     let filters = take_filters(&mut arguments);

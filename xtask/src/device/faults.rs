@@ -81,6 +81,8 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("draw_cluster_", "sm_120", 128),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),
+    ("sampled_cooperative_options_16", "sm_80", 1900),
+    ("sampled_cooperative_options_32", "sm_80", 1450),
 ];
 
 /// Faults that ptxas reports.

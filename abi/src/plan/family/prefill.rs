@@ -106,6 +106,13 @@ pub(in crate::plan) fn is_for(planner: &Planner, demand: &Demand) -> bool {
         && planner.policy == ClusterPolicy::DEFAULT
 }
 
+impl Planner {
+    /// Whether the prefill kernel would compete for a call of this shape, if no argument ruled it out.
+    pub fn has_shape_of_prefill(&self, demand: &Demand) -> bool {
+        is_for(self, &Demand { has_prefill_rows: true, sorts: false, ..*demand })
+    }
+}
+
 /// Whether it beats the families that hold a row in registers. Their estimates are guesses which hold only
 /// beside each other, and are too low to show that.
 pub(in crate::plan) fn beats_registers(planner: &Planner, demand: &Demand) -> bool {

@@ -41,7 +41,7 @@ pub mod unsorted;
 pub mod vocabulary;
 
 use crate::arch::global::Global;
-use crate::arch::{Scalar, opaque, thread};
+use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
 
@@ -90,13 +90,6 @@ fn anew(DrawRule { best, temperature, min_p, top_p }: DrawRule) -> DrawRule {
 #[inline(always)]
 fn apart(condition: bool) -> bool {
     opaque(condition.into()) != 0
-}
-
-/// The thread's index. The compiler does not compute what follows from it ahead of the passes over a row,
-/// where that would take registers.
-#[inline(always)]
-fn own_index() -> u32 {
-    opaque(thread::index())
 }
 
 #[inline(always)]

@@ -1,7 +1,8 @@
 //! A part of shared memory, whose handle shows who writes it.
 
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, opaque};
+use crate::arch::Scalar;
+use crate::primitives::afresh;
 use core::marker::PhantomData;
 
 /// It is not `Copy`, so only a function that has it by `&mut` writes. It holds constants, and so takes no
@@ -26,7 +27,7 @@ impl<T: Scalar> Region<T> {
     #[inline(always)]
     pub(super) fn get(&self) -> Shared<T> {
         // SAFETY: the promise made with the region.
-        unsafe { Shared::carve(opaque(self.offset), self.len) }
+        unsafe { afresh::carve(self.offset, self.len) }
     }
 
     /// The same, to be written.

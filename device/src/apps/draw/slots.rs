@@ -4,10 +4,11 @@
 //! and one that repeats gets it from `again`, which waits for these threads.
 
 use super::region::Region;
-use super::{THREADS, group, own_index};
+use super::{THREADS, group};
 use crate::arch::block;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
+use crate::primitives::afresh;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::{DrawParams, SearchMemory};
 use core::array::from_fn;
@@ -54,7 +55,8 @@ impl BlockSlot {
     ) -> [u64; N] {
         const BYTES: u32 = DrawParams::SLOT_BYTES;
         const { assert!(N as u32 * WARP * 8 <= BYTES) };
-        let (all, index) = (Region::<u64>::new(self.number * BYTES, BYTES / 8).get_mut(), own_index());
+        let (all, index) =
+            (Region::<u64>::new(self.number * BYTES, BYTES / 8).get_mut(), afresh::thread_index());
         let lane = index % WARP;
         if lane == WARP - 1 {
             (0..N).for_each(|nth| all.store(nth as u32 * WARP + index / WARP, values[nth]));
@@ -70,7 +72,7 @@ impl BlockSlot {
     /// The whole block of `threads` calls it together.
     #[inline(always)]
     pub(super) unsafe fn prefix_sums<const N: usize>(self, threads: u32, values: [u64; N]) -> [[u64; N]; 2] {
-        let index = own_index();
+        let index = afresh::thread_index();
         let inclusive = |mut sums: [u64; N]| {
             for step in 0..WARP.ilog2() {
                 for sum in &mut sums {
@@ -139,7 +141,7 @@ impl GroupSlot {
         if !group::is_shared() {
             return (of_own_block, [of_warp, neutral]);
         }
-        let (all, index) = (Region::<u64>::new(offset, MAX_CLUSTER_WIDTH).get_mut(), own_index());
+        let (all, index) = (Region::<u64>::new(offset, MAX_CLUSTER_WIDTH).get_mut(), afresh::thread_index());
         if index < group::width() {
             group::store_to(index, all, group::rank(), of_own_block);
         }
@@ -190,7 +192,7 @@ impl GroupSlot {
     pub(super) unsafe fn sum_before_warp(self, value: u32) -> u32 {
         let (_, [of_warp, of_block]) =
             self.reduce(value.into(), 0, |value| warp::reduce_add(ALL, value as u32).into());
-        let below = |end: u32, sum: u64| if own_index() % WARP < end { sum as u32 } else { 0 };
-        warp::reduce_add(ALL, below(own_index() / WARP, of_warp) + below(group::rank(), of_block))
+        let below = |end: u32, sum: u64| if afresh::thread_index() % WARP < end { sum as u32 } else { 0 };
+        warp::reduce_add(ALL, below(afresh::thread_index() / WARP, of_warp) + below(group::rank(), of_block))
     }
 }

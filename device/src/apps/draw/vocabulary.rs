@@ -5,11 +5,12 @@
 use super::interval::Interval;
 use super::slots::{BlockSlot, GroupSlot};
 use super::tile::{Marks, TILE, Tile, WARP_TILE, for_marked, marks_of};
-use super::{THREADS, group, logit, own_index};
+use super::{THREADS, group, logit};
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Scalar, opaque};
+use crate::primitives::afresh;
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
@@ -117,7 +118,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
     #[inline(always)]
     pub(super) fn visit_in_order(&self, tokens: Range<u32>, mut each: impl FnMut(Tile, u32)) {
         for of_warp in strided(tokens.start, tokens.end.min(self.readable), WARP_TILE) {
-            let first = of_warp + own_index() % WARP;
+            let first = of_warp + afresh::thread_index() % WARP;
             each(self.widened(self.tile(first)), first);
         }
     }
@@ -258,7 +259,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
 /// The first token of this thread's first tile.
 #[inline(always)]
 fn first_token() -> u32 {
-    let (warp, lane) = (own_index() / WARP, own_index() % WARP);
+    let (warp, lane) = (afresh::thread_index() / WARP, afresh::thread_index() % WARP);
     (warp * group::width() + group::rank()) * WARP_TILE + lane
 }
 

@@ -267,7 +267,7 @@ unsafe fn all_fit<K: Key, T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>) 
     let all_fit = unsafe { warp::all(warp::ALL, fits) };
     // True in every lane, which ptxas does not know. If it takes the branch on the result for uniform, it
     // abandons a convergence barrier there, and the shuffles of `rank_sent` may run with a part of the
-    // warp: see "Abandoned barriers" in docs/gpu.md.
+    // warp: see "Abandoned barriers" in docs/maintainers/device-code.md.
     let depends_on_lane = warp::lanes_below() != u32::MAX;
     all_fit & depends_on_lane
 }

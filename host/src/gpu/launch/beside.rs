@@ -10,7 +10,7 @@ use crate::gpu::driver::Function;
 use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu};
 use crate::key::Key;
-use crate::plan::{Backend, GpuPlan};
+use crate::plan::{Backend, GpuPlan, KernelPath};
 use crate::table::Mask;
 use crate::validate::{long_enough, no_overlap};
 use arrayvec::ArrayVec;
@@ -63,6 +63,7 @@ impl Gpu {
             workspace_bytes: 0,
             wanted_workspace: None,
             code: self.modules.code(kernel.module),
+            path: KernelPath::OfJob,
         }
     }
 

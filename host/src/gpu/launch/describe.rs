@@ -58,6 +58,7 @@ impl Gpu {
             workspace_bytes: steps.workspace_bytes(),
             wanted_workspace: wanted_workspace(planned, &steps),
             code: self.modules.code(launch.kernel.module),
+            path: self.path_of(planned, spec.backend),
         };
         Plan {
             contract: spec.contract,

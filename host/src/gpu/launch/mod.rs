@@ -10,6 +10,7 @@ mod compact;
 mod describe;
 mod map_indices;
 pub(super) mod params;
+mod path;
 pub(super) mod planned;
 mod route;
 mod run;

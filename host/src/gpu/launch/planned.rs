@@ -172,8 +172,8 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
         by_index: has_options && call.contract.is_by_index(),
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
-        has_usual_rows: call.has_usual_rows(shape),
-        has_prefill_rows: call.has_prefill_rows(shape),
+        has_usual_rows: call.obstacle_to_usual_paths(shape).is_none(),
+        has_prefill_rows: call.obstacle_to_prefill(shape).is_none(),
         around,
         mean_length: mean_length(call, shape),
         ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)

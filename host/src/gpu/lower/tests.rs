@@ -382,7 +382,7 @@ fn planner_and_kernel_agree_on_usual_rows() {
     let launch = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap();
     let plan = launch.serving.unwrap();
     for_each_pair_of_changes(|call, params, names| {
-        let for_planner = call.has_usual_rows(&DeviceShape::of(call).unwrap());
+        let for_planner = call.obstacle_to_usual_paths(&DeviceShape::of(call).unwrap()).is_none();
         assert_eq!(for_planner, abi::UsualRows::of(params, &plan).k > 0, "{names}");
         for_planner
     });
@@ -392,7 +392,7 @@ fn planner_and_kernel_agree_on_usual_rows() {
 #[test]
 fn the_prefill_kernel_takes_the_rows_that_the_planner_gives_it() {
     for_each_pair_of_changes(|call, params, names| {
-        let for_planner = call.has_prefill_rows(&DeviceShape::of(call).unwrap());
+        let for_planner = call.obstacle_to_prefill(&DeviceShape::of(call).unwrap()).is_none();
         let for_kernel = abi::PrefillParams::of(*params, PrefillMemory::of(32, 64, 2), true).is_some();
         assert!(for_kernel || !for_planner, "{names}");
         for_planner

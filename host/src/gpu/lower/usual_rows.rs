@@ -3,42 +3,85 @@
 
 use super::{DeviceCall, DeviceShape, Integers, KthRegions, NumberSource, PayloadRegions, SegmentsForm};
 use crate::key::Direction;
+use crate::plan::Obstacle;
 use cluster_topk_abi::key_order::KeyKind;
 
+const WORDS: &str = "integers of 32 or 64 bits";
+
 impl DeviceCall {
-    /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows).
-    pub(in crate::gpu) fn has_usual_rows(&self, shape: &DeviceShape) -> bool {
-        let SegmentsForm::Rows { size, .. } = &self.segments else { return false };
-        let eligible = &self.eligible;
+    /// What keeps it from having [`UsualRows`](cluster_topk_abi::params::UsualRows).
+    pub(in crate::gpu) fn obstacle_to_usual_paths(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
+        let is_one_word = matches!(offset, NumberSource::Deferred(one) if are_words(one));
+        let table = self.page_table;
         // With starts the kernel checks where each row ends.
         let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_size };
 
-        self.key_type.kind() == KeyKind::Float
-            && !eligible.by_magnitude
-            && eligible.mask.is_none()
-            && eligible.first == 0
-            && eligible.last == 0
-            && (eligible.skipped == 0 || self.direction == Direction::Largest)
-            && !matches!(self.payload, PayloadRegions::Values { .. })
-            && self.kth == KthRegions::NONE
-            && self.element_stride == 1
-            && matches!(self.k.source, NumberSource::Immediate(_))
-            && is_known_or_words(size.source)
-            && self.indexer.starts.is_none_or(are_words)
-            && last_row(shape).saturating_add(reached_in_last_row) <= shape.readable_elements
-            && self.shares_lengths_exactly(shape)
-            && (is_known_or_words(offset) || matches!(offset, NumberSource::Deferred(one) if are_words(one)))
-            && (self.page_table.is_none() || offset == NumberSource::Immediate(0))
-            && self.page_table.is_none_or(|table| table.page_size.is_power_of_two())
-            && self.page_table.is_none_or(|table| are_words(table.entries))
-            && self.indexer.page_rows.is_none_or(are_words)
-            && self.has_a_page_for_every_key(shape)
+        self.obstacle_to_fast_path(shape, reached_in_last_row).or(Obstacle::first([
+            (
+                self.eligible.skipped == 0 || self.direction == Direction::Largest,
+                "`skip_negative_infinity`",
+                "a call for the largest keys",
+            ),
+            (is_known_or_words(offset) || is_one_word, "`index_offsets`", WORDS),
+            (
+                table.is_none() || offset == NumberSource::Immediate(0),
+                "`index_offsets`",
+                "either offsets or a page table",
+            ),
+            (table.is_none_or(|table| table.page_size.is_power_of_two()), "the page size", "a power of two"),
+            (table.is_none_or(|table| are_words(table.entries)), "the page table", WORDS),
+            (self.indexer.page_rows.is_none_or(are_words), "the row map of the page table", WORDS),
+            (
+                self.has_a_page_for_every_key(shape),
+                "the page table",
+                "a page for every key of the longest row",
+            ),
+        ]))
     }
 
-    /// Whether a multiplication of 32 bits finds the length that a row shares with others.
-    pub(super) fn shares_lengths_exactly(&self, shape: &DeviceShape) -> bool {
-        shape.num_segments.saturating_mul(self.indexer.sizes.next_n as u64) <= 1 << 31
+    /// What rules out the usual paths and the prefill kernel alike. The kernel reads so many keys of the last
+    /// row without a check.
+    pub(super) fn obstacle_to_fast_path(
+        &self,
+        shape: &DeviceShape,
+        reached_in_last_row: u64,
+    ) -> Option<Obstacle> {
+        let size =
+            if let SegmentsForm::Rows { size, .. } = &self.segments { Some(size.source) } else { None };
+        let eligible = &self.eligible;
+        let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
+        // A multiplication of 32 bits finds the length that a row shares with others.
+        let shares_exactly = shape.num_segments.saturating_mul(self.indexer.sizes.next_n as u64) <= 1 << 31;
+
+        Obstacle::first([
+            (self.key_type.kind() == KeyKind::Float, "the type of the keys", "floats of 16 or 32 bits"),
+            (size.is_some(), "the offsets of the segments", "rows of one pitch, which may have lengths"),
+            (!eligible.by_magnitude, "`by_magnitude`", "the order of the keys themselves"),
+            (eligible.mask.is_none(), "`mask`", "a call without a mask"),
+            (eligible.first == 0, "`always_first`", "a call without it"),
+            (eligible.last == 0, "`always_last`", "a call without it"),
+            (
+                !matches!(self.payload, PayloadRegions::Values { .. }),
+                "the values of pairs",
+                "indices instead",
+            ),
+            (self.kth == KthRegions::NONE, "the k-th keys or their counts", "a call without these results"),
+            (self.element_stride == 1, "the stride of the keys", "adjacent keys in each row"),
+            (matches!(self.k.source, NumberSource::Immediate(_)), "`k`", "one number that the host knows"),
+            (
+                size.is_none_or(is_known_or_words),
+                "`lengths` or `ends`",
+                "an integer of 32 or 64 bits for each row",
+            ),
+            (self.indexer.starts.is_none_or(are_words), "`starts`", WORDS),
+            (
+                last_row.saturating_add(reached_in_last_row) <= shape.readable_elements,
+                "the buffer of the keys",
+                "room for a whole last row",
+            ),
+            (shares_exactly, "`next_n`", "a product with the number of rows of at most 2^31"),
+        ])
     }
 
     /// Whether its page table, if there is one, has a row for each segment that is as long as the longest.
@@ -54,20 +97,15 @@ impl DeviceCall {
 }
 
 /// Whether they have 32 or 64 bits.
-pub(super) const fn are_words(integers: Integers) -> bool {
+const fn are_words(integers: Integers) -> bool {
     integers.scalar.bytes() >= 4
 }
 
 /// Whether the host knows the number, or each row has its own, of 32 or 64 bits.
-pub(super) const fn is_known_or_words(number: NumberSource) -> bool {
+const fn is_known_or_words(number: NumberSource) -> bool {
     match number {
         NumberSource::Immediate(_) => true,
         NumberSource::Sequence(each) => are_words(each),
         NumberSource::Deferred(_) => false,
     }
-}
-
-/// The element at which the last row begins.
-pub(super) const fn last_row(shape: &DeviceShape) -> u64 {
-    shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1))
 }

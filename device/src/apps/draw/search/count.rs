@@ -7,10 +7,11 @@ use super::target::{NO_GUESS, Target};
 use super::totals::is_accountant;
 use crate::apps::draw::tile::marks_of;
 use crate::apps::draw::vocabulary::{Extremes, Tiles};
-use crate::apps::draw::{THREADS, anew, own_index};
+use crate::apps::draw::{THREADS, anew};
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block};
+use crate::primitives::afresh;
 use cluster_topk_abi::logits::{exp, is_possible};
 use cluster_topk_abi::params::{DrawRule, Limit};
 use core::array::from_fn;
@@ -117,7 +118,7 @@ unsafe fn add_equal<K: Scalar>(row: &Row<'_, '_, K>, has_tokens: bool, coarse: &
     let mut own = 0;
     row.logits.visit_all(|tile| own += marks_of(tile, |logit| is_possible(logit).into()).count_ones());
     let (bucket, count) = (row.bucket(row.rule.best), warp::reduce_add(ALL, own));
-    if own_index().is_multiple_of(WARP) {
+    if afresh::thread_index().is_multiple_of(WARP) {
         coarse.add_tokens([bucket], [if has_tokens { count } else { 0 }]);
         coarse.add_ones(bucket, count);
     }

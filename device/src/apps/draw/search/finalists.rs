@@ -1,9 +1,9 @@
 //! The last few tokens of a search. Each has a thread, which compares it with all others.
 
 use super::target::Target;
-use crate::apps::draw::own_index;
 use crate::apps::draw::region::Region;
 use crate::arch::block;
+use crate::primitives::afresh;
 use cluster_topk_abi::params::{Mass, SearchMemory, Sums};
 
 pub(super) struct Finalists {
@@ -44,11 +44,11 @@ impl Finalists {
     /// The whole block calls it together.
     #[inline(always)]
     pub(super) unsafe fn rank(&self, target: &mut Target) {
-        if own_index() == 0 {
+        if afresh::thread_index() == 0 {
             target.end_at(u64::MAX, 0, Mass::default());
         }
         block::sync();
-        let (count, pairs, own) = (self.count.get().load(0), self.pairs.get(), own_index());
+        let (count, pairs, own) = (self.count.get().load(0), self.pairs.get(), afresh::thread_index());
         if own < count {
             let units = |at: u32| pairs.load(2 * at + 1);
             let sums = |at: u32| Sums { tokens: 1, units: Mass::of(units(at)) };

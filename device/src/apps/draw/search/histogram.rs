@@ -6,11 +6,12 @@
 use super::target::{Bucket, NO_GUESS, Target};
 use crate::apps::draw::region::Region;
 use crate::apps::draw::tile::{Tile, for_marked, marks_of};
-use crate::apps::draw::{THREADS, group, own_index};
+use crate::apps::draw::{THREADS, group};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{block, opaque};
+use crate::primitives::afresh;
 use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 use core::array::from_fn;
@@ -28,13 +29,13 @@ type Words = [u32; 4];
 /// The bucket of the tail to which this thread adds.
 #[inline(always)]
 pub(super) fn own_tail() -> u32 {
-    TAIL + own_index() % WARP
+    TAIL + afresh::thread_index() % WARP
 }
 
 /// The bucket to which this thread adds the units that min-p refuses.
 #[inline(always)]
 pub(super) fn own_refused() -> u32 {
-    REFUSED + own_index() % WARP
+    REFUSED + afresh::thread_index() % WARP
 }
 
 pub(super) struct Histogram {
@@ -69,7 +70,7 @@ impl Histogram {
     /// Empties this thread's bucket. A barrier is to follow.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
-        self.store(own_index(), [0; 4]);
+        self.store(afresh::thread_index(), [0; 4]);
     }
 
     /// Adds a number of tokens to each of these buckets.
@@ -134,8 +135,8 @@ impl Histogram {
         let words = self.words.get_mut();
         for rank in strided(group::rank(), group::padded_width(), group::width()) {
             let bits = THREADS.ilog2() - group::width_bits();
-            let peer = own_index() >> bits;
-            let bucket = (rank << bits) + own_index() % (1 << bits);
+            let peer = afresh::thread_index() >> bits;
+            let bucket = (rank << bits) + afresh::thread_index() % (1 << bits);
             let is_other = (peer != group::rank()) & (peer < group::width());
             let mut theirs = [0; 4];
             if is_other {
@@ -162,7 +163,7 @@ impl Histogram {
     #[inline(always)]
     pub(super) unsafe fn finish(&mut self, used: u32) {
         block::sync();
-        let bucket = own_index();
+        let bucket = afresh::thread_index();
         let run = if bucket < used { of_lanes(self.load(bucket)) } else { [0; 4] };
         if bucket.is_multiple_of(WARP) {
             self.store(THREADS + bucket / WARP, run);
@@ -183,7 +184,7 @@ impl Histogram {
     #[inline(always)]
     pub(super) unsafe fn admitted(&self) -> Sums {
         block::sync();
-        let (words, run) = (self.words.get(), own_index() % WARP);
+        let (words, run) = (self.words.get(), afresh::thread_index() % WARP);
         sums_of(of_lanes(
             [0, 1, 2, 3].map(|part| words.load_below(at(part, THREADS + run), run, REFUSED / WARP, 0)),
         ))
@@ -203,10 +204,10 @@ impl Histogram {
     #[inline(always)]
     pub(super) unsafe fn narrow(&self, target: &mut Target) -> Bucket {
         block::sync();
-        if own_index() < WARP {
+        if afresh::thread_index() < WARP {
             let (bucket, before) = self.locate(target.limit(), target.before());
             warp::sync(ALL);
-            if own_index() == 0 {
+            if afresh::thread_index() == 0 {
                 target.narrow(bucket, before);
             }
         }
@@ -224,9 +225,9 @@ impl Histogram {
     /// of the targets.
     #[inline(always)]
     pub(super) unsafe fn narrow_and_guess(&self, target: &mut Target, guess: &mut Target) -> [Bucket; 2] {
-        if own_index() < 2 * WARP {
+        if afresh::thread_index() < 2 * WARP {
             let (mut limit, next_share) = (target.limit(), target.next_share());
-            if own_index() >= WARP && next_share != NO_GUESS {
+            if afresh::thread_index() >= WARP && next_share != NO_GUESS {
                 // The units through the token that holds a limit of units are at most that token's more.
                 let mut through = limit.units;
                 if limit.tokens != Limit::NONE.tokens && through.exceeds(guess.limit().units) {
@@ -235,10 +236,10 @@ impl Histogram {
                 limit = Limit::of_units(through.share(next_share));
             }
             let (bucket, before) = self.locate(limit, Sums::default());
-            if own_index() == 0 {
+            if afresh::thread_index() == 0 {
                 target.narrow(bucket, before);
             }
-            if own_index() == WARP {
+            if afresh::thread_index() == WARP {
                 guess.narrow(bucket, before);
             }
         }
@@ -259,7 +260,7 @@ impl Histogram {
         let (mut first, mut left, mut sum) = (THREADS, k, 0u32);
         // The runs, and then the buckets of one.
         for round in 0..2 {
-            let Sums { tokens, units } = self.sums(first + own_index() % WARP);
+            let Sums { tokens, units } = self.sums(first + afresh::thread_index() % WARP);
             let before = warp_inclusive_sum(tokens) - tokens;
             let (kept, own) = (left.saturating_sub(before), (units.0[0] >> shift) as u32);
             let part = if round == 1 { own.checked_div(tokens).unwrap_or(0).wrapping_mul(kept) } else { 0 };
@@ -281,7 +282,7 @@ impl Histogram {
         // The runs, and then the buckets of one. Hidden, so that the compiler makes no copy of the round.
         let mut first = opaque(THREADS);
         loop {
-            let own = self.sums(first + own_index() % WARP);
+            let own = self.sums(first + afresh::thread_index() % WARP);
             let holder;
             (holder, before) = holding_lane(own, before, limit);
             let number = if first == THREADS { (holder * WARP).min(TAIL) } else { first + holder };
@@ -337,7 +338,8 @@ unsafe fn holding_lane(own: Sums, outside: Sums, limit: Limit) -> (u32, Sums) {
     let mut through = own;
     for step in 0..WARP.ilog2() {
         let below = moved(through, |word| warp::shuffle_up(ALL, word, 1 << step));
-        through = through.and(if own_index() % WARP >= 1 << step { below } else { Sums::default() });
+        through =
+            through.and(if afresh::thread_index() % WARP >= 1 << step { below } else { Sums::default() });
     }
     let through = outside.and(through);
     let lane = warp::ballot(ALL, !through.exceed(limit)).count_ones().min(WARP - 1);

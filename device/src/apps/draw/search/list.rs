@@ -3,10 +3,11 @@
 
 use super::span::Span;
 use crate::apps::draw::region::Region;
-use crate::apps::draw::{THREADS, group, own_index};
+use crate::apps::draw::{THREADS, group};
 use crate::arch::block;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
+use crate::primitives::afresh;
 use crate::primitives::strided;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::SearchMemory;
@@ -32,7 +33,7 @@ impl Lists {
     /// Empties this block's parts. A barrier is to follow: one of the group if the lists have been used.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
-        if own_index() == 0 {
+        if afresh::thread_index() == 0 {
             self.counts.get_mut().cast::<u64>().store(group::rank(), 0);
         }
     }
@@ -73,12 +74,12 @@ impl Lists {
                     group::store_to(peer(), places, at, places.load(at));
                 }
             }
-            if own_index() == peer() * WARP {
+            if afresh::thread_index() == peer() * WARP {
                 group::store_to(peer(), pairs, group::rank(), own);
             }
         }
         group::sync();
-        let lane = own_index() % WARP;
+        let lane = afresh::thread_index() % WARP;
         warp::all(ALL, fit(pairs.load_below(lane, lane, group::width(), 0)))
     }
 
@@ -89,7 +90,7 @@ impl Lists {
     /// The whole warp calls it together.
     #[inline(always)]
     pub(super) unsafe fn count(&self, number: u32) -> u32 {
-        let lane = own_index() % WARP;
+        let lane = afresh::thread_index() % WARP;
         warp::reduce_add(ALL, self.counts.get().load_below(2 * lane + number, lane, group::width(), 0))
     }
 
@@ -125,12 +126,12 @@ fn start(number: u32, rank: u32) -> u32 {
 /// block of this rank, if there is one, and reads its part.
 #[inline(always)]
 fn peer() -> u32 {
-    (own_index() / WARP) & (group::padded_width() - 1)
+    (afresh::thread_index() / WARP) & (group::padded_width() - 1)
 }
 
 /// This thread's share of `count` indices from `start` on, among the warps that have its [`peer`].
 #[inline(always)]
 fn share(start: u32, count: u32) -> impl Iterator<Item = u32> {
-    let first = group::share_of(own_index() / WARP) * WARP + own_index() % WARP;
+    let first = group::share_of(afresh::thread_index() / WARP) * WARP + afresh::thread_index() % WARP;
     strided(start + first, start + count, group::share_of(THREADS))
 }

@@ -38,9 +38,10 @@ pub(super) use totals::{Totals, is_accountant};
 use super::slots::{BlockSlot, GroupSlot};
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits, Tiles};
-use super::{apart, group, own_index};
+use super::{apart, group};
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, block};
+use crate::primitives::afresh;
 use buckets::Buckets;
 use cluster_topk_abi::logits::number_of;
 use cluster_topk_abi::params::{Limit, Mass};
@@ -139,9 +140,9 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
     /// The whole block calls it together, before that selection, which is the first.
     #[inline(always)]
     pub(super) unsafe fn prepare_guess(&mut self, k: u32) {
-        if own_index() < WARP {
+        if afresh::thread_index() < WARP {
             let units = self.memory.coarse.about_units_of_first(k);
-            if own_index() == 0 {
+            if afresh::thread_index() == 0 {
                 self.memory.guess.aim(Limit::of_units(units), NO_GUESS);
             }
         }

@@ -7,10 +7,11 @@ use super::target::Target;
 use super::totals::is_accountant;
 use crate::apps::draw::slots::GroupSlot;
 use crate::apps::draw::tile::{TILE, WARP_TILE, marks_of};
-use crate::apps::draw::{NO_TOKEN, THREADS, group, own_index};
+use crate::apps::draw::{NO_TOKEN, THREADS, group};
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block, opaque};
+use crate::primitives::afresh;
 use cluster_topk_abi::params::{DrawRule, Sums};
 
 /// [Ends](Target::end_at) the search at the token that holds the limit, if the tokens that are left are those
@@ -63,7 +64,7 @@ unsafe fn nth<K: Scalar>(row: &Row<'_, '_, K>, logit: f32, target: &Target, slot
     // Hidden, or the compiler would keep it in a register from the start of the search.
     let of_block = opaque(row.logits.length()).div_ceil(group::width().max(1));
     let length = of_block.div_ceil(THREADS * TILE) * WARP_TILE;
-    let start = (group::rank() * THREADS + own_index()) / WARP * length;
+    let start = (group::rank() * THREADS + afresh::thread_index()) / WARP * length;
     let mut own = 0;
     row.logits.visit_in_order(start..start + length, |tile, _| {
         own += marks_of(tile, |other| (other == logit).into()).count_ones();

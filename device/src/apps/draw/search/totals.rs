@@ -1,16 +1,17 @@
 //! The units from which the limits of a row are computed. They lie in shared memory, since the passes over a
 //! row have no registers for them, and only one thread needs them.
 
+use crate::apps::draw::THREADS;
 use crate::apps::draw::region::Region;
-use crate::apps::draw::{THREADS, own_index};
 use crate::arch::shared::Shared;
+use crate::primitives::afresh;
 use cluster_topk_abi::params::{DrawRule, Mass, SearchMemory};
 
 /// Whether this is the block's *accountant*: the thread that keeps the [`Totals`] and computes the limits.
 /// Its warp has the fewest logits.
 #[inline(always)]
 pub(in super::super) fn is_accountant() -> bool {
-    own_index() == THREADS - 1
+    afresh::thread_index() == THREADS - 1
 }
 
 /// Only the [accountant](is_accountant) uses them.

@@ -1,0 +1,42 @@
+//! Whether a planned call takes the fast path, and why not.
+
+use super::planned::Planned;
+use crate::gpu::Gpu;
+use crate::gpu::lower::compact::writes_twice;
+use crate::plan::{KernelPath, Obstacle};
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::params::Start;
+use cluster_topk_abi::policy::{ClusterPolicy, GridPolicy};
+use cluster_topk_abi::selector::BackendOverride;
+
+impl Gpu {
+    pub(super) fn path_of(&self, planned: &Planned, backend: BackendOverride) -> KernelPath {
+        let Planned { numbers, shape, demand, items, compact, .. } = planned;
+        // The selection within a compaction may be fast, but the call is not.
+        let launch = compact.is_none().then_some(&items.choice.launch);
+        if launch.is_some_and(|launch| launch.prefill.is_some()) {
+            return KernelPath::Prefill;
+        }
+        if launch.and_then(|launch| launch.serving).is_some_and(|plan| plan.start != Start::General) {
+            let is_for_prefill = self.planner.has_shape_of_prefill(demand);
+            let no_prefill = numbers.obstacle_to_prefill(shape).filter(|_| is_for_prefill);
+            return KernelPath::Usual { no_prefill };
+        }
+        let before_rows = Obstacle::first([
+            (
+                matches!(demand.key_width, KeyWidth::W16 | KeyWidth::W32),
+                "the type of the keys",
+                "floats of 16 or 32 bits",
+            ),
+            (demand.items() <= GridPolicy::MAX_LISTED, "`k`", "at most 4,096 items of a row"),
+            (shape.axis.inner <= 1, "the axis", "the last one"),
+            (!writes_twice(numbers, shape), "the pitch of the keys' output", "one pitch for all outputs"),
+        ]);
+        let of_engine = Obstacle::first([
+            (backend == BackendOverride::Automatic, "the forced backend", "the planner's choice"),
+            (self.planner.policy == ClusterPolicy::DEFAULT, "the cluster caps", "an engine without caps"),
+        ]);
+        let obstacle = before_rows.or_else(|| numbers.obstacle_to_usual_paths(shape)).or(of_engine);
+        obstacle.map_or(KernelPath::Other, KernelPath::RuledOut)
+    }
+}

@@ -1,0 +1,112 @@
+//! A plan says whether a call takes the fast path, or names the argument that rules it out.
+
+use super::device::Device;
+use super::harness::Tests;
+use cluster_topk::Direction::{Largest, Smallest};
+use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr, ValidAsZeroBits};
+use cluster_topk::env::ForceCluster;
+use cluster_topk::plan::KernelPath;
+use cluster_topk::prelude::*;
+use cluster_topk::{Error, Mask, PageTable, Plan};
+use cluster_topk_tests::runner::gpu::of_gpu;
+
+const ROWS: usize = 4;
+const LENGTH: usize = 50_000;
+const K: usize = 50;
+
+pub(crate) fn add(tests: &mut Tests) {
+    let h200 = [("EMULATED_GPU", "H200")];
+    tests.add_on_emulated("fast_path::the_calls_of_the_guide_take_it", &h200, calls_of_the_guide);
+    tests.add_on_emulated("fast_path::a_plan_names_the_obstacle", &h200, obstacles);
+    tests.add_on_emulated("fast_path::a_plan_names_what_a_prefill_misses", &h200, prefills);
+}
+
+fn env() -> Env<cluster_topk::Gpu> {
+    Env::gpu(Device::get().unwrap().runner.gpu().clone())
+}
+
+fn zeros<T: DeviceRepr + ValidAsZeroBits>(count: usize) -> CudaSlice<T> {
+    Device::get().unwrap().stream().alloc_zeros(count).unwrap()
+}
+
+/// The path, which the plan also prints.
+#[track_caller]
+fn path(plan: Result<Plan, Error>) -> KernelPath {
+    let plan = plan.unwrap();
+    let path = of_gpu(&plan).path;
+    assert!(plan.to_string().contains(&format!("\npath      {path}\n")), "{plan}");
+    assert_eq!(path.to_string().starts_with("fast: "), path.is_fast());
+    path
+}
+
+#[track_caller]
+fn obstacle(plan: Result<Plan, Error>) -> &'static str {
+    match path(plan) {
+        KernelPath::RuledOut(obstacle) => obstacle.argument,
+        path => panic!("{path}"),
+    }
+}
+
+/// Those of `docs/guide.md` and `docs/gpu.md`; the indexer with long rows.
+fn calls_of_the_guide() {
+    let (env, scores, mut indices) = (env(), zeros::<f32>(64 * 131_072), zeros::<u32>(64 * 2048));
+    for (rows, length) in [(4, 50_000), (64, 131_072)] {
+        let request = select(Largest, Segments::rows(&scores, rows, length), 50).indices(&mut indices);
+        assert!(path(request.plan(&env)).is_fast(), "{rows} x {length}");
+    }
+    let (starts, lengths, sequences, pages) =
+        (zeros::<i32>(2), zeros::<i32>(2), zeros::<i32>(2), zeros::<i32>(2 * 2048));
+    let (mut slots, mut counts) = (zeros::<i32>(2 * 2048), zeros::<u32>(2));
+    let rows =
+        Segments::rows(&scores, 2, DeferredSequence::new(&lengths).bounds(0..=131_072)).starts(&starts);
+    let request = select(Largest, rows, 2048).skip_negative_infinity().indices(&mut slots);
+    let request =
+        request.paged(PageTable::rows(&pages, 2048).row_map(&sequences), 64).item_counts(&mut counts);
+    assert!(path(request.plan(&env)).is_fast());
+}
+
+fn obstacles() {
+    let (env, keys, mut out) = (env(), zeros::<f32>(2 * ROWS * LENGTH), zeros::<u32>(ROWS * 5000));
+    let rows = || Segments::rows(&keys, ROWS, LENGTH);
+    macro_rules! of {
+        ($segments:expr, $k:expr $(, $option:ident($($argument:expr),*))*) => {
+            max_indices($segments, $k, &mut out)$(.$option($($argument),*))*.plan(&env)
+        };
+    }
+    assert!(path(of!(rows(), K)).is_fast());
+    assert_eq!(obstacle(of!(rows(), 5000)), "`k`");
+    let (integers, doubles) = (zeros::<i32>(ROWS * LENGTH), zeros::<f64>(ROWS * LENGTH));
+    assert_eq!(obstacle(of!(Segments::rows(&integers, ROWS, LENGTH), K)), "the type of the keys");
+    assert_eq!(obstacle(of!(Segments::rows(&doubles, ROWS, LENGTH), K)), "the type of the keys");
+    assert_eq!(obstacle(of!(rows().element_stride(2), K)), "the stride of the keys");
+    assert_eq!(obstacle(of!(rows(), K, by_magnitude())), "`by_magnitude`");
+    assert_eq!(obstacle(of!(rows(), K, always_last(3))), "`always_last`");
+    let (words, halves) = (zeros::<u32>(LENGTH), zeros::<u16>(ROWS + 1));
+    assert_eq!(obstacle(of!(rows(), K, mask(Mask::shared(&words)))), "`mask`");
+    assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 2000), 48))), "the page size");
+    assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 8), 64))), "the page table");
+    assert_eq!(obstacle(of!(rows(), DeferredSequence::new(&words).bounds(0..=K))), "`k`");
+    let narrow = Segments::rows(&keys, ROWS, DeferredSequence::new(&halves).bounds(0..=LENGTH));
+    assert_eq!(obstacle(of!(narrow, K)), "`lengths` or `ends`");
+    assert_eq!(obstacle(of!(Segments::ragged(&keys, &halves), K)), "the offsets of the segments");
+    let smallest = select(Smallest, rows(), K).indices(&mut out).skip_negative_infinity();
+    assert_eq!(obstacle(smallest.plan(&env)), "`skip_negative_infinity`");
+    let forced = env.clone().backend(ForceCluster);
+    assert_eq!(obstacle(max_indices(rows(), K, &mut out).plan(&forced)), "the forced backend");
+    // A warp is faster for so short a row.
+    assert_eq!(path(of!(Segments::rows(&keys, ROWS, 100), 8)), KernelPath::Other);
+}
+
+fn prefills() {
+    let (keys, lengths, mut out) = (zeros::<f32>(4096 * 4096), zeros::<i64>(4096), zeros::<i64>(4096 * 1024));
+    let rows = || Segments::rows(&keys, 4096, DeferredSequence::new(&lengths).bounds(0..=4096));
+    let ascending = env().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+    assert_eq!(path(max_indices(rows(), 1024, &mut out).plan(&ascending)), KernelPath::Prefill);
+    let missed = |plan| match path(plan) {
+        KernelPath::Usual { no_prefill: Some(obstacle), .. } => obstacle.argument,
+        path => panic!("{path}"),
+    };
+    assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&env())), "the order");
+    let skipping = max_indices(rows(), 1024, &mut out).skip_negative_infinity();
+    assert_eq!(missed(skipping.plan(&ascending)), "`skip_negative_infinity`");
+}
