@@ -55,10 +55,10 @@
 //! # One long row
 //!
 //! The 64 best of 1,048,576 keys. No warp, block or cluster holds so many in registers, so those families are
-//! dropped. `held-workspace` spreads the row over 65 blocks, which is fastest, but these hand their
-//! candidates to a second launch through the workspace. A call without one gets a cluster that reads the row
-//! once, and its plan says how much workspace would help. The serving kernel is no rival: it is trusted for
-//! a plain call only if this has [usual rows](Demand::has_usual_rows).
+//! dropped. `sampled-cooperative` spreads the row over 132 blocks, which is fastest, but these hand their
+//! candidates over through the workspace. A call without one gets a cluster that reads the row once, and its
+//! plan says how much workspace would help. The serving kernel is no rival: it is trusted for a plain call
+//! only if this has [usual rows](Demand::has_usual_rows).
 //!
 //! ```
 //! # use cluster_topk_abi::key_order::KeyWidth;
@@ -66,8 +66,8 @@
 //! # use cluster_topk_abi::selector::BackendOverride::Automatic;
 //! let call = Demand::rows(KeyWidth::W32, 1, 1 << 20, 64);
 //! let with_workspace = Planner::H200.choose(&call, Automatic, u64::MAX)?;
-//! assert_eq!(with_workspace.variant.to_string(), "held-workspace");
-//! assert_eq!(with_workspace.launch.shape.blocks, 65);
+//! assert_eq!(with_workspace.variant.to_string(), "sampled-cooperative");
+//! assert_eq!(with_workspace.launch.shape.blocks, 132);
 //!
 //! let without = Planner::H200.choose(&call, Automatic, 0)?;
 //! assert_eq!(without.variant.to_string(), "sampled-cluster-w8");

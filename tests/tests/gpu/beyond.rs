@@ -9,7 +9,7 @@ use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::ForceCluster;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, filter_logits, sample_all};
+use cluster_topk::sampling::{Among, Draw, filter_logits, sample_all};
 use cluster_topk::{ArgumentName, Error};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::PAIRS;
@@ -125,7 +125,11 @@ fn many_clusters(device: &'static Device) -> Outcome {
     let radix = radix.require((GpuToGpu, PreferSmallerIndex, Unsorted)).backend(ForceCluster);
     check("cluster radix", &|out| max_indices(rows(), 1, out).run(&radix));
     let env = Env::gpu(gpu.clone());
-    check("the draw", &|out| sample_all(rows(), Draw { seed: 1, position: 0 }, out).top_p(0.5).run(&env));
+    // Rows this short would be sorted, but a share of the vocabulary is always searched for.
+    check("the draw", &|out| {
+        let draw = sample_all(rows(), Draw { seed: 1, position: 0 }, out);
+        draw.top_p(0.5).top_p_among(Among::Vocabulary).run(&env)
+    });
 
     let mut filtered = stream.clone_htod(&vec![1.0f32; (ROWS + 1) * LEN]).expect("the GPU has room");
     filter_logits(rows(), 1, &mut filtered).run(&env).expect("it is served");

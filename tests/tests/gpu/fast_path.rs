@@ -59,7 +59,7 @@ fn calls_of_the_guide() {
     let (mut slots, mut counts) = (zeros::<i32>(2 * 2048), zeros::<u32>(2));
     let rows =
         Segments::rows(&scores, 2, DeferredSequence::new(&lengths).bounds(0..=131_072)).starts(&starts);
-    let request = select(Largest, rows, 2048).skip_negative_infinity().indices(&mut slots);
+    let request = select(Largest, rows, 2048).indices(&mut slots).skip_negative_infinity();
     let request =
         request.paged(PageTable::rows(&pages, 2048).row_map(&sequences), 64).item_counts(&mut counts);
     assert!(path(request.plan(&env)).is_fast());

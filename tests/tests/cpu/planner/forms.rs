@@ -108,6 +108,18 @@ fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
     }
 }
 
+/// With 99 KiB of shared memory only the general path has room to sort so many items.
+#[test]
+fn a_long_sorted_list_needs_no_workspace_on_a_small_gpu() {
+    let limits = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
+    let rows = Demand::rows(KeyWidth::W32, 256, 32_768, 4096);
+    let demand = Demand { sorts: true, lengths_vary: true, is_known: false, has_usual_rows: true, ..rows };
+    for planner in [Planner { limits, ..Planner::H200 }, Planner { limits, ..AMPERE }] {
+        let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
+        assert_eq!(choice.workspace_bytes(), 0, "{choice:?}");
+    }
+}
+
 #[test]
 fn caps_and_a_forced_grid_need_no_workspace() {
     let portable = Planner {

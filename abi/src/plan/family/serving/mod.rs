@@ -18,6 +18,8 @@ const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
 const MAX_DIVIDED_ROWS: u64 = 8192;
+/// The usual paths have room to sort so many items on every GPU.
+const MOST_ITEMS_SORTED_ANYWHERE: u32 = 2048;
 
 /// The threads of a block of the serving kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -155,8 +157,12 @@ fn has_sound_estimate(variant: Variant, planner: &Planner, estimate: &Estimate) 
 fn is_general_guess_sound(planner: &Planner, estimate: &Estimate) -> bool {
     let Estimate { shape, plan, demand, .. } = *estimate;
     // Other launches of the call take the usual paths, and a guess cannot be compared with their estimates.
-    let has_usual_rivals =
-        demand.has_usual_rows && demand.mean_length.is_none() && planner.serving_mode == ServingMode::Usual;
+    // But on a GPU with little shared memory none of them may have room to sort a long list.
+    let sorts_long_list = demand.sorts && demand.items() > MOST_ITEMS_SORTED_ANYWHERE;
+    let has_usual_rivals = demand.has_usual_rows
+        && demand.mean_length.is_none()
+        && planner.serving_mode == ServingMode::Usual
+        && !sorts_long_list;
     // Small blocks have too few warps to keep a stream going.
     let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
     let starves_stream =
