@@ -12,5 +12,5 @@ rm -rf "$out"/cluster_topk-*.whl "$out"/tests/{*.py,stored,emulated_cuda}
 python3 -m venv target/maturin
 target/maturin/bin/pip install --quiet --disable-pip-version-check maturin
 target/maturin/bin/maturin build --release --out "$out"
-cp -r tests/{*.py,stored,emulated_cuda} ../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$out/tests"
+cp -r tests/{*.py,xla.c,stored,emulated_cuda} ../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$out/tests"
 cp tests/run.sh benches/against_{torch,jax}.py "$out"

@@ -38,7 +38,7 @@ def top_k(
 
     On the CPU and on CUDA it is a custom call of XLA. On a GPU that runs on XLA's stream, waits for nothing, and takes
     its workspace from XLA's allocator. XLA does not record it in a CUDA graph, and no tuning table applies. On other
-    platforms it is `lax.top_k`, as it is for other dtypes than those below, and for symbolic shapes.
+    platforms it is `lax.top_k`, as it is for other dtypes than those below, and in a program of `jax.export`.
 
     It works under `jit`, `vmap` (as one call), `grad`, `jvp`, `scan` and `shard_map`. Rows that are sharded among
     devices stay where they are; a row that is itself divided among devices is gathered first.
@@ -109,8 +109,11 @@ _lower_to_lax = mlir.lower_fun(_by_lax, multiple_results=True)
 
 def _lower_to_custom_call(context: Any, operand: Any, *, k: int, is_stable: bool) -> Any:
     shape, dtype = context.avals_in[0].shape, context.avals_in[0].dtype
+    # JAX exports only custom calls that it knows to stay compatible.
+    is_exported = context.module_context.lowering_parameters.for_export
     # Without results there is nothing to call for.
-    if dtype.name not in _KEY_TYPES or any(is_symbolic_dim(size) or size == 0 for size in (*shape, k)):
+    has_fixed_results = not any(is_symbolic_dim(size) or size == 0 for size in (*shape, k))
+    if dtype.name not in _KEY_TYPES or is_exported or not has_fixed_results:
         return _lower_to_lax(context, operand, k=k, is_stable=is_stable)
     attributes = {
         "sdy.sharding_rule": _sharding_rule(shape, k),

@@ -262,8 +262,9 @@ def test_other_platforms_get_lax(platform, is_ours):
 
 
 @on_the_cpu
-def test_symbolic_shapes_get_lax():
-    shape = jax.ShapeDtypeStruct(export.symbolic_shape("rows, 9"), np.float32)
+@pytest.mark.parametrize("dimensions", ["rows, 9", "3, 9"])
+def test_exported_programs_get_lax(dimensions):
+    shape = jax.ShapeDtypeStruct(export.symbolic_shape(dimensions), np.float32)
     exported = export.export(jax.jit(partial(top_k, k=2)))(shape)
     assert_same(exported.call(keys((3, 9))), by_lax(keys((3, 9)), 2))
 
