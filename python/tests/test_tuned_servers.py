@@ -220,10 +220,10 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
     assert missed[0][1] == (
         "32-bit keys, rows 3..=4, length 4097..=8192 (on_device), k 1025..=2048, unsorted, mapped_indices, usual path"
     )
-    assert len(missed) == 6
+    assert len(missed) == 5, "padded and unpadded rows share a class"
     for miss in missed:
         made = untimed_command(shlex.split(miss[2]))
-    assert len(made) == 6, "each command tunes one class"
+    assert len(made) == 5, "each command tunes one class"
     with logged() as lines:
         calls()
     assert lines == [f"{miss[1]}: the tuning table names serving-t512" for miss in missed]
@@ -237,7 +237,7 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
             pass
         with logged() as lines:
             calls()
-        assert [words in line for line in lines] == [True] * 6
+        assert [words in line for line in lines] == [True] * 5
 
 
 def test_the_logged_command_tunes_the_ascending_order(file, untimed_command, servers, monkeypatch):

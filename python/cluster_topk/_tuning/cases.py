@@ -12,11 +12,10 @@ FORMS = {
     "raw": "with raw indices or next_n",
     "starts": "rows with starts, and a page table or index offsets",
     "ends": "rows with starts and ends",
-    "unaligned": "plain, with rows that are not whole vectors of 16 bytes",
+    "unaligned": "deprecated, since it tunes the same classes as plain",
 }
-# Starts do not change the class of a call. In any order, calls of other forms share no class.
-_SAME_CLASSES = {"starts": "paged", "ends": "raw"}
-# Both servers pad their rows.
+# Neither starts nor alignment change the class of a call. In any order, calls of other forms share no class.
+_SAME_CLASSES = {"starts": "paged", "ends": "raw", "unaligned": "plain"}
 SERVERS_FORMS = [form for form in FORMS if form != "unaligned"]
 PAGE_SIZE = 64
 

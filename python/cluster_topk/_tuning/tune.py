@@ -90,10 +90,7 @@ class _Call:
 
     def keys(self) -> Any:
         width = self.case.length
-        if self.case.form == "unaligned":
-            # An odd number in the same class.
-            width -= 1 - width % 2
-        elif self.case.form is not None:
+        if self.case.form is not None:
             width += -width % 16
         return _keys((self.case.rows, width), self.dtype, self.gpu)
 

@@ -51,16 +51,15 @@ def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> No
 
 def _command_for(status: _native.Status, dtype: str, order: str, rows: int, bound: int, k: int) -> str:
     """The command that tunes the class of an indexer's call."""
-    is_usual = status.path == "usual"
+    if status.path != "usual":
+        # No server is known to make such calls, so the command has no form for them.
+        return "make the call within `with cluster_topk.tuning(path):`"
     if "in_kernel" in status.options:
         form = "raw"
     elif "mapped_indices" in status.options:
         form = "paged"
     else:
-        form = "plain" if is_usual else "unaligned"
-    if not is_usual and form != "unaligned":
-        # No server is known to make such calls, so the command has no form for them.
-        return "make the call within `with cluster_topk.tuning(path):`"
+        form = "plain"
     call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --order {order} --dtype {dtype} --exact"
     if status.is_finished:
         call += " --again"
