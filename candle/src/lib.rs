@@ -46,8 +46,8 @@ use rows::Call;
 /// Selects the largest or smallest elements along the last dimension, under one contract.
 ///
 /// Make one and keep it: it holds the engine of each GPU that it has met, with the kernels loaded. Clones
-/// share them. The first call of each kind waits until the driver has compiled its kernels, so make one when
-/// the program starts. Calls cannot be captured into CUDA graphs: use `cluster_topk` directly for that.
+/// share them. The first call of each kind loads its kernels, which is slow only if the driver must compile
+/// PTX. Calls cannot be captured into CUDA graphs: use `cluster_topk` directly for that.
 #[derive(Clone, Debug)]
 pub struct TopK {
     contract: Contract,

@@ -5,6 +5,7 @@ With the argument `code` it loads the kernels for such keys on the GPU, and prin
 `cargo xtask release` runs it away from the checkout, beside the tests' `emulated.py`, which stands in for CuPy.
 """
 
+import io
 import os
 import platform
 import sys
@@ -24,7 +25,7 @@ def main(engine: str) -> None:
         if engine == "code":
             on_device = emulated.empty(keys.shape, "float32")
             cluster_topk.prepare("float32", 0)
-            print(str(cluster_topk.plan(on_device, K)).partition("\ncode")[2].splitlines()[0].strip())
+            print(str(cluster_topk.plan(on_device, K, file=io.StringIO())).partition("\ncode")[2].splitlines()[0].strip())
             return
         values, indices = (array.get() for array in cluster_topk.topk(emulated.asarray(keys), K))
     else:

@@ -52,7 +52,7 @@ pub trait Job<'w, V>: Sized + Sealed<V> {
     #[must_use]
     fn workspace(self, bytes: impl Output<'w, Elem = u8, Memory = Self::Memory>) -> Self;
 
-    /// Loads the kernels, so that no later call waits for the compiler, and the job can be captured.
+    /// Loads the kernels, so that no later call has to load one, and the job can be captured.
     fn prepare(&self, env: &V) -> Result<(), Error> {
         self.plan(env).map(drop)
     }

@@ -29,7 +29,7 @@ def test_a_graph_of_vllms_decode_serves_longer_rows(kind):
     with logged() as lines:
         vllm.forward(SELECTOR, *on_gpu, 1, out, K, 40)
     assert as_sets(out.cpu()) == best_places(x, lengths).tolist()
-    assert any(line.startswith("compiling the kernels of the indexer") and "cuda:0" in line for line in lines)
+    assert any(line.startswith("loading the kernels of the indexer") and "cuda:0" in line for line in lines)
     graph = torch.cuda.CUDAGraph()
     with torch.cuda.graph(graph):
         vllm.forward(SELECTOR, *on_gpu, 1, out, K, 40)

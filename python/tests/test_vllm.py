@@ -387,8 +387,8 @@ def test_the_first_call_compiles_what_any_capture_needs(options):
     with logged() as lines:
         call(2, 100)()
         call(4, 200)()
-    assert lines[0].startswith("compiling the kernels of the indexer, float16, k=512, lengths")
-    assert [line[:11] for line in lines[1:]] == ["compiled in"]
+    assert lines[0].startswith("loading the kernels of the indexer, float16, k=512, lengths")
+    assert [line[:9] for line in lines[1:]] == ["loaded in"]
     random = np.random.default_rng(0)
     for rows, length in (2 ** random.uniform(0, [11, 20], (300, 2))).astype(int).tolist():
         captured = call(2 * rows, length)

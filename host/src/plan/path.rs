@@ -65,9 +65,7 @@ impl fmt::Display for KernelPath {
             Self::RuledOut(Obstacle { argument, needed }) => {
                 write!(f, "not the fast path, because of {argument}: that needs {needed}")
             }
-            Self::Other => {
-                f.write_str("another kernel is expected to be faster than the fast path for this shape")
-            }
+            Self::Other => f.write_str("another kernel is expected or tuned to be faster for this shape"),
             Self::OfJob => f.write_str("the job's own kernel"),
         }
     }

@@ -30,7 +30,7 @@ def set_dependent_launches(enabled: bool) -> bool:
     """Turns programmatic dependent launch on or off for all later calls of the process, and returns what it was.
 
     From sm_90 on a GPU then sets a kernel up while the one before it in the stream still runs. The order of all work
-    is the same.
+    is the same. `cluster_topk.jax.top_k` ignores this setting.
     """
     return _native.set_dependent_launches(enabled)
 

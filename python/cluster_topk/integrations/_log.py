@@ -50,16 +50,16 @@ def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]
         return True
     if looked_up("x", like).is_capturing(like):
         return False
-    inform(f"compiling the kernels of {', '.join(map(str, what))} on {like.device}")
+    inform(f"loading the kernels of {', '.join(map(str, what))} on {like.device}")
     began = time.perf_counter()
     prepare()
     _said.add(key)
-    inform(f"compiled in {time.perf_counter() - began:.1f} s")
+    inform(f"loaded in {time.perf_counter() - began:.1f} s")
     return True
 
 
 def steps(most: int) -> list[int]:
-    """The sizes to compile for: four numbers in each power of two."""
+    """The sizes to load kernels for: four numbers in each power of two."""
     sizes = {most}
     for power in range(most.bit_length()):
         sizes.update(min(2**power * quarters // 4, most) for quarters in (4, 5, 6, 7))

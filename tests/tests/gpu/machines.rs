@@ -119,7 +119,7 @@ fn refused(error: Error, why: &str) {
     on_the_cpu(&Env::best_available(), why);
 }
 
-/// Keys in registers, filtered keys, and chunks in shared memory.
+/// Filtered keys, and chunks in shared memory.
 fn narrow_clusters() {
     let most: u32 = std::env::var("EMULATED_CLUSTER_WIDTH").unwrap().parse().unwrap();
     for (length, k) in [(20_000, 8), (300_000, 8), (40_000, 5000)] {

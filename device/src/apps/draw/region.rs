@@ -1,7 +1,7 @@
 //! A part of shared memory, whose handle shows who writes it.
 
-use crate::arch::shared::Shared;
 use crate::arch::Scalar;
+use crate::arch::shared::Shared;
 use crate::primitives::afresh;
 use core::marker::PhantomData;
 

@@ -36,7 +36,11 @@ impl Gpu {
             (backend == BackendOverride::Automatic, "the forced backend", "the planner's choice"),
             (self.planner.policy == ClusterPolicy::DEFAULT, "the cluster caps", "an engine without caps"),
         ]);
-        let obstacle = before_rows.or_else(|| numbers.obstacle_to_usual_paths(shape)).or(of_engine);
+        // The serving kernel takes the general path if a block has no room for the keys of its sorted items.
+        let sorts_on_general_path = demand.sorts && launch.is_some_and(|launch| launch.serving.is_some());
+        let of_device = Obstacle::first([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
+        let of_rows = || numbers.obstacle_to_usual_paths(shape);
+        let obstacle = before_rows.or_else(of_rows).or(of_engine).or(of_device);
         obstacle.map_or(KernelPath::Other, KernelPath::RuledOut)
     }
 }

@@ -63,7 +63,7 @@ fn many_long_segments_need_no_workspace() {
     }
 }
 
-/// Otherwise a few such segments would be held in registers, or go to radix clusters of 16 blocks.
+/// Otherwise a few such segments would go to radix clusters of 16 blocks.
 #[test]
 fn clusters_of_a_forced_width_sample() {
     for (width, len) in [1, 2, 4, 8].into_iter().flat_map(|width| [(width, 1 << 16), (width, 1 << 20)]) {

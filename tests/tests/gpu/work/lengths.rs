@@ -61,7 +61,6 @@ pub(super) fn counters_spare_the_fill() {
 
 pub(super) fn short_rows_in_wide_buffers() {
     let stream = &stream();
-    // With a workspace a second launch pays for such a width.
     let work = Call { length: Some(3000), ..Call::plain(1, 1 << 22, 64) }.of_normal_keys(stream);
     assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{work:?}");
     for pitch in [16_384, 131_072, 1 << 20] {
