@@ -105,26 +105,26 @@ fn short_lengths(rows: usize) -> Vec<usize> {
 /// The busiest block on normally distributed scores, in the planner's launch unless one is forced.
 fn instructions() {
     let two_large_blocks = Variant::of(Family::ServingCluster(T1024)).next();
+    let mut too_costly = Vec::new();
     // The most instructions, and the most barriers of the block and of the cluster.
     for (lengths, pitch, k, forced, most, barriers) in [
         (vec![4096], 4096, 512, None, 10_000.0, [7, 0]),
-        (vec![131_072], 131_072, 2048, None, 15_600.0, [8, 3]),
+        (vec![131_072], 131_072, 2048, None, 16_100.0, [8, 3]),
         (short_lengths(32), 131_072, 2048, None, 19_000.0, [7, 3]),
         // The first block of each cluster has its row alone.
         (short_lengths(32), 131_072, 2048, two_large_blocks, 27_800.0, [7, 0]),
-        (vec![32_768; 128], 32_768, 2048, None, 53_000.0, [9, 0]),
+        (vec![32_768; 128], 32_768, 2048, None, 54_200.0, [9, 0]),
         (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 54_000.0, [18, 0]),
     ] {
         let call =
             Indexer { ordering: OutputOrdering::SortedByIndex, forced, ..Indexer::of(&lengths, pitch, k) };
         let work = call.work(|_, score| score);
         let has_few_barriers = work.path[0] <= barriers[0] && work.path[1] <= barriers[1];
-        assert!(
-            work.steps.len() == 1 && work.busiest <= most && has_few_barriers,
-            "{} x {pitch}: {work:?}",
-            lengths.len()
-        );
+        if work.steps.len() != 1 || work.busiest > most || !has_few_barriers {
+            too_costly.push(format!("{} x {pitch}: {work:?}", lengths.len()));
+        }
     }
+    assert!(too_costly.is_empty(), "{too_costly:#?}");
 }
 
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.

@@ -84,7 +84,8 @@ fn obstacles() {
     let (words, halves) = (zeros::<u32>(LENGTH), zeros::<u16>(ROWS + 1));
     assert_eq!(obstacle(of!(rows(), K, mask(Mask::shared(&words)))), "`mask`");
     assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 2000), 48))), "the page size");
-    assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 8), 64))), "the page table");
+    let of_any_length = Segments::rows(&keys, ROWS, DeferredSequence::new(&words).bounds(0..=LENGTH));
+    assert_eq!(obstacle(of!(of_any_length, K, paged(PageTable::rows(&words, 8), 64))), "the page table");
     assert_eq!(obstacle(of!(rows(), DeferredSequence::new(&words).bounds(0..=K))), "`k`");
     let narrow = Segments::rows(&keys, ROWS, DeferredSequence::new(&halves).bounds(0..=LENGTH));
     assert_eq!(obstacle(of!(narrow, K)), "`lengths` or `ends`");

@@ -159,8 +159,9 @@ fn plans(device: &'static Device) -> Outcome {
     device.has_clusters()?;
     let env = Env::gpu(device.runner.gpu().clone());
     let stream = device.stream();
-    let keys = stream.alloc_zeros::<f32>(3 * 50_000).expect("the GPU has room");
-    let mut out = stream.alloc_zeros::<f32>(3 * 50_000).expect("the GPU has room");
+    // The serving kernel would sort floats itself.
+    let keys = stream.alloc_zeros::<i32>(3 * 50_000).expect("the GPU has room");
+    let mut out = stream.alloc_zeros::<i32>(3 * 50_000).expect("the GPU has room");
     let mut order = |length: usize, k: usize| {
         let request = max_keys(Segments::rows(&keys, 3, length), k, &mut out);
         let plan = request.plan(&env).expect("it is served");
@@ -184,7 +185,7 @@ fn plans(device: &'static Device) -> Outcome {
     assert_eq!(order(16_384, 64), None);
     assert_eq!(order(50_000, 1), None);
     // Without items there is nothing to sort.
-    let mut kth = stream.alloc_zeros::<f32>(3).expect("the GPU has room");
+    let mut kth = stream.alloc_zeros::<i32>(3).expect("the GPU has room");
     let plan = kth_largest(Segments::rows(&keys, 3, 50_000), 50_000, &mut kth).plan(&env);
     assert_eq!(of_gpu(&plan.expect("it is served")).order, None);
     Ok(())

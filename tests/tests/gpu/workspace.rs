@@ -11,7 +11,7 @@ use cluster_topk::plan::Backend;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
 use cluster_topk::{BufferName, Error, Gpu};
-use cluster_topk_abi::policy::{BlockMemory, CLUSTER_SORTS_UP_TO};
+use cluster_topk_abi::policy::BlockMemory;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
@@ -107,8 +107,8 @@ fn suggested(device: &'static Device) -> Outcome {
 /// A workspace that is missing, too small, misaligned, another's, or somewhere else.
 fn workspace(device: &'static Device) -> Outcome {
     device.has_clusters()?;
-    // More than the cluster kernel sorts by itself.
-    const K: usize = CLUSTER_SORTS_UP_TO as usize + 64;
+    // More than any selecting kernel sorts by itself.
+    const K: usize = 4096 + 64;
     let mut b = Buffers::new(device);
     b.keys_out = device.stream().clone_htod(&vec![7.0; K]).expect("the GPU has room");
     let env = || Env::gpu(device.runner.gpu().clone());
