@@ -42,10 +42,10 @@ pub(super) fn sentence(root: &Path) -> io::Result<String> {
         _ => format!("Of the {all} kernel modules, {as_cubins} have passed the tests on a GPU {shipped}."),
     };
     if as_ptx > 0 {
-        sentence += &format!(" As PTX that the driver compiled, {as_ptx} more have passed.");
+        sentence += &format!(" As PTX that the driver compiled, {as_ptx} of the rest have passed.");
     }
     if as_cubins + as_ptx < all {
-        sentence += " The others are new, have changed, or have failed.";
+        sentence += " All others are new, have changed, or have failed.";
     }
     if as_cubins + as_ptx > 0 {
         sentence += &format!(" ({run}.)");
@@ -72,7 +72,7 @@ mod tests {
         write("cubins/sm_90/modules/a.zst", "");
         let as_ptx = write(PASSED, run);
         assert!(
-            as_ptx.starts_with("None of the 1") && as_ptx.ends_with("1 more have passed. (a GPU.)\n"),
+            as_ptx.starts_with("None of the 1") && as_ptx.ends_with("1 of the rest have passed. (a GPU.)\n"),
             "{as_ptx}"
         );
         // The hash of no bytes.
