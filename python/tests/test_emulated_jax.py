@@ -126,11 +126,11 @@ def test_initialising_loads_all_kernels_and_does_nothing_else(xla, case, monkeyp
     with emulated.DEVICES[1], emulated.stream():
         arrays, _ = problem(**case)
         assert xla.call(INITIALIZE, arrays) is None
-        assert "compiling" in capfd.readouterr().err
+        assert "loading" in capfd.readouterr().err
         assert not xla.allocated
         assert is_untouched(arrays)
         assert xla.call(EXECUTE, arrays) is None
-        assert "compiling" not in capfd.readouterr().err
+        assert "loading" not in capfd.readouterr().err
 
 
 def test_the_device_is_that_of_the_stream_and_the_thread_keeps_its_context(kind, xla):

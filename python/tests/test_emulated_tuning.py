@@ -64,7 +64,7 @@ def test_the_workspace_follows_the_table(kind, file):
     x = kind.put(host)
     with tuning(file, seconds=0) as reports:
         topk(x, K)
-    with_workspace = re.search(r"(\S*workspace\S*) .* not reached", reports[0])[1]
+    with_workspace = re.search(r"(sampled-cooperative) .* not reached", reports[0])[1]
     for variant, allocations in ((re.search(r"(\S+) .* planned", reports[0])[1], 2), (with_workspace, 3)):
         rewrite(file, variant=variant, untried=[])
         emulated.state.allocations.clear()

@@ -91,12 +91,12 @@ def test_only_the_classes_of_graphs_are_timed_with_short_rows():
     assert short["plain", 8, 16_384] is short["plain", 1024, 131_072] is None
 
 
-@pytest.mark.parametrize(("dtype", "index_dtype"), [("int32", np.int32), ("float32", np.int64)])
-def test_calls_on_different_paths_share_no_entry(kind, file, dtype, index_dtype):
+def test_calls_share_an_entry_only_on_the_same_path(kind, file):
     with tuning(file, seconds=0):
         select(kind.put(keys((2, 600))), K, **INDEXER)
     assert "tuning table" in planned(emulated.empty((2, 1000), "float32"), K, **INDEXER)
-    assert "tuning table" not in planned(emulated.empty((2, 600), dtype), K, **INDEXER | {"index_dtype": index_dtype})
+    assert "tuning table" in planned(emulated.empty((2, 600), "float32"), K, **INDEXER | {"index_dtype": np.int64})
+    assert "tuning table" not in planned(emulated.empty((2, 600), "int32"), K, **INDEXER)
 
 
 def test_a_file_is_written_only_for_what_is_new(kind, file):
