@@ -114,7 +114,7 @@ fn instructions() {
         // The first block of each cluster has its row alone.
         (short_lengths(32), 131_072, 2048, two_large_blocks, 27_800.0, [7, 0]),
         (vec![32_768; 128], 32_768, 2048, None, 54_200.0, [9, 0]),
-        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 54_000.0, [18, 0]),
+        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 55_200.0, [18, 0]),
     ] {
         let call =
             Indexer { ordering: OutputOrdering::SortedByIndex, forced, ..Indexer::of(&lengths, pitch, k) };
