@@ -11,9 +11,13 @@ const WORDS: &str = "integers of 32 or 64 bits";
 impl DeviceCall {
     /// What keeps it from having [`UsualRows`](cluster_topk_abi::params::UsualRows).
     pub(in crate::gpu) fn obstacle_to_usual_paths(&self, shape: &DeviceShape) -> Option<Obstacle> {
-        let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
+        // A call without indices translates none, so its kernel hears of no offsets and no table.
+        let has_indices = matches!(self.payload, PayloadRegions::Index { .. });
+        let offset = self.index_offset.filter(|_| has_indices);
+        let offset = offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
         let is_one_word = matches!(offset, NumberSource::Deferred(one) if are_words(one));
-        let table = self.page_table;
+        let table = self.page_table.filter(|_| has_indices);
+        let page_rows = self.indexer.page_rows.filter(|_| has_indices);
         // With starts the kernel checks where each row ends.
         let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_size };
 
@@ -31,9 +35,9 @@ impl DeviceCall {
             ),
             (table.is_none_or(|table| table.page_size.is_power_of_two()), "the page size", "a power of two"),
             (table.is_none_or(|table| are_words(table.entries)), "the page table", WORDS),
-            (self.indexer.page_rows.is_none_or(are_words), "the row map of the page table", WORDS),
+            (page_rows.is_none_or(are_words), "the row map of the page table", WORDS),
             (
-                self.has_a_page_for_every_key(shape),
+                table.is_none() || self.has_a_page_for_every_key(shape),
                 "the page table",
                 "a page for every key of the longest row",
             ),
