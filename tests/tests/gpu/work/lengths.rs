@@ -80,7 +80,8 @@ pub(super) fn short_rows_in_wide_buffers() {
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred
             // instructions for any row.
             let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
-            // The blocks of a divided launch, which has a workspace, add up the lengths and hand over candidates.
+            // The blocks of a divided launch, which has a workspace, add up the lengths and hand over
+            // candidates.
             let most = if work.workspace > 0 { 2.9 } else { 2.1 };
             assert!(
                 work.steps.len() == 1 && work.busiest <= most * own.busiest,
