@@ -25,7 +25,8 @@ def main(engine: str) -> None:
         if engine == "code":
             on_device = emulated.empty(keys.shape, "float32")
             cluster_topk.prepare("float32", 0)
-            print(str(cluster_topk.plan(on_device, K, file=io.StringIO())).partition("\ncode")[2].splitlines()[0].strip())
+            plan = cluster_topk.plan(on_device, K, file=io.StringIO())
+            print(str(plan).partition("\ncode")[2].splitlines()[0].strip())
             return
         values, indices = (array.get() for array in cluster_topk.topk(emulated.asarray(keys), K))
     else:
