@@ -50,8 +50,7 @@ chose() { ran "long tests" && for test; do is_chosen "$test" || fail "\`$test\` 
 
 # shellcheck disable=SC2016 # the programs expand these
 {
-    program "$work/bin/cargo" '[ "$1" != "${MISSING-}" ]'
-    for name in rustc micromamba; do program "$work/bin/$name" true; done
+    for name in cargo rustc micromamba; do program "$work/bin/$name" true; done
     mkdir -p "$work"/checkout/{.ci,ci,host/prebuilt/modules,benches/results}
     cd "$work/checkout"
     for name in "$root"/{ci,python}/*.sh; do program "${name#"$root"/}" true; done
@@ -59,6 +58,7 @@ chose() { ran "long tests" && for test; do is_chosen "$test" || fail "\`$test\` 
     cp "$root"/ci/{due.sh,step.sh,second-level.txt} ci
     program ci/long-tests.sh 'echo "pattern $1"; echo "kernels [$CLUSTER_TOPK_KERNELS]"'
     sed -n 's/^\([a-z0-9_]*\)() [({].*/\1() { true; }/p' "$root/ci/checks.sh" >ci/checks.sh
+    echo 'installed() { [[ ${MISSING-} != "$1" ]]; }' >>ci/checks.sh
     echo 'packages() { [[ ${MISSING-} != rust ]] || skip "Rust 1.0" "rustup lacks it"; }' >>ci/checks.sh
 }
 # A file for each path of the table.
@@ -108,7 +108,7 @@ touch host/src/new
 run 0 "the library has a new file"
 for name in "the library without its default features" "lint with each set of features" "candle: tests" "candle: lint"; do ran "$name"; done
 
-record HEAD "abi under miri"
+record HEAD "a checkout for Windows"
 record "$(git commit-tree -p HEAD -m "another branch" "HEAD^{tree}")" "minimal versions"
 record 11111111 "the library on stable"
 git branch abcdef12
@@ -116,7 +116,7 @@ record abcdef12 "a dependent crate"
 record HEAD "the full run"
 commit 30
 run 0 "rows without the hash of an ancestor"
-for name in "abi under miri" "minimal versions" "the library on stable" "a dependent crate"; do ran "$name"; done
+for name in "a checkout for Windows" "minimal versions" "the library on stable" "a dependent crate"; do ran "$name"; done
 due_count 4
 not_printed "the full run"
 eval "$(tail -n 1 "$work/log")"
@@ -136,10 +136,10 @@ due_count 1
 
 run 0 "a full run" --full
 printed '^sed .*the full run'
-MISSING=miri run 1 "a full run skips a step" --full
+MISSING=stable run 1 "a full run skips a step" --full
 not_printed "To record"
 MISSING=rust run 1 "a full run skips a part of a step" --full
-MISSING=miri run 0 "another run skips a step" miri
-printed '^skipped .*abi under miri'
+MISSING=stable run 0 "another run skips a step" Windows
+printed '^skipped .*a checkout for Windows'
 not_printed "To record"
 echo "\`.ci/run\` chooses its steps as it should"
