@@ -84,7 +84,7 @@ not_printed "long tests|To record"
 
 echo new >host/prebuilt/modules/draw_32.zst
 run 0 "a module of the sampler has changed"
-chose "gpu small::whole_rows_with_ties" "gpu gpus::whole_rows_on_L4" "gpu any::name"
+chose "gpu small::whole_rows_with_ties" "gpu gpus::whole_rows_on_L4" "gpu any::name" "emulated any"
 printed '^kernels \[draw\]'
 
 echo new | tee host/prebuilt/modules/{draw_32,sort_grid_32}.zst >/dev/null
@@ -92,12 +92,14 @@ run 0 "a sort has changed, too"
 chose "gpu any::name"
 printed '^kernels \[\]'
 
-echo new >abi/src/plan/file
-run 0 "the planner has changed"
-chose "gpu work::any" "gpu streamed::any" "gpu tuning::any" "cpu planner::any"
-! is_chosen "gpu fuzz::any" || fail "the fuzzer is chosen"
+for folder in abi/src/{plan,policy,partition} benches/src; do
+    echo new >$folder/file
+    run 0 "the planner or its fit has changed in $folder"
+    chose "gpu work::any" "gpu streamed::any" "gpu tuning::any" "cpu planner::any" "fit any" "emulated any"
+    ! is_chosen "gpu fuzz::any" || fail "the fuzzer is chosen"
+done
 
-for folder in host/src/gpu/{launch,lower,driver} emulate/driver tests/tests/gpu tests/support; do
+for folder in host/src/gpu/{launch,lower,driver} host/src/sampling emulate/driver tests/tests/gpu tests/support; do
     mkdir -p $folder
     touch $folder/new
     run 0 "$folder has a new file"
@@ -106,7 +108,7 @@ done
 
 touch host/src/new
 run 0 "the library has a new file"
-for name in "the library without its default features" "lint with each set of features" "candle: tests" "candle: lint"; do ran "$name"; done
+for name in "the library "{"without its default features","on stable"} "lint with each set of features" "candle: tests" "candle: lint"; do ran "$name"; done
 
 record HEAD "a checkout for Windows"
 record "$(git commit-tree -p HEAD -m "another branch" "HEAD^{tree}")" "minimal versions"
