@@ -39,15 +39,16 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// which run once or twice a segment. The streaming kernels on sm_120 have spills in the loops of the
 /// scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most
 /// in the loop of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys
-/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits,
-/// and on some architectures kernels for short segments, spill a few values once or twice
-/// a segment: their loops over keys are unrolled. The grid kernels, which have 64 registers a thread, spill
-/// outside of the loops over keys, but for those that go over all keys again when a sample was misleading. So
-/// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
-/// spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The
-/// kernels with options spill where they rewrite keys, too. The serving kernels spill a few words on sm_120,
-/// and their ascending clusters two on sm_90. The searches of the draw and the filter spill a few words, and
-/// only on sm_120 within a pass over the row. Look again before raising a limit.
+/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits, and
+/// on some architectures kernels for short segments, spill a few values once or twice a segment: their loops
+/// over keys are unrolled. The grid kernels, which have 64 registers a thread, spill outside of the loops
+/// over keys, but for those that go over all keys again when a sample was misleading. So does
+/// `sampled_cluster`, whose loops that sample and filter have no spill on sm_90. The kernels that sort by
+/// groups spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120.
+/// The kernels with options spill where they rewrite keys, too. The serving kernels spill up to 20 words on
+/// sm_120, at most once in a loop of fewer than a thousand instructions, and their ascending clusters two on
+/// sm_90 and sm_100. The searches of the draw and the filter spill a few words, and only on sm_120 within a
+/// pass over the row. Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -63,6 +64,8 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cooperative_", "sm_", 1000),
     ("sampled_cluster_", "sm_", 780),
     ("sampled_cluster_8", "sm_", 1260),
+    ("sampled_cluster_", "sm_120", 820),
+    ("sort_block_64", "sm_120", 8),
     ("sort_grid_", "sm_", 640),
     ("sort_grid_64", "sm_120", 1200),
     ("warp_32x32", "sm_", 24),
@@ -70,11 +73,12 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_options_", "sm_", 220),
     ("warp_options_16_by_length", "sm_", 400),
     ("warp_options_32_by_length", "sm_", 450),
-    ("serving_16", "sm_120", 16),
-    ("serving_32", "sm_120", 44),
+    ("serving_16", "sm_120", 80),
+    ("serving_32", "sm_120", 104),
     ("serving_ascending_32", "sm_120", 24),
-    ("serving_cluster_", "sm_120", 64),
+    ("serving_cluster_", "sm_120", 160),
     ("serving_cluster_ascending_", "sm_90", 12),
+    ("serving_cluster_ascending_16", "sm_100", 12),
     ("draw_16_unsorted", "sm_", 64),
     ("draw_32_unsorted", "sm_", 64),
     ("draw_cluster_", "sm_", 48),
@@ -82,7 +86,9 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),
     ("sampled_cooperative_options_16", "sm_80", 1900),
+    ("sampled_cooperative_options_16", "sm_120", 1960),
     ("sampled_cooperative_options_32", "sm_80", 1450),
+    ("sampled_cooperative_options_32", "sm_120", 1580),
 ];
 
 /// Faults that ptxas reports.
