@@ -43,12 +43,13 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// on some architectures kernels for short segments, spill a few values once or twice a segment: their loops
 /// over keys are unrolled. The grid kernels, which have 64 registers a thread, spill outside of the loops
 /// over keys, but for those that go over all keys again when a sample was misleading. So does
-/// `sampled_cluster`, whose loops that sample and filter have no spill on sm_90. The kernels that sort by
-/// groups spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120.
-/// The kernels with options spill where they rewrite keys, too. The serving kernels spill up to 20 words on
-/// sm_120, at most once in a loop of fewer than a thousand instructions, and their ascending clusters two on
-/// sm_90 and sm_100. The searches of the draw and the filter spill a few words, and only on sm_120 within a
-/// pass over the row. Look again before raising a limit.
+/// `sampled_cluster`, whose loops that sample and filter have no spill on sm_90; on sm_120 several of its
+/// short loops that load keys have some. The kernels that sort by groups spill about 60 times a warp for a
+/// segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they
+/// rewrite keys, too. The serving kernels spill up to ten words on sm_120, at most once in any short
+/// innermost loop, and their ascending clusters two on sm_90 and sm_100. The searches of the draw and the
+/// filter spill a few words, and only on sm_120 within a pass over the row. Look again before raising a
+/// limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -76,7 +77,8 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("serving_16", "sm_120", 80),
     ("serving_32", "sm_120", 104),
     ("serving_ascending_32", "sm_120", 24),
-    ("serving_cluster_", "sm_120", 160),
+    ("serving_cluster_", "sm_120", 128),
+    ("serving_cluster_16", "sm_120", 160),
     ("serving_cluster_ascending_", "sm_90", 12),
     ("serving_cluster_ascending_16", "sm_100", 12),
     ("draw_16_unsorted", "sm_", 64),
