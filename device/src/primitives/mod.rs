@@ -7,6 +7,7 @@
 //! | its length and its indices, on a GPU only | `numbers`, `translation` |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
+//! | shared memory | a [`region`] of it |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
 //!
 //! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads
@@ -26,6 +27,7 @@ pub mod options;
 pub mod ordered_key;
 pub mod radix_sort;
 mod reduce;
+pub mod region;
 mod scan;
 pub mod segment;
 pub mod set;

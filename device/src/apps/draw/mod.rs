@@ -31,7 +31,6 @@ pub mod filter;
 mod group;
 mod interval;
 mod parameters;
-mod region;
 mod search;
 mod slots;
 pub mod sorted;

@@ -3,9 +3,9 @@
 //! One thread copies them to shared memory while the others begin the first pass. So these neither wait for
 //! them afterwards, nor each take the many instructions that the forms of a parameter need.
 
-use super::region::Region;
 use super::search::is_accountant;
 use super::{group, own};
+use crate::primitives::region::Region;
 use crate::primitives::segment::read;
 use cluster_topk_abi::params::{DrawRule, RowParameter, ScalarSource, SearchMemory};
 

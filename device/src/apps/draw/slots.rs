@@ -3,12 +3,12 @@
 //! Threads still read a slot when others have returned from its reduction. So a reduction consumes the slot,
 //! and one that repeats gets it from `again`, which waits for these threads.
 
-use super::region::Region;
 use super::{THREADS, group};
 use crate::arch::block;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::primitives::afresh;
+use crate::primitives::region::Region;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::{DrawParams, SearchMemory};
 use core::array::from_fn;

@@ -2,13 +2,13 @@
 //! [a selection each](DrawRule::draw_unsorted), by count or by units.
 
 use super::parameters::Parameters;
-use super::region::Region;
 use super::search::{Counted, Memory, NO_GUESS, Search, is_accountant, logit_at};
 use super::slots::GroupSlot;
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits, Tiles};
 use super::{NO_TOKEN, anew, apart, group, own, write};
 use crate::arch::Scalar;
+use crate::primitives::region::Region;
 use cluster_topk_abi::params::{DrawParams, DrawRule, Limit, SearchMemory};
 
 /// # Safety

@@ -7,13 +7,16 @@
 
 use super::extent::Extent;
 use super::group::Group;
-use super::{Memory, lane, shared, split, thread_index};
+use super::memory::{Jobs, Noted, SplitNotes, SurveyMemory};
+use super::{lane, split, thread_index};
 use crate::arch::float::{multiply_add, reciprocal};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, block, warp};
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{Assignment, ServingParams, ServingPlan};
+use cluster_topk_abi::policy::ServingMemory;
 
 /// Ends a list of rows that is not full.
 const END: u32 = u32::MAX;
@@ -49,40 +52,31 @@ impl Job {
         let row = Group::<THREADS, IN_CLUSTER>::number();
         Self { row, extent, reader: Reader { rank, size } }
     }
+}
 
-    /// The present job of a block whose rows are assigned by length.
-    ///
-    /// # Safety
-    ///
-    /// [`list_jobs`] or [`next_job`] has returned true.
+impl Noted for Job {
+    const WORDS: u32 = 4;
+
     #[inline(always)]
-    pub(super) unsafe fn assigned() -> Self {
-        let Vec16([row, start, len, both]) = job_words().load16(0);
-        Self { row, extent: Extent { start, len }, reader: Reader { rank: both >> 16, size: both & 0xffff } }
+    fn store(self, words: Shared<u32>) {
+        let Self { row, extent, reader } = self;
+        words.store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.size]));
     }
 
-    /// Makes it the present job, which is the block's `nth`.
-    ///
-    /// # Safety
-    ///
-    /// One thread calls it, between two barriers.
     #[inline(always)]
-    unsafe fn store(self, nth: u32) {
-        let Self { row, extent, reader } = self;
-        job_words().store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.size]));
-        job_words().store(NTH, nth);
+    fn load(words: Shared<u32>) -> Self {
+        let Vec16([row, start, len, both]) = words.load16(0);
+        Self { row, extent: Extent { start, len }, reader: Reader { rank: both >> 16, size: both & 0xffff } }
     }
 }
 
-/// The word behind those of the present job: how many the block has had before. No register is free for it.
-const NTH: u32 = 4;
-
-/// # Safety
-///
-/// In a launch of the serving kernel.
-#[inline(always)]
-unsafe fn job_words() -> Shared<u32> {
-    shared(Memory::JOB, NTH + 1)
+impl Jobs {
+    /// Makes it the present job, which is the block's `nth`. One thread, between two barriers.
+    #[inline(always)]
+    fn begin(&mut self, job: Job, nth: u32) {
+        self.present.store(job);
+        self.done.get_mut().store(0, nth);
+    }
 }
 
 /// Ends the job of a block whose rows are assigned by length, and stores the next. Returns false if there is
@@ -92,15 +86,15 @@ unsafe fn job_words() -> Shared<u32> {
 ///
 /// All threads of the block call it together, after [`list_jobs`].
 #[inline(always)]
-pub(super) unsafe fn next_job(params: &ServingParams) -> bool {
-    let nth = job_words().load(NTH) + 1;
-    let row = shared(Memory::ROWS, Memory::MAX_ROWS).load_below(nth, nth, Memory::MAX_ROWS, END);
+pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut Jobs) -> bool {
+    let nth = jobs.done.get().load(0) + 1;
+    let row = jobs.rows.get().load_below(nth, nth, ServingMemory::MAX_ROWS, END);
     if row == END {
         return false;
     }
     block::sync();
     if thread_index() == 0 {
-        Job { row, extent: Extent::of_any_row(params, row), reader: Reader::ALONE }.store(nth);
+        jobs.begin(Job { row, extent: Extent::of_any_row(params, row), reader: Reader::ALONE }, nth);
     }
     block::sync();
     true
@@ -134,7 +128,8 @@ impl Totals {
     #[inline(always)]
     fn blocks_of_unit(self, rows: u32, blocks: u32) -> f32 {
         // The lists of the blocks that split nothing must hold all rows but one.
-        let kept = self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(Memory::MAX_ROWS));
+        let kept =
+            self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(ServingMemory::MAX_ROWS));
         let among_long_rows = blocks.saturating_sub(kept) as f32 * reciprocal(self.long_units as f32);
         let among_all = blocks as f32 * reciprocal(self.units as f32);
         if among_all < among_long_rows { among_all } else { among_long_rows }
@@ -194,24 +189,20 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
         self.first + warp * WARP * self.of_thread < self.end
     }
 
-    /// Calls `each` with this thread's rows, and with the slot that has the extent of each, so that it is
-    /// loaded once.
+    /// Calls `each` with this thread's rows, and with the place of each among those of the block.
     #[inline(always)]
-    fn each_slot(&self, mut each: impl FnMut(u32, Shared<u64>)) {
+    fn each_place(&self, mut each: impl FnMut(u32, u32)) {
         let first = self.first + thread::index() * self.of_thread;
-        for row in strided(first, self.end.min(first + self.of_thread), 1) {
-            // SAFETY: the plan has made the slots so many, and no job has begun.
-            each(row, unsafe { Shared::carve(self.params.plan.memory.slots + 8 * (row - self.first), 1) });
-        }
+        strided(first, self.end.min(first + self.of_thread), 1).for_each(|row| each(row, row - self.first));
     }
 
     /// # Safety
     ///
     /// This thread has [loaded the lengths](Self::load_lengths).
     #[inline(always)]
-    unsafe fn each_row(&self, mut each: impl FnMut(u32, Extent)) {
-        self.each_slot(|row, slot| {
-            let word = slot.load(0);
+    unsafe fn each_row(&self, extents: &Region<u64>, mut each: impl FnMut(u32, Extent)) {
+        self.each_place(|row, place| {
+            let word = extents.get().load(place);
             each(row, Extent { start: (word >> 32) as u32, len: word as u32 });
         });
     }
@@ -227,19 +218,21 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
     ///
     /// All lanes of a warp with rows call it together, and a barrier follows.
     #[inline(always)]
-    unsafe fn load_lengths(&self) {
+    unsafe fn load_lengths(&self, memory: &mut SurveyMemory) {
         let mut totals = Totals::default();
-        self.each_slot(|row, slot| {
+        self.each_place(|row, place| {
             let Extent { start, len } = Extent::of_any_row(self.params, row);
-            slot.store(0, u64::from(start) << 32 | u64::from(len));
+            memory.extents.get_mut().store(place, u64::from(start) << 32 | u64::from(len));
             totals.units += len / UNIT;
             totals.long_units += if self.is_long(len) { len / UNIT } else { 0 };
             totals.short_rows += u32::from(!self.is_long(len) && len >= self.params.plan.least_len);
         });
         let Totals { units, long_units, short_rows } = totals.of_warp();
         if lane() == 0 {
-            let of_warps = shared::<u32>(Memory::SUMS, 4 * WARP);
-            of_warps.store16(thread_index() / WARP * 4, Vec16([units, long_units, short_rows, 0]));
+            memory
+                .totals
+                .get_mut()
+                .store16(thread_index() / WARP * 4, Vec16([units, long_units, short_rows, 0]));
         }
     }
 
@@ -250,20 +243,20 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
     ///
     /// All lanes of a warp with rows call it together, between two barriers.
     #[inline(always)]
-    unsafe fn count_jobs(&mut self) -> JobCounts {
+    unsafe fn count_jobs(&mut self, memory: &mut SurveyMemory) -> JobCounts {
         let params = self.params;
         if params.plan.assignment == Assignment::Divided {
-            let of_warps = shared::<u32>(Memory::SUMS, 4 * WARP);
+            let of_warps = memory.totals.get();
             let Vec16([units, long_units, short_rows, _]) =
                 if self.has_rows(lane()) { of_warps.load16(4 * lane()) } else { Vec16([0; 4]) };
             let totals = Totals { units, long_units, short_rows }.of_warp();
             self.blocks_of_unit = totals.blocks_of_unit(params.call.num_segments, thread::blocks());
         }
         let mut own = 0;
-        self.each_row(|_, extent| own += self.jobs_of(extent.len).0);
+        self.each_row(&memory.extents, |_, extent| own += self.jobs_of(extent.len).0);
         let through = warp_inclusive_sum(own);
         if lane() == WARP - 1 {
-            shared::<u32>(Memory::SCRATCH, WARP).store(thread_index() / WARP, through);
+            memory.jobs.get_mut().store(thread_index() / WARP, through);
         }
         JobCounts(through - own)
     }
@@ -291,14 +284,20 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
     /// All lanes of a warp with rows call it together, with what [`count_jobs`](Self::count_jobs) has
     /// returned before the last barrier.
     #[inline(always)]
-    unsafe fn claim_jobs(&self, before_in_warp: JobCounts) {
-        let of_warps = shared::<u32>(Memory::SCRATCH, WARP);
+    unsafe fn claim_jobs(
+        &self,
+        before_in_warp: JobCounts,
+        memory: &SurveyMemory,
+        own: &mut Jobs,
+        split: &mut SplitNotes,
+    ) {
+        let of_warps = memory.jobs.get();
         let of_warp = if self.has_rows(lane()) { of_warps.load(lane()) } else { 0 };
         let all = JobCounts(warp::reduce_add(warp::ALL, of_warp));
         let before_warp =
             warp::reduce_add(warp::ALL, if lane() < thread_index() / WARP { of_warp } else { 0 });
         let mut before = JobCounts(before_warp + before_in_warp.0);
-        self.each_row(|row, extent| {
+        self.each_row(&memory.extents, |row, extent| {
             let jobs = self.jobs_of(extent.len);
             let mut reader = Reader::ALONE;
             // Which of this block's jobs the row is.
@@ -311,15 +310,15 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
             } else {
                 before.whole_rows()
             };
-            if (1..Memory::MAX_ROWS).contains(&nth) {
-                shared::<u32>(Memory::ROWS, Memory::MAX_ROWS).store(nth, row);
+            if (1..ServingMemory::MAX_ROWS).contains(&nth) {
+                own.rows.get_mut().store(nth, row);
             }
             // Only if lengths change do two threads claim the first job.
-            if nth == 0 && shared::<u32>(Memory::CLAIMS, 1).fetch_add(0, 1) == 0 {
+            if nth == 0 && own.claims.get_mut().fetch_add(0, 1) == 0 {
                 // This number grows from one split row to the next.
                 let slab = row.min(before.parts() / 2);
-                split::set_slab(slab.min((thread::blocks() / 2).saturating_sub(1)));
-                Job { row, extent, reader }.store(0);
+                split.slab.get_mut().store(0, slab.min((thread::blocks() / 2).saturating_sub(1)));
+                own.begin(Job { row, extent, reader }, 0);
             }
             before.0 += jobs.0;
         });
@@ -332,31 +331,36 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
 ///
 /// All threads of the block call it together.
 #[inline(always)]
-pub(super) unsafe fn list_jobs<const THREADS: u32>(params: &ServingParams) -> bool {
+pub(super) unsafe fn list_jobs<const THREADS: u32>(
+    params: &ServingParams,
+    jobs: &mut Jobs,
+    split: &mut SplitNotes,
+) -> bool {
     let mut survey = Survey::<THREADS>::of(params);
+    let memory = &mut SurveyMemory::new(params.plan.memory.slots, survey.end - survey.first);
     let has_rows = survey.has_rows(thread_index() / WARP);
-    let claims = shared::<u32>(Memory::CLAIMS, 1);
     if thread_index() >= THREADS - WARP {
-        let list = shared::<u32>(Memory::ROWS, Memory::MAX_ROWS);
-        strided(4 * lane(), Memory::MAX_ROWS, 4 * WARP).for_each(|at| list.store16(at, Vec16([END; 4])));
+        let list = jobs.rows.get_mut();
+        strided(4 * lane(), ServingMemory::MAX_ROWS, 4 * WARP)
+            .for_each(|at| list.store16(at, Vec16([END; 4])));
         if lane() == 0 {
-            claims.store(0, 0);
+            jobs.claims.get_mut().store(0, 0);
         }
         if params.plan.assignment == Assignment::Divided {
-            split::choose_tallies(params);
+            split::choose_tallies(params, split);
         }
     }
     if has_rows {
-        survey.load_lengths();
+        survey.load_lengths(memory);
     }
     block::sync();
-    let before_in_warp = if has_rows { survey.count_jobs() } else { JobCounts::NONE };
+    let before_in_warp = if has_rows { survey.count_jobs(memory) } else { JobCounts::NONE };
     block::sync();
     if has_rows {
-        survey.claim_jobs(before_in_warp);
+        survey.claim_jobs(before_in_warp, memory, jobs, split);
     }
     block::sync();
-    claims.load(0) > 0
+    jobs.claims.get().load(0) > 0
 }
 
 /// Which of this block's jobs whole row `nth` is, or [`END`] if it falls to another. The first `splitting`

@@ -2,13 +2,16 @@
 //! to the leader, the block of rank 0.
 
 use super::keys::Extremes;
-use super::{Memory, lane, shared, thread_index};
+use super::memory::{ClusterSums, Exchange};
+use super::{lane, thread_index};
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, Vec16, block, opaque, thread, warp};
+use crate::primitives::region::Region;
 use crate::primitives::strided;
+use cluster_topk_abi::policy::ServingMemory;
 
 /// A block as a member of its group. All threads of the group call the unsafe methods together.
 #[derive(Clone, Copy)]
@@ -111,7 +114,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     /// `at` lies within the array. The leader has passed a barrier of the group, and waits at another one
     /// before it exits.
     #[inline(always)]
-    pub(super) unsafe fn send<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
+    pub(super) unsafe fn send<T: Scalar>(self, array: &mut Region<T>, at: u32, value: T) {
+        let array = array.get_mut();
         #[cfg(feature = "cluster")]
         if self.has_peers() {
             return array.at(0).store(at, value);
@@ -125,7 +129,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// As for [`send`](Self::send), with every block in the leader's place.
     #[inline(always)]
-    pub(super) unsafe fn send_to_all<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
+    pub(super) unsafe fn send_to_all<T: Scalar>(self, array: &mut Region<T>, at: u32, value: T) {
+        let array = array.get_mut();
         #[cfg(feature = "cluster")]
         if self.has_peers() {
             let element = array.slice(at, 1);
@@ -172,12 +177,12 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, in a launch of the serving kernel.
+    /// All threads of the group call it together.
     #[inline(always)]
-    pub(super) unsafe fn exchange(self, extremes: Extremes) -> Extremes {
+    pub(super) unsafe fn exchange(self, extremes: Extremes, memory: &mut Exchange) -> Extremes {
         let warps = const { THREADS / WARP };
         let lane = lane();
-        let of_warps = shared::<u64>(Memory::SCRATCH, warps);
+        let of_warps = memory.of_warps.get_mut();
         let Extremes { least, biased } = extremes.of_warp();
         if lane == 0 {
             of_warps.store(thread_index() / WARP, u64::from(biased) << 32 | u64::from(least));
@@ -188,19 +193,19 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         if !self.has_peers() {
             return extremes;
         }
-        self.record([extremes.least, extremes.biased, 0, 0]);
+        self.record([extremes.least, extremes.biased, 0, 0], memory);
         self.sync();
-        let of_group = || {
-            let [least, biased, ..] = self.recorded(lane & (self.size - 1));
+        let of_group = |memory: &Exchange| {
+            let [least, biased, ..] = self.recorded(lane & (self.size - 1), memory);
             Extremes { least, biased }.of_warp()
         };
         if self.size <= 4 {
-            return of_group();
+            return of_group(memory);
         }
         // If every warp read all records, that would take longer than a barrier.
-        let both = shared::<u64>(Memory::SCRATCH + 8 * WARP, 1);
+        let both = memory.of_group.get_mut();
         if thread_index() < WARP {
-            let Extremes { least, biased } = of_group();
+            let Extremes { least, biased } = of_group(memory);
             if lane == 0 {
                 both.store(0, u64::from(biased) << 32 | u64::from(least));
             }
@@ -212,10 +217,9 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
 
     /// Notes four words for the group, which has had a barrier since it read the last ones.
     #[inline(always)]
-    pub(super) fn record(self, words: [u32; 4]) {
+    pub(super) fn record(self, words: [u32; 4], memory: &mut Exchange) {
         if thread_index() == 0 {
-            // SAFETY: `RECORD` has four words.
-            unsafe { shared::<u32>(Memory::RECORD, 4) }.store16(0, Vec16(words));
+            memory.record.get_mut().store16(0, Vec16(words));
         }
     }
 
@@ -225,8 +229,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// The group has such a block, and the call lies between two of its barriers.
     #[inline(always)]
-    pub(super) unsafe fn recorded(self, rank: u32) -> [u32; 4] {
-        let record = shared::<u32>(Memory::RECORD, 4);
+    pub(super) unsafe fn recorded(self, rank: u32, memory: &Exchange) -> [u32; 4] {
+        let record = memory.record.get();
         if self.has_peers() { Self::load16(record, rank, 0).0 } else { record.load16(0).0 }
     }
 
@@ -236,8 +240,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// All lanes of a warp call it together, between two barriers of the group.
     #[inline(always)]
-    pub(super) unsafe fn kept(self, counter: Shared<u32>) -> Kept {
-        let [least, greatest, admits_all, _] = self.recorded(lane() & (self.size - 1));
+    pub(super) unsafe fn kept(self, counter: Shared<u32>, memory: &Exchange) -> Kept {
+        let [least, greatest, admits_all, _] = self.recorded(lane() & (self.size - 1), memory);
         let kept = Kept {
             range: [least, greatest],
             admits_all: admits_all != 0,
@@ -270,7 +274,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
             return if self.size <= 4 {
                 self.sum_of_members::<4>(counts)
             } else {
-                self.sum_of_members::<{ Memory::MAX_MEMBERS as usize }>(counts)
+                self.sum_of_members::<{ ServingMemory::MAX_MEMBERS as usize }>(counts)
             };
         }
         Sum { all: counts.load(lane()), ahead: 0 }
@@ -290,41 +294,29 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         Sum { all: below(self.size), ahead: below(self.rank) }
     }
 
-    /// Array `nth` of sums, for as many as there are `counts`.
+    /// The sums of the `counts` of all blocks. The `sums` are written only if it has peers.
     ///
     /// # Safety
     ///
-    /// In a launch of the serving kernel; `nth` is below 4, and there are at most `FINE` counts.
+    /// All threads of the block call it together, between two barriers of the group. There are as many sums
+    /// as counts.
     #[inline(always)]
-    pub(super) unsafe fn sums(counts: Shared<u32>, nth: u32) -> Shared<u32> {
-        shared(Memory::SUMS + 4 * Memory::FINE * nth, counts.len())
-    }
-
-    /// The sums of the `counts` of all blocks. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then
-    /// those of the blocks of a lower rank.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, between two barriers of the group. `level` is 0 or 1, and
-    /// there are at most `FINE` counts.
-    #[inline(always)]
-    pub(super) unsafe fn add_up(self, counts: Shared<u32>, level: u32) -> Shared<u32> {
+    pub(super) unsafe fn add_up(self, counts: Shared<u32>, sums: &mut ClusterSums) -> Shared<u32> {
         if !self.has_peers() {
             return counts;
         }
-        let all = Self::sums(counts, 2 * level);
-        let ahead = Self::sums(counts, 2 * level + 1);
+        let (all, ahead) = (sums.all.get_mut(), sums.ahead.get_mut());
         // A lane for each block, so that all loads are in flight together.
-        let rank = lane() % Memory::MAX_MEMBERS;
+        let rank = lane() % ServingMemory::MAX_MEMBERS;
         for first in strided(thread_index() / WARP * 8, counts.len(), const { THREADS / WARP * 8 }) {
-            let at = first + lane() / Memory::MAX_MEMBERS * 4;
+            let at = first + lane() / ServingMemory::MAX_MEMBERS * 4;
             let four = if rank < self.size { Self::load16(counts, rank, at) } else { Vec16([0; 4]) };
             let mut through = four;
             for distance in (0..4).map(|log| 1 << log) {
                 let below = Vec16(through.0.map(|sum| warp::shuffle_up(warp::ALL, sum, distance)));
                 through = if rank >= distance { through.plus(below) } else { through };
             }
-            if rank == Memory::MAX_MEMBERS - 1 {
+            if rank == ServingMemory::MAX_MEMBERS - 1 {
                 all.store16(at, through);
             }
             if rank == self.rank {

@@ -1,9 +1,18 @@
-//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows
-//! spends its time on barriers, dependent loads and the instructions of one block, so this kernel has few of
-//! these.
+//! The kernel for every ordinary call of floats, and for the calls of servers: lengths on the device,
+//! options, `k` up to 4,096. A call with few rows spends its time on barriers, dependent loads and the
+//! instructions of one block, so this kernel has few of these.
 //!
 //! A block takes its [jobs](assign) one after the other. It tries a [`usual`] path for each, and leaves to
-//! the [`general`] one what that does not decide. The other modules here are shared by the paths.
+//! the [`general`] one what that does not decide. The [`Outcome`] of a job only moves forwards:
+//!
+//! ```text
+//! OPEN ──► a usual path ──┬──────────────────────────────────────────────────────► DONE
+//!                         ├──► GATHERED ────────────► the leader sorts ──────────► DONE
+//!                         ├──► LEFT ────────────────► the general path ──────────► DONE
+//!                         └──► LEFT_TO_THIS_BLOCK ──► the same, without the other blocks of a split row
+//! ```
+//!
+//! The other modules here are shared by the paths. [`memory`] says who owns which part of shared memory.
 //!
 //! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
 //! each path. The other form writes them in any order, or sorted by key.
@@ -26,6 +35,7 @@ mod extent;
 mod general;
 mod group;
 mod keys;
+mod memory;
 mod order;
 mod rank;
 mod ring;
@@ -34,12 +44,12 @@ mod split;
 mod usual;
 
 use crate::arch::parameter::Parameter;
-use crate::primitives::afresh::{carve as shared, lane, thread_index};
+use crate::primitives::afresh::{lane, thread_index};
 use crate::primitives::ordered_key::Key;
 use assign::{Job, Reader};
 use cluster_topk_abi::params::{ServingParams, UsualFlags};
-use cluster_topk_abi::policy::ServingMemory as Memory;
 use extent::Extent;
+use memory::{BlockMemory, Jobs};
 use usual::Outcome;
 
 /// Whether this build is of the ascending form.
@@ -50,33 +60,38 @@ const IS_ASCENDING: bool = cfg!(feature = "ascending");
 /// # Safety
 ///
 /// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with
-/// the shared memory of [`ServingMemory`](Memory). `params` describes live device memory.
+/// the shared memory of [`ServingMemory`](cluster_topk_abi::policy::ServingMemory). `params` describes live
+/// device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
-    let (mut outcome, mut own_extent) = usual::select_direct::<K, THREADS, IN_CLUSTER>(parameter);
+    let memory = &mut BlockMemory::new();
+    let (mut outcome, mut own_extent) = usual::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
     if outcome == Outcome::DONE {
         return;
     }
     // Each step reads the parameter and the job anew, so that it takes no registers from the others.
     let is_assigned = || !IN_CLUSTER && parameter.get().usual.has.contains(UsualFlags::ASSIGNED);
-    let job = |extent| if is_assigned() { Job::assigned() } else { Job::own::<THREADS, IN_CLUSTER>(extent) };
-    if is_assigned() && !assign::list_jobs::<THREADS>(&parameter.get()) {
+    let job = |jobs: &Jobs, extent| {
+        if is_assigned() { jobs.present.load() } else { Job::own::<THREADS, IN_CLUSTER>(extent) }
+    };
+    if is_assigned() && !assign::list_jobs::<THREADS>(&parameter.get(), &mut memory.jobs, &mut memory.split) {
         return;
     }
     loop {
         if outcome == Outcome::OPEN {
-            outcome = usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(own_extent));
+            outcome =
+                usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(&memory.jobs, own_extent), memory);
         }
         if !IS_ASCENDING && outcome == Outcome::GATHERED {
-            usual::write_sorted::<K, THREADS, IN_CLUSTER>(parameter);
+            usual::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort);
         } else if outcome != Outcome::DONE {
-            let mut job = job(Extent::UNKNOWN);
+            let mut job = job(&memory.jobs, Extent::UNKNOWN);
             if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
                 job.reader = Reader::ALONE;
             }
-            general::select::<K, THREADS, IN_CLUSTER>(parameter, job);
+            general::select::<K, THREADS, IN_CLUSTER>(parameter, job, memory);
         }
-        if !is_assigned() || !assign::next_job(&parameter.get()) {
+        if !is_assigned() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
             return;
         }
         (outcome, own_extent) = (Outcome::OPEN, Extent::UNKNOWN);

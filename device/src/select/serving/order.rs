@@ -12,11 +12,13 @@
 //! items of any other bucket compare their indices. Either way an item reads at most a word for every 32 keys
 //! of a bucket, and all bitmaps together take at most a word for each item.
 
-use super::{Memory, lane, shared, thread_index};
+use super::{lane, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, block, opaque, warp};
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_exclusive_sum};
+use cluster_topk_abi::policy::ServingMemory;
 
 /// What is known of a bucket once the counts are summed. It is one word, so that the atomic addition that
 /// gives an item its place in the bucket also tells it the rest.
@@ -68,19 +70,17 @@ pub(super) struct IndexOrder<const THREADS: u32> {
 }
 
 impl<const THREADS: u32> IndexOrder<THREADS> {
-    const COUNT: u32 = Memory::ascending_buckets(THREADS);
+    const COUNT: u32 = ServingMemory::ascending_buckets(THREADS);
 
-    /// Those for `items` indices of at most `last`, from byte `start` on.
-    ///
-    /// # Safety
-    ///
-    /// There are [`ascending_bytes`](Memory::ascending_bytes) bytes, which nobody else uses.
+    /// Those for `items` indices of at most `last`. The `memory` has
+    /// [`ascending_bytes`](ServingMemory::ascending_bytes).
     #[inline(always)]
-    pub(super) unsafe fn carve(start: u32, items: u32, last: u32) -> Self {
-        let of_warps = shared::<u32>(start, WARP);
-        let buckets = of_warps.slice(WARP, Self::COUNT);
-        let bitmaps = buckets.slice(Self::COUNT, items.next_multiple_of(4));
-        let grouped = bitmaps.slice(bitmaps.len(), items);
+    pub(super) fn new(memory: &mut Region<u32>, items: u32, last: u32) -> Self {
+        let words = memory.get_mut();
+        let of_warps = words.slice(0, WARP);
+        let buckets = words.slice(WARP, Self::COUNT);
+        let bitmaps = words.slice(WARP + Self::COUNT, items.next_multiple_of(4));
+        let grouped = words.slice(WARP + Self::COUNT + bitmaps.len(), items);
         let shift = (32 - Self::COUNT.ilog2()).saturating_sub(last.leading_zeros()).max(5);
         // Opaque, so that it is computed once.
         let last_word = opaque(!u32::MAX.wrapping_shl(shift - 5));

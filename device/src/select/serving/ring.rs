@@ -18,6 +18,9 @@ use cluster_topk_abi::params::ServingPlan;
 pub(super) const TURN: u32 = BATCH as u32 * WARP;
 const _: () = assert!(16 * TURN == ServingPlan::TURN_BYTES);
 
+/// The words from a lane's first vector in a buffer to the end of its last.
+pub(super) const WORDS_OF_LANE: u32 = 4 * (TURN - WARP + 1);
+
 /// Asks for the turn that begins with vector `turn` of the `keys`. `buffer` begins with this lane's first
 /// vector. From vector `end` on, the last one is copied again.
 #[inline(always)]

@@ -5,10 +5,12 @@
 //! its blocks disagree about who is last, so none of them can be trusted to clear the tally. Each slab
 //! therefore has two. Launches use them in turn, and each clears those of the next.
 
-use super::{Memory, lane, shared, thread_index};
+use super::memory::SplitNotes;
+use super::{lane, thread_index};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{begin_stage, block, fence, warp};
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{ServingParams, ServingPlan};
 
@@ -24,10 +26,6 @@ pub(super) const NOT_LAST: u32 = u32::MAX;
 /// The candidates that a thread hands over at a time.
 const AT_ONCE: u32 = 8;
 
-/// The words of [`Memory::SPLIT`]: the number of the block's slab, and which of its tallies this launch uses.
-const SLAB: u32 = 0;
-const TALLY: u32 = 1;
-
 /// Notes which tallies this launch uses. The last block clears the others.
 ///
 /// Each block takes a ticket. The tickets of a launch add up to `MAX_BLOCKS`, so their quotient by that
@@ -37,13 +35,13 @@ const TALLY: u32 = 1;
 ///
 /// One warp of each block of a divided launch calls it, once. A barrier follows.
 #[inline(always)]
-pub(super) unsafe fn choose_tallies(params: &ServingParams) {
+pub(super) unsafe fn choose_tallies(params: &ServingParams, notes: &mut SplitNotes) {
     let amount = if thread::block_index() == 0 { ServingPlan::MAX_BLOCKS + 1 - thread::blocks() } else { 1 };
     let tickets = Global::<u32>::new(params.handover.counters, 1);
     let ticket = if lane() == 0 { tickets.fetch_add_in_grid(0, amount) } else { 0 };
     let used = warp::shuffle(warp::ALL, ticket, 0) / ServingPlan::MAX_BLOCKS % 2;
     if lane() == 0 {
-        shared::<u32>(Memory::SPLIT, 2).store(TALLY, used);
+        notes.tally.get_mut().store(0, used);
     }
     if thread::block_index() + 1 == thread::blocks() {
         for slab in strided(lane(), params.handover.lasting_slabs as u32, WARP) {
@@ -52,16 +50,6 @@ pub(super) unsafe fn choose_tallies(params: &ServingParams) {
             next.store(FINISHED, 0);
         }
     }
-}
-
-/// Notes the slab of this block's split row.
-///
-/// # Safety
-///
-/// One thread calls it, and a barrier follows.
-#[inline(always)]
-pub(super) unsafe fn set_slab(slab: u32) {
-    shared::<u32>(Memory::SPLIT, 2).store(SLAB, slab);
 }
 
 /// # Safety
@@ -79,17 +67,29 @@ unsafe fn tally(params: &ServingParams, slab: u32, nth: u32) -> Global<u32> {
 ///
 /// The row is split.
 #[inline(always)]
-pub(super) unsafe fn slab(params: &ServingParams) -> Global<u32> {
+pub(super) unsafe fn slab(params: &ServingParams, notes: &SplitNotes) -> Global<u32> {
     let words = 2 * u64::from(params.plan.slab);
-    let number = shared::<u32>(Memory::SPLIT, 2).load(SLAB);
+    let number = notes.slab.get().load(0);
     Global::<u32>::new(params.handover.slabs, u64::MAX).slice(u64::from(number) * words, words)
 }
 
-/// Hands over this block's candidates. In the last of the row's `parts` blocks it returns the candidates of
-/// all, which are also its counter [`Memory::KEPT`]. They are more than the slab holds if any are missing.
+/// The counts of a path, as far as a hand-over needs them.
+pub(super) trait CandidateCounts {
+    /// The block's candidates, or more than any slots hold if it has met an obstacle.
+    fn own_candidates(&self) -> u32;
+
+    /// Clears all counts: the counters by the first warp.
+    fn clear<const THREADS: u32>(&mut self);
+
+    /// The counter of the candidates.
+    fn kept(&mut self) -> &mut Region<u32>;
+}
+
+/// Hands over this block's candidates, and clears its `counts`. In the last of the row's `parts` blocks it
+/// returns the candidates of all, which it has then [kept](CandidateCounts::kept). They are more than the
+/// slab holds if any are missing.
 ///
-/// `kept` counts this block's, `put` copies one from its slot to a place in the slab, and `clear` clears the
-/// counts: the counters by the first warp.
+/// `put` copies one from its slot to a place in the slab.
 ///
 /// # Safety
 ///
@@ -98,17 +98,15 @@ pub(super) unsafe fn slab(params: &ServingParams) -> Global<u32> {
 pub(super) unsafe fn hand_over<const THREADS: u32>(
     params: &ServingParams,
     parts: u32,
-    kept: impl FnOnce() -> u32,
+    notes: &SplitNotes,
+    counts: &mut impl CandidateCounts,
     put: impl Fn(u32, u32),
-    clear: impl FnOnce(),
 ) -> u32 {
     begin_stage!("hand_over");
     let plan = &params.plan;
-    let split = shared::<u32>(Memory::SPLIT, 2);
-    let tally = tally(params, split.load(SLAB), split.load(TALLY));
-    let counters = shared::<u32>(Memory::COUNTERS, 4);
+    let tally = tally(params, notes.slab.get().load(0), notes.tally.get().load(0));
     block::sync();
-    let kept = kept();
+    let kept = counts.own_candidates();
     let (end, reported) = if kept <= plan.candidates() { (kept, kept) } else { (0, TOO_MANY) };
     for first in strided(thread_index() / WARP * WARP * AT_ONCE, end, THREADS * AT_ONCE) {
         let count = (end - first).min(WARP * AT_ONCE);
@@ -118,7 +116,7 @@ pub(super) unsafe fn hand_over<const THREADS: u32>(
             .for_each(|nth| put(first + nth, place + nth));
     }
     block::sync();
-    clear();
+    counts.clear::<THREADS>();
     warp::sync(warp::ALL);
     if thread_index() == 0 {
         let report = reported * CANDIDATE + 1;
@@ -128,8 +126,8 @@ pub(super) unsafe fn hand_over<const THREADS: u32>(
         if is_last {
             fence::device();
         }
-        counters.store(Memory::KEPT, if is_last { all / CANDIDATE } else { NOT_LAST });
+        counts.kept().get_mut().store(0, if is_last { all / CANDIDATE } else { NOT_LAST });
     }
     block::sync();
-    counters.load(Memory::KEPT)
+    counts.kept().get().load(0)
 }

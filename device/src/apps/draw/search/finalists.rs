@@ -1,9 +1,9 @@
 //! The last few tokens of a search. Each has a thread, which compares it with all others.
 
 use super::target::Target;
-use crate::apps::draw::region::Region;
 use crate::arch::block;
 use crate::primitives::afresh;
+use crate::primitives::region::Region;
 use cluster_topk_abi::params::{Mass, SearchMemory, Sums};
 
 pub(super) struct Finalists {

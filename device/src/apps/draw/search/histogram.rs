@@ -4,7 +4,6 @@
 //! then find a limit in two steps: its run, and its bucket.
 
 use super::target::{Bucket, NO_GUESS, Target};
-use crate::apps::draw::region::Region;
 use crate::apps::draw::tile::{Tile, for_marked, marks_of};
 use crate::apps::draw::{THREADS, group};
 use crate::arch::shared::Shared;
@@ -12,6 +11,7 @@ use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{block, opaque};
 use crate::primitives::afresh;
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 use core::array::from_fn;

@@ -2,12 +2,12 @@
 //! memory and in any order. Each block of a [group] fills a part of its list, and copies that to the others.
 
 use super::span::Span;
-use crate::apps::draw::region::Region;
 use crate::apps::draw::{THREADS, group};
 use crate::arch::block;
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::primitives::afresh;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::SearchMemory;

@@ -2,7 +2,7 @@
 //! row have no registers for it, and only a few threads need it. One thread calls each method that writes.
 
 use super::totals::{load_mass, store_mass};
-use crate::apps::draw::region::Region;
+use crate::primitives::region::Region;
 use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 
 /// A bucket of a histogram.

@@ -2,9 +2,9 @@
 //! row have no registers for them, and only one thread needs them.
 
 use crate::apps::draw::THREADS;
-use crate::apps::draw::region::Region;
 use crate::arch::shared::Shared;
 use crate::primitives::afresh;
+use crate::primitives::region::Region;
 use cluster_topk_abi::params::{DrawRule, Mass, SearchMemory};
 
 /// Whether this is the block's *accountant*: the thread that keeps the [`Totals`] and computes the limits.

@@ -1,9 +1,11 @@
 //! The ascending form's end of the general path: the leader writes its list in the order of the indices.
 
+use super::super::memory::Exchange;
 use super::super::order::IndexOrder;
 use super::super::rank::each_winner;
 use super::list::Listed;
-use super::place::{self, Method};
+use super::memory::Memory;
+use super::place::Method;
 use super::write::Destination;
 use super::{Row, thread_index};
 use crate::arch::global::Global;
@@ -15,21 +17,26 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::Flags;
 use core::array::from_fn;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Writes the row in ascending order.
     ///
     /// # Safety
     ///
     /// All threads of the leader call it together, with what the group has listed. Nobody uses the slots.
     #[inline(always)]
-    pub(super) unsafe fn write_ascending(&self, Listed { part, undecided, wanted }: Listed) {
+    pub(super) unsafe fn write_ascending(
+        &self,
+        Listed { part, undecided, wanted }: Listed,
+        memory: &mut Memory,
+        exchange: &mut Exchange,
+    ) {
         let all = part.all;
-        let list = self.listed();
+        let list = memory.list.get_mut();
         let preference = self.preference();
-        let is_in_order = place::method_and_reader().0 == Method::FIRST_KEYS;
-        let order = IndexOrder::<THREADS>::carve(self.params.plan.memory.slots, all, preference.greatest());
+        let is_in_order = self.place.method_and_reader().0 == Method::FIRST_KEYS;
+        let order = IndexOrder::<THREADS>::new(&mut memory.ordering.0, all, preference.greatest());
         if !is_in_order {
-            each_winner::<THREADS>(self.undecided(), undecided, wanted, |item| {
+            each_winner::<THREADS>(memory.undecided.get(), undecided, wanted, |item| {
                 list.store(part.len + item.rank, item.preference);
             });
             begin_stage!("order");
@@ -43,7 +50,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
         begin_stage!("write");
         let row = self.afresh();
-        let Destination { map, indices, finished_from, is_direct } = row.destination(all);
+        let Destination { map, indices, finished_from, is_direct } =
+            row.destination(all, &memory.destination);
         if let Some(map) = map.filter(|_| is_direct) {
             if const { THREADS < 1024 } {
                 row.write_ranked::<4>(map, indices, index_at, rank);
@@ -55,8 +63,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 list.store(rank(index), preference.of_index(index));
             }
             block::sync();
-            row.afresh().write_any(Part::whole(all));
-            self.afresh().write_kth(all);
+            row.afresh().write_any(Part::whole(all), &memory.list);
+            self.afresh().write_kth(all, &memory.list, exchange);
         }
         if all < finished_from {
             self.afresh().finish(all);

@@ -4,16 +4,19 @@
 use super::super::counts::bucket_of;
 use super::super::group::Group;
 use super::super::keys::Extremes;
+use super::super::memory::Exchange;
+use super::super::split::CandidateCounts;
 use super::buckets::Buckets;
+use super::memory::{Bound, Memory};
 use super::sample::Columns;
-use super::{ATTEMPTS, Memory, Row, shared, thread_index};
+use super::{ATTEMPTS, Row, thread_index};
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::params::Sample;
 
-const BUCKETS: u32 = 8 * WARP;
+pub(super) const BUCKETS: u32 = 8 * WARP;
 
 /// The search for the item of a rank among the columns of a block.
 #[derive(Clone, Copy)]
@@ -44,7 +47,7 @@ impl Search {
     }
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Samples the row, starts its stream, clears the counts, and sets the bound for the filter. One pass
     /// finds it, unless there are outliers or ties.
     ///
@@ -52,13 +55,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the block call it together.
     #[inline(always)]
-    pub(super) unsafe fn find_bound(&self, attempt: u32) {
-        let mut columns = self.sample(self.planned_sample().step, attempt);
+    pub(super) unsafe fn find_bound(&self, attempt: u32, memory: &mut Memory, exchange: &mut Exchange) {
+        let start_stream = || self.afresh().start_stream(&mut memory.slots, &mut memory.edges);
+        let mut columns = self.sample(self.planned_sample().step, attempt, start_stream);
         begin_stage!("bound");
         let row = self.afresh();
-        row.clear_counts();
+        memory.counts.clear::<THREADS>();
         let order = &row.params.order;
-        let counts = shared::<u32>(Memory::SUMS, BUCKETS);
+        let counts = memory.bound.histogram.get_mut();
         let rank = row.planned_sample().rank;
         let mut search =
             Search { least: 0, greatest: 0, rank, pass: 0, is_tied: false, tied: 0, first_range: [0; 2] };
@@ -67,7 +71,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             if thread_index() < BUCKETS / 4 {
                 counts.store16(4 * thread_index(), Vec16([0; 4]));
             }
-            let Extremes { least, biased } = Group::<THREADS, false>::ALONE.exchange(extremes);
+            let Extremes { least, biased } = Group::<THREADS, false>::ALONE.exchange(extremes, exchange);
             (search.least, search.greatest) = (least, biased.max(least));
             if search.pass == 0 {
                 search.greatest = biased.wrapping_sub(order.bias).max(least);
@@ -82,9 +86,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             let buckets = Buckets::of(search.least, search.greatest, order, has_gap, BUCKETS);
             search.each_within(&columns, |value| counts.add(buckets.bucket(value), 1));
             block::sync();
-            let verdict = shared::<u32>(Memory::FOUND, 4);
+            let verdict = memory.bound.verdict.get_mut();
             if thread_index() < WARP {
-                let is_done = self.afresh().end_pass(&mut search, &buckets, attempt);
+                let is_done =
+                    self.afresh().end_pass(&mut search, &buckets, attempt, &mut memory.bound, exchange);
                 if thread_index() == 0 {
                     verdict.store16(0, Vec16([search.least, search.greatest, search.rank, is_done.into()]));
                 }
@@ -128,9 +133,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All lanes of the first warp call it together, between two barriers.
     #[inline(always)]
-    unsafe fn end_pass(&self, search: &mut Search, buckets: &Buckets, attempt: u32) -> bool {
+    unsafe fn end_pass(
+        &self,
+        search: &mut Search,
+        buckets: &Buckets,
+        attempt: u32,
+        bound: &mut Bound,
+        exchange: &mut Exchange,
+    ) -> bool {
         let Sample { step, rank } = self.planned_sample();
-        let bucket = bucket_of::<8>(shared(Memory::SUMS, BUCKETS), search.rank);
+        let bucket = bucket_of::<8>(bound.histogram.get(), search.rank);
         search.rank -= bucket.before;
         let [least, mut greatest] = search.first_range;
         let mut cutoff = Cutoff::ALL;
@@ -160,8 +172,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let least = least.min(greatest);
         let reach = (greatest - least).min(self.params.order.kept_around_zero / 8);
         if thread_index() == 0 {
-            self.set_cutoff(cutoff);
-            self.set_range(least.saturating_sub(reach), greatest, cutoff == Cutoff::ALL);
+            self.set_cutoff(cutoff, &mut bound.cutoff);
+            self.set_range(
+                least.saturating_sub(reach),
+                greatest,
+                cutoff == Cutoff::ALL,
+                &mut bound.buckets,
+                exchange,
+            );
         }
         true
     }

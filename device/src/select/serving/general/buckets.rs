@@ -1,6 +1,6 @@
 //! The buckets of a histogram of ordered keys.
 
-use super::Memory;
+use super::super::memory::Noted;
 use super::fill::EMPTY;
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
@@ -25,6 +25,7 @@ pub(super) fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
 ///
 /// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a
 /// bucket with zero.
+#[derive(Clone, Copy)]
 pub(super) struct Buckets {
     least: u32,
     span: u32,
@@ -48,19 +49,6 @@ impl Buckets {
         Self { least, span, gap_end: below.wrapping_add(above.min(reach)), gap, shift }
     }
 
-    /// Stores them in eight words.
-    #[inline(always)]
-    pub(super) fn store(&self, words: Shared<u32>) {
-        words.store16(0, Vec16([self.least, self.span, self.gap_end, self.gap]));
-        words.store(4, self.shift);
-    }
-
-    #[inline(always)]
-    pub(super) fn load(words: Shared<u32>) -> Self {
-        let Vec16([least, span, gap_end, gap]) = words.load16(0);
-        Self { least, span, gap_end, gap, shift: words.load(4) % 32 }
-    }
-
     /// The least and the greatest value of all buckets.
     #[inline(always)]
     pub(super) fn range(&self) -> (u32, u32) {
@@ -74,14 +62,11 @@ impl Buckets {
         offset.min(offset.max(self.gap_end).wrapping_sub(self.gap)).wrapping_shr(self.shift)
     }
 
-    /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count
-    /// under a condition would take a branch.
+    /// The bucket of any value, or `otherwise` if it has none.
     #[inline(always)]
-    pub(super) fn counter(&self, value: u32) -> u32 {
-        let first = (Memory::HISTOGRAM - Memory::COUNTERS) / 4;
+    pub(super) fn bucket_or(&self, value: u32, otherwise: u32) -> u32 {
         let is_within = value.wrapping_sub(self.least) <= self.span;
-        opaque(select_unpredictable(is_within, self.bucket(value), Memory::IGNORED.wrapping_sub(first)))
-            .wrapping_add(first)
+        opaque(select_unpredictable(is_within, self.bucket(value), otherwise))
     }
 
     /// The least and the greatest value of a bucket.
@@ -95,5 +80,21 @@ impl Buckets {
         };
         let gap_start = self.gap_end.wrapping_sub(self.gap);
         (opened(first, first > gap_start), opened(last, last >= gap_start))
+    }
+}
+
+impl Noted for Buckets {
+    const WORDS: u32 = 5;
+
+    #[inline(always)]
+    fn store(self, words: Shared<u32>) {
+        words.store16(0, Vec16([self.least, self.span, self.gap_end, self.gap]));
+        words.store(4, self.shift);
+    }
+
+    #[inline(always)]
+    fn load(words: Shared<u32>) -> Self {
+        let Vec16([least, span, gap_end, gap]) = words.load16(0);
+        Self { least, span, gap_end, gap, shift: words.load(4) % 32 }
     }
 }

@@ -2,15 +2,20 @@
 //! only a scan, which one warp does.
 
 use super::super::counts::{among_lanes, sum_of_part};
+use super::super::memory::{Exchange, Note};
 use super::buckets::Buckets;
 use super::fill::{EMPTY, Slots};
+use super::memory::{Counts, Memory};
 use super::search::Splitter;
-use super::{Memory, Row, lane, shared, thread_index};
+use super::{Row, lane, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
+use cluster_topk_abi::params::ServingPlan;
+use cluster_topk_abi::policy::ServingMemory;
 
 /// The buckets of the first pass. No plan has fewer.
 const BUCKETS: u32 = WARP * WARP;
@@ -41,59 +46,91 @@ pub(super) struct FirstPass {
     pub(super) selected: u32,
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+/// What counts a candidate.
+#[derive(Clone, Copy)]
+pub(super) struct Counter {
+    buckets: Buckets,
+    histogram: Shared<u32>,
+}
+
+impl Counter {
     #[inline(always)]
-    fn bucket_words(&self) -> Shared<u32> {
-        // SAFETY: `BUCKETS` has eight words.
-        unsafe { shared(Memory::BUCKETS, 8) }
+    pub(super) fn new(buckets: &Note<Buckets>, histogram: &mut Region<u32>) -> Self {
+        Self { buckets: buckets.load(), histogram: histogram.get_mut() }
     }
 
+    #[inline(always)]
+    pub(super) fn count(self, ordered: u32) {
+        let (least, greatest) = self.buckets.range();
+        if ordered <= greatest {
+            self.histogram.add(self.buckets.bucket(ordered.max(least)), 1);
+        }
+    }
+}
+
+/// What counts a candidate, and puts it into a slot.
+#[derive(Clone, Copy)]
+pub(super) struct Keeper {
+    kept: Shared<u32>,
+    counter: Counter,
+    /// The slots in which no ring lies.
+    keys: Shared<u32>,
+    preferences: Shared<u32>,
+}
+
+impl Keeper {
+    #[inline(always)]
+    pub(super) fn new(
+        plan: &ServingPlan,
+        buckets: &Note<Buckets>,
+        slots: &mut Region<u32>,
+        counts: &mut Counts,
+    ) -> Self {
+        let kept = counts.kept.get_mut();
+        let counter = Counter::new(buckets, &mut counts.histogram);
+        let (slots, room) = (slots.get_mut(), plan.candidates());
+        Self { kept, counter, keys: slots.slice(0, room), preferences: slots.slice(plan.capacity, room) }
+    }
+
+    /// The first of `count` further slots. They may lie behind the last.
+    #[inline(always)]
+    pub(super) fn reserve(self, count: u32) -> u32 {
+        self.kept.fetch_add(0, count)
+    }
+
+    #[inline(always)]
+    pub(super) fn keep(self, slot: u32, ordered: u32, preference: u32) {
+        self.counter.count(ordered);
+        if slot < self.keys.len() {
+            self.keys.store(slot, ordered);
+            self.preferences.store(slot, preference);
+        }
+    }
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Sets the range over which candidates are counted. Better ones count as the least, and worse ones not
     /// at all. Thread 0, and a barrier follows.
     #[inline(always)]
-    pub(super) fn set_range(&self, least: u32, greatest: u32, admits_all: bool) {
-        Buckets::of(least, greatest, &self.params.order, true, BUCKETS).store(self.bucket_words());
-        self.group.record([least, greatest, admits_all.into(), 0]);
-    }
-
-    /// What counts a candidate.
-    #[inline(always)]
-    pub(super) fn counting(&self) -> impl Fn(u32) {
-        let buckets = Buckets::load(self.bucket_words());
-        let histogram = self.histogram();
-        let (least, greatest) = buckets.range();
-        move |ordered| {
-            if ordered <= greatest {
-                histogram.add(buckets.bucket(ordered.max(least)), 1);
-            }
-        }
-    }
-
-    /// What counts a candidate, and puts its ordered key and its preference into a slot, unless a ring lies
-    /// there.
-    #[inline(always)]
-    pub(super) fn keeper(&self) -> impl Fn(u32, u32, u32) {
-        let plan = &self.params.plan;
-        let count = self.counting();
-        let room = plan.candidates();
-        let keys = self.slots();
-        let preferences = keys.slice(plan.capacity, plan.capacity);
-        move |at, ordered, preference| {
-            count(ordered);
-            if at < room {
-                keys.store(at, ordered);
-                preferences.store(at, preference);
-            }
-        }
+    pub(super) fn set_range(
+        &self,
+        least: u32,
+        greatest: u32,
+        admits_all: bool,
+        buckets: &mut Note<Buckets>,
+        exchange: &mut Exchange,
+    ) {
+        buckets.store(Buckets::of(least, greatest, &self.params.order, true, BUCKETS));
+        self.group.record([least, greatest, admits_all.into(), 0], exchange);
     }
 
     /// Completes the last four slots with empty ones, for further passes. A barrier follows.
     #[inline(always)]
-    pub(super) fn padded(&self, slots: Slots) -> Slots {
+    pub(super) fn padded(&self, slots: Slots, values: &mut Region<u32>) -> Slots {
         let count = slots.count.next_multiple_of(4);
         for at in strided(slots.count + thread_index(), count, THREADS) {
-            self.slots().store(at, EMPTY);
-            self.slots().store(self.params.plan.capacity + at, u32::MAX);
+            values.get_mut().store(at, EMPTY);
+            values.get_mut().store(self.params.plan.capacity + at, u32::MAX);
         }
         Slots { count, ..slots }
     }
@@ -105,19 +142,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// All threads of the group call it together, once they have counted. The group has another barrier
     /// before a block exits.
     #[inline(always)]
-    pub(super) unsafe fn first_pass(&self, is_split: bool, is_last_attempt: bool) -> FirstPass {
+    pub(super) unsafe fn first_pass(
+        &self,
+        is_split: bool,
+        is_last_attempt: bool,
+        Memory { counts, bound, first_pass, .. }: &mut Memory,
+        exchange: &Exchange,
+    ) -> FirstPass {
         begin_stage!("scan");
         block::sync();
         if thread_index() < WARP {
-            shared::<u32>(Memory::COARSE, WARP).store(lane(), sum_of_part(self.histogram(), lane(), 8));
+            counts.coarse.get_mut().store(lane(), sum_of_part(counts.histogram.get(), lane(), 8));
         }
         if self.group.has_peers() {
             self.group.sync();
         }
-        let words = shared::<u32>(Memory::FOUND, 12);
+        let words = first_pass.get_mut();
         if thread_index() < WARP {
             let FirstPass { outcome, splitter, kept, selected } =
-                self.afresh().judge(is_split, is_last_attempt);
+                self.afresh().judge(is_split, is_last_attempt, counts, &bound.buckets, exchange);
             if thread_index() == 0 {
                 words.store16(0, Vec16([splitter.least, splitter.greatest, splitter.count, splitter.rank]));
                 words.store16(4, Vec16([splitter.better_ahead, splitter.ahead, 0, 0]));
@@ -138,11 +181,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All lanes of the first warp call it together, between two barriers of the group.
     #[inline(always)]
-    unsafe fn judge(&self, is_split: bool, is_last_attempt: bool) -> FirstPass {
+    unsafe fn judge(
+        &self,
+        is_split: bool,
+        is_last_attempt: bool,
+        counts: &Counts,
+        buckets: &Note<Buckets>,
+        exchange: &Exchange,
+    ) -> FirstPass {
         let plan = &self.params.plan;
-        let counter = self.counter(Memory::KEPT);
-        let coarse = self.group.sum_of_lane(shared(Memory::COARSE, WARP));
-        let of_group = self.group.kept(counter);
+        let counter = counts.kept.get();
+        let coarse = self.group.sum_of_lane(counts.coarse.get());
+        let of_group = self.group.kept(counter, exchange);
         let k = self.window().selected();
         let selected = k.min(of_group.all);
         let fits = of_group.most <= if is_split { plan.slab } else { plan.candidates() };
@@ -169,9 +219,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let mut better_ahead = if lane() < part.index { coarse.ahead } else { 0 };
         let mut outcome = Outcome::UNDECIDED;
         if part.index < WARP {
-            let fine = self.group.sum_of_lane(self.histogram().slice(WARP * part.index, WARP));
+            let fine = self.group.sum_of_lane(counts.histogram.get().slice(WARP * part.index, WARP));
             let bucket = among_lanes(fine.all, splitter.rank);
-            let (from, to) = Buckets::load(self.bucket_words()).values(WARP * part.index + bucket.index);
+            let (from, to) = buckets.load().values(WARP * part.index + bucket.index);
             // The first bucket has all better keys, too.
             splitter =
                 Splitter::among(if from == least { 0 } else { from }, to, splitter.rank - bucket.before);
@@ -180,7 +230,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 splitter.ahead = warp::shuffle(warp::ALL, fine.ahead, bucket.index);
                 better_ahead += if lane() < bucket.index { fine.ahead } else { 0 };
             }
-            if bucket.count <= Memory::ranked(THREADS) {
+            if bucket.count <= ServingMemory::ranked(THREADS) {
                 outcome = Outcome::DECIDED;
             }
         }

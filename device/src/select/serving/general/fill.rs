@@ -1,12 +1,12 @@
 //! Filling a block's slots with all of its keys, and loading single keys.
 
 use super::super::keys::{BATCH, Extremes};
-use super::{Row, lane, shared, thread_index};
+use super::{Row, lane, thread_index};
 use crate::arch::global::Global;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::vectors::{bits_of, key_of_vector};
@@ -86,18 +86,11 @@ impl<K: Key> Vectors<K> {
     }
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// The slots, and behind them the preferences of kept keys. Held keys take both.
-    #[inline(always)]
-    pub(super) fn slots(&self) -> Shared<u32> {
-        // SAFETY: the plan has made `slots` eight bytes for each of its capacity.
-        unsafe { shared(self.params.plan.memory.slots, 2 * self.params.plan.capacity) }
-    }
-
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share
     /// theirs with empty slots.
     #[inline(always)]
-    pub(super) fn hold(&self) -> (Slots, Extremes) {
+    pub(super) fn hold(&self, slots: &mut Region<u32>) -> (Slots, Extremes) {
         begin_stage!("hold");
         let window = self.window();
         let order = &self.params.order;
@@ -119,7 +112,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let edge = if edge < front { edge } else { edge - front + back };
         let index = first_index.wrapping_add(edge);
         let of_edge = if edge < count && index < len { bits_of(window.keys().load(index.into())) } else { 0 };
-        let slots = self.slots();
+        let slots = slots.get_mut();
         let mut extremes = Extremes::NONE;
         for next in strided(first + thread_index(), end, const { BATCH as u32 * THREADS }) {
             for (nth, &vector) in vectors.load(next, THREADS, end).iter().enumerate() {

@@ -6,14 +6,16 @@
 
 use super::super::keys::each_bit;
 use super::fill::Slots;
+use super::memory::{Counts, Memory};
 use super::search::Splitter;
-use super::{Memory, Row, shared, thread_index};
-use crate::arch::shared::Shared;
+use super::{Row, thread_index};
 use crate::arch::{begin_stage, block, opaque};
 use crate::output::row::Part;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::set::Set;
 use crate::primitives::strided;
+use cluster_topk_abi::policy::ServingMemory;
 
 /// What a block has to write.
 #[derive(Clone, Copy)]
@@ -41,32 +43,17 @@ impl Listed {
     }
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// The preferences of the items that this block writes.
-    #[inline(always)]
-    pub(super) fn listed(&self) -> Shared<u32> {
-        let memory = &self.params.plan.memory;
-        // SAFETY: `list` ends where `slots` begins.
-        unsafe { shared(memory.list, (memory.slots - memory.list) / 4) }
-    }
-
-    /// The items of the splitter: a value, and behind it a preference.
-    #[inline(always)]
-    pub(super) fn undecided(&self) -> Shared<u64> {
-        // SAFETY: `UNDECIDED` has room for as many as any block ranks.
-        unsafe { shared(Memory::UNDECIDED, Memory::ranked(THREADS)) }
-    }
-
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Lists the first keys, if all keys are selected, or none.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, and the block has the row to itself.
     #[inline(always)]
-    pub(super) unsafe fn list_first(&self) -> Listed {
+    pub(super) unsafe fn list_first(&self, list: &mut Region<u32>) -> Listed {
         let count = self.window().selected();
         let preference = self.preference();
-        let list = self.listed();
+        let list = list.get_mut();
         strided(thread_index(), count, THREADS).for_each(|at| list.store(at, preference.of_index(at)));
         block::sync();
         Listed::decided(Part::whole(count))
@@ -78,28 +65,35 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the group call it together, with the splitter that has been found in these slots.
     #[inline(always)]
-    pub(super) unsafe fn list(&self, slots: Slots, splitter: Splitter, all: u32) -> Listed {
+    pub(super) unsafe fn list(
+        &self,
+        slots: Slots,
+        splitter: Splitter,
+        all: u32,
+        Memory { counts, undecided, list, slots: values, .. }: &mut Memory,
+    ) -> Listed {
         begin_stage!("list");
         if slots.are_adjacent {
-            self.list_held(slots, &splitter);
+            self.list_held(slots, &splitter, values, counts, list, undecided);
         } else {
-            let values = self.slots();
-            let place = self.placer(&splitter, all);
+            let values = values.get();
+            let mut place = self.placer(&splitter, all, counts, list, undecided);
             let preferences = values.slice(self.params.plan.capacity, slots.count);
             strided(thread_index(), slots.count, THREADS)
                 .for_each(|at| place(values.load(at), preferences.load(at)));
             self.each_unread(slots, &splitter, place);
         }
         let group = self.group;
-        let list = self.listed();
         // The leader's items come first, with those of the splitter.
         let first = (splitter.rank + splitter.better_ahead).min(all);
-        let own_items = || self.counter(Memory::LISTED).load(0).min(all - first);
+        let own_items = || counts.listed.get().load(0).min(all - first);
         let sends = group.rank > 0 && self.is_gathered();
         if sends {
             block::sync();
-            strided(thread_index(), own_items(), THREADS)
-                .for_each(|at| group.send(list, first + at, list.load(at)));
+            strided(thread_index(), own_items(), THREADS).for_each(|at| {
+                let preference = list.get().load(at);
+                group.send(list, first + at, preference);
+            });
         }
         group.sync();
         if group.rank > 0 {
@@ -109,7 +103,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 all,
             });
         }
-        let undecided = splitter.count.min(Memory::ranked(THREADS));
+        let undecided = splitter.count.min(ServingMemory::ranked(THREADS));
         Listed { part: Part { first: 0, len: own_items(), all }, undecided, wanted: splitter.rank }
     }
 
@@ -119,11 +113,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// As for [`list`](Self::list).
     #[inline(always)]
-    unsafe fn placer(&self, splitter: &Splitter, all: u32) -> impl Fn(u32, u32) {
-        let list = self.listed();
-        let listed = self.counter(Memory::LISTED);
-        let undecided = self.undecided();
-        let sent = self.counter(Memory::SENT);
+    unsafe fn placer(
+        &self,
+        splitter: &Splitter,
+        all: u32,
+        counts: &mut Counts,
+        list: &mut Region<u32>,
+        undecided: &mut Region<u64>,
+    ) -> impl FnMut(u32, u32) {
+        let (list, listed, sent) = (list.get_mut(), counts.listed.get_mut(), counts.sent.get_mut());
         // Keys that are read again may have changed, so no count of the search can be trusted here.
         move |value, preference| {
             if value < splitter.least {
@@ -133,7 +131,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 }
             } else if value <= splitter.greatest {
                 let at = splitter.ahead + sent.fetch_add(0, 1);
-                if at < undecided.len() {
+                if at < ServingMemory::ranked(THREADS) {
                     self.group.send(undecided, at, u64::from(value) << 32 | u64::from(preference));
                 }
             }
@@ -146,9 +144,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// As for [`list`](Self::list).
     #[inline(always)]
-    unsafe fn list_held(&self, slots: Slots, splitter: &Splitter) {
-        let values = self.slots();
-        let list = self.listed();
+    unsafe fn list_held(
+        &self,
+        slots: Slots,
+        splitter: &Splitter,
+        values: &Region<u32>,
+        counts: &mut Counts,
+        list: &mut Region<u32>,
+        undecided: &mut Region<u64>,
+    ) {
+        let (values, list) = (values.get(), list.get_mut());
         let preference = self.preference();
         let preference_of = |at| preference.of_index(slots.first.wrapping_add(at));
         for first in strided(4 * thread_index(), slots.count, 32 * THREADS) {
@@ -163,7 +168,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 last = at;
             }
             let slot_of = |bit: u32| last + bit - opaque(bit / 4) * (4 * THREADS + 4);
-            let mut next = self.counter(Memory::LISTED).fetch_add(0, better.count_ones());
+            let mut next = counts.listed.get_mut().fetch_add(0, better.count_ones());
             each_bit(better, |bit| {
                 list.store(next, preference_of(slot_of(bit)));
                 next += 1;
@@ -171,8 +176,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             each_bit(within & !better, |bit| {
                 let item =
                     u64::from(values.load(slot_of(bit))) << 32 | u64::from(preference_of(slot_of(bit)));
-                let at = splitter.ahead + self.counter(Memory::SENT).fetch_add(0, 1);
-                self.group.send(self.undecided(), at, item);
+                let at = splitter.ahead + counts.sent.get_mut().fetch_add(0, 1);
+                self.group.send(undecided, at, item);
             });
         }
     }

@@ -24,6 +24,7 @@ mod edges;
 mod fill;
 mod list;
 mod marks;
+mod memory;
 mod place;
 mod sample;
 mod search;
@@ -33,7 +34,9 @@ mod write;
 
 use super::assign::{Job, Reader};
 use super::group::Group;
-use super::{IS_ASCENDING, Memory, lane, shared, thread_index};
+use super::memory::{BlockMemory, Exchange, SplitNotes};
+use super::split::CandidateCounts;
+use super::{IS_ASCENDING, lane, thread_index};
 use crate::arch::parameter::Parameter;
 use crate::arch::{begin_stage, block, opaque, thread};
 use crate::primitives::ordered_key::Key;
@@ -43,6 +46,8 @@ use cluster_topk_abi::params::ServingParams;
 use core::marker::PhantomData;
 use fill::Slots;
 use list::Listed;
+use memory::Memory;
+pub(super) use memory::Place;
 use place::Method;
 use search::Splitter;
 
@@ -56,47 +61,49 @@ use search::Splitter;
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
+    BlockMemory { exchange, split, place, .. }: &mut BlockMemory,
 ) {
     begin_stage!("general");
     if thread_index() == 0 {
-        Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, Reader::ALONE).remember(job);
+        place.remember::<K, THREADS, IN_CLUSTER>(&parameter.get(), job);
     }
     block::sync();
-    let (method, reader) = place::method_and_reader();
+    let (method, reader) = place.method_and_reader();
     if method == Method::NOTHING {
         return;
     }
-    let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader);
+    let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader, place);
+    let memory = &mut Memory::new::<THREADS>(&row.params.plan);
     // One warp does, while the others begin to load keys.
     if thread_index() >= THREADS - thread::WARP {
-        row.afresh().prepare_write();
+        row.afresh().prepare_write(&mut memory.destination);
     }
     let listed = match method {
-        Method::FIRST_KEYS => row.afresh().list_first(),
-        Method::HOLD => row.afresh().select_held(),
-        _ => row.select_streamed(),
+        Method::FIRST_KEYS => row.afresh().list_first(&mut memory.list),
+        Method::HOLD => row.afresh().select_held(memory, exchange),
+        _ => row.select_streamed(memory, exchange, split),
     };
     if listed.has_work() {
         if IS_ASCENDING {
-            row.afresh().write_ascending(listed);
+            row.afresh().write_ascending(listed, memory, exchange);
         } else {
-            row.afresh().write(listed);
+            row.afresh().write(listed, memory, exchange);
         }
     }
 }
 
 /// A row, as a block of its group sees it.
 ///
-/// Only [`select`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the
-/// group call its methods together, and branch only on values that they share. The barriers in the methods
-/// rest on that.
+/// All threads of the group call its methods together, and branch only on values that they share. The
+/// barriers in the methods rest on that.
 #[derive(Clone, Copy)]
-struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
+struct Row<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
     group: Group<THREADS, IN_CLUSTER>,
     /// Its place among the blocks of a split row. Each of those is a group of its own.
     split: Reader,
+    place: &'m Place,
     key: PhantomData<K>,
 }
 
@@ -104,13 +111,13 @@ struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
 /// keys, one in some 10,000 does.
 const ATTEMPTS: u32 = 2;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS, IN_CLUSTER> {
     /// The row of a block with this place among all that read it.
     #[inline(always)]
-    fn read_by(parameter: Parameter<ServingParams>, reader: Reader) -> Self {
+    fn read_by(parameter: Parameter<ServingParams>, reader: Reader, place: &'m Place) -> Self {
         let group = if IN_CLUSTER { Group { rank: reader.rank, size: reader.size } } else { Group::ALONE };
         let split = if IN_CLUSTER { Reader::ALONE } else { reader };
-        Self { parameter, params: parameter.get(), group, split, key: PhantomData }
+        Self { parameter, params: parameter.get(), group, split, place, key: PhantomData }
     }
 
     /// Lists this block's part of the selected items, from keys that the slots hold.
@@ -119,15 +126,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_held(&self) -> Listed {
-        self.clear_counts();
-        let (slots, extremes) = self.hold();
-        let extremes = self.group.exchange(extremes);
+    unsafe fn select_held(&self, memory: &mut Memory, exchange: &mut Exchange) -> Listed {
+        memory.counts.clear::<THREADS>();
+        let (slots, extremes) = self.hold(&mut memory.slots);
+        let extremes = self.group.exchange(extremes, exchange);
         // The worst infinity often stands for a masked key, and would stretch the range.
         let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
         let k = self.window().selected();
-        let splitter = self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0);
-        self.afresh().list(slots, splitter, k)
+        let splitter =
+            self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0, memory, exchange);
+        self.afresh().list(slots, splitter, k, memory)
     }
 
     /// The same from keys that the slots do not hold.
@@ -136,19 +144,31 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_streamed(mut self) -> Listed {
+    unsafe fn select_streamed(
+        mut self,
+        memory: &mut Memory,
+        exchange: &mut Exchange,
+        split: &SplitNotes,
+    ) -> Listed {
         let mut attempt = 0;
         let first_pass = loop {
             let is_last_attempt = attempt == ATTEMPTS;
-            self.afresh().find_bound(attempt);
-            self.afresh().filter();
+            self.afresh().find_bound(attempt, memory, exchange);
+            self.afresh().filter(&memory.bound, &memory.edges, &mut memory.slots, &mut memory.counts);
             let is_split = !IN_CLUSTER && self.split.size > 1;
-            if is_split && !self.afresh().hand_over() {
+            if is_split
+                && !self.afresh().hand_over(
+                    split,
+                    &memory.bound.buckets,
+                    &mut memory.slots,
+                    &mut memory.counts,
+                )
+            {
                 return Listed::NOTHING;
             }
             // The other blocks may have left, so a further attempt is this one's alone.
             self.split = Reader::ALONE;
-            let first_pass = self.afresh().first_pass(is_split, is_last_attempt);
+            let first_pass = self.afresh().first_pass(is_split, is_last_attempt, memory, exchange);
             if first_pass.outcome != Outcome::MISLED {
                 break first_pass;
             }
@@ -163,13 +183,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             let reads_again = first_pass.outcome == Outcome::READ_AGAIN;
             if reads_again {
                 self.group.sync();
-                self.afresh().clear_counts();
+                memory.counts.clear::<THREADS>();
                 block::sync();
             }
-            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots) };
-            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again));
+            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots, &mut memory.slots) };
+            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again), memory, exchange);
         }
-        self.afresh().list(slots, splitter, first_pass.selected)
+        self.afresh().list(slots, splitter, first_pass.selected, memory)
     }
 
     /// The block's place among all that read the row.

@@ -2,17 +2,18 @@
 //! loads what it needs of them, so that no step takes registers from another.
 
 use super::super::assign::{Job, Reader};
+use super::super::group::Group;
 use super::fill::Vectors;
-use super::{Memory, Row, shared};
+use super::{Place, Row};
 use crate::arch::Vec16;
 use crate::arch::shared::Shared;
 use crate::primitives::options::{Mask, table_row};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
-use cluster_topk_abi::params::Flags;
+use cluster_topk_abi::params::{Flags, ServingParams};
 use cluster_topk_abi::sanitize::SegmentRange;
 
-/// The words of [`Memory::ROW`] for the keys between those that are always selected: their first element in
+/// The words for the keys between those that are always selected: their first element in
 /// two words, their number, and the items of the output row.
 const WINDOW: u32 = 0;
 /// The same for all keys.
@@ -28,8 +29,7 @@ const HAS_MASK: u32 = 18;
 const ARE_VECTORS_WHOLE: u32 = 19;
 /// The number of the row.
 const NUMBER: u32 = 20;
-const WORDS: u32 = 24;
-const _: () = assert!(Memory::ROW + 4 * WORDS == Memory::MAP);
+pub(super) const WORDS: u32 = 24;
 
 /// How a block selects from a row. It passes through shared memory, so it is a word.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,28 +45,12 @@ impl Method {
     const STREAM: Self = Self(3);
 }
 
-/// # Safety
-///
-/// In a launch of the serving kernel. A barrier lies between a store and the loads of other threads.
-#[inline(always)]
-unsafe fn words() -> Shared<u32> {
-    shared(Memory::ROW, WORDS)
-}
-
-/// # Safety
-///
-/// A barrier has followed [`Row::remember`].
-#[inline(always)]
-pub(super) unsafe fn method_and_reader() -> (Method, Reader) {
-    let Vec16([method, rank, size, _]) = words().load16(METHOD);
-    (Method(method), Reader { rank, size })
-}
-
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl Place {
+    /// A barrier has followed [`remember`](Self::remember).
     #[inline(always)]
-    fn words(&self) -> Shared<u32> {
-        // SAFETY: there are rows only in such a launch, and `select` has a barrier behind `remember`.
-        unsafe { words() }
+    pub(super) fn method_and_reader(&self) -> (Method, Reader) {
+        let Vec16([method, rank, size, _]) = self.0.get().load16(METHOD);
+        (Method(method), Reader { rank, size })
     }
 
     /// Finds and stores where the row of a job lies, and how the block selects from it.
@@ -75,9 +59,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// One thread calls it, behind a barrier that has followed the last job. The call has that row.
     #[inline(always)]
-    pub(super) unsafe fn remember(&self, job: Job) {
-        let call = &self.params.call;
-        let plan = &self.params.plan;
+    pub(super) unsafe fn remember<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+        &mut self,
+        params: &ServingParams,
+        job: Job,
+    ) {
+        let ServingParams { call, plan, .. } = params;
         let whole = if job.extent.is_known() && call.flags.contains(Flags::PADDED) {
             // To load the length again would delay the keys.
             let full = Segment::<K>::checked(call, job.row.into());
@@ -86,12 +73,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             Segment::<K>::whole(call, job.row.into())
         };
         let window = whole.window();
-        let are_all_there = !window.mask.is_there && self.params.order.skipped == 0;
+        let are_all_there = !window.mask.is_there && params.order.skipped == 0;
         let are_adjacent = call.key_element_stride == 1;
         let takes_first_keys = window.selected() == 0 || window.selected() == window.len() && are_all_there;
         let is_shared = window.len() > plan.alone_len && !takes_first_keys;
-        let row = Self::read_by(self.parameter, if is_shared { job.reader } else { Reader::ALONE });
-        let fits = row.split.size == 1 && row.group.share(window.len()) <= plan.held;
+        let reader = if is_shared { job.reader } else { Reader::ALONE };
+        let fits = if IN_CLUSTER {
+            Group::<THREADS, true> { rank: reader.rank, size: reader.size }.share(window.len()) <= plan.held
+        } else {
+            reader.size == 1 && window.len() <= plan.held
+        };
         let method = if !is_shared && job.reader.rank > 0 {
             Method::NOTHING
         } else if takes_first_keys {
@@ -102,8 +93,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             Method::STREAM
         };
 
-        let words = self.words();
-        words.store16(METHOD, Vec16([method.0, row.reader().rank, row.reader().size, 0]));
+        let words = self.0.get_mut();
+        words.store16(METHOD, Vec16([method.0, reader.rank, reader.size, 0]));
         let store = |at, wide: u64, third, fourth| {
             words.store16(at, Vec16([wide as u32, (wide >> 32) as u32, third, fourth]));
         };
@@ -115,6 +106,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             if window.mask.is_there { table_row(&call.options.eligible.rows, whole.number).0 } else { 0 };
         store(MASK, mask, window.mask.is_there.into(), (are_all_there && vectors.count > 0).into());
         words.store(NUMBER, job.row);
+    }
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
+    #[inline(always)]
+    fn words(&self) -> Shared<u32> {
+        self.place.0.get()
     }
 
     /// The keys between those that are always selected.

@@ -33,16 +33,16 @@ fn place_in_run(number: u32, step: u32) -> u32 {
     (run * step + drawn(scrambled(!run), step)) * RUN + number % RUN
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Samples one ordered key in `step`. Starts the stream behind the first loads, so that these are ahead
     /// of it in the memory's queues.
     #[inline(always)]
-    pub(super) fn sample(&self, step: u32, attempt: u32) -> Columns {
+    pub(super) fn sample(&self, step: u32, attempt: u32, start_stream: impl FnMut()) -> Columns {
         begin_stage!("sample");
         if attempt == 0 && self.are_vectors_whole() {
-            self.sample_vectors(step)
+            self.sample_vectors(step, start_stream)
         } else {
-            self.sample_keys(step, attempt, |ordered, _| ordered, || self.afresh().start_stream())
+            self.sample_keys(step, attempt, |ordered, _| ordered, start_stream)
         }
     }
 
@@ -58,7 +58,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// The first attempt, if no key is absent: a load for each round.
     #[inline(always)]
-    fn sample_vectors(&self, step: u32) -> Columns {
+    fn sample_vectors(&self, step: u32, mut start_stream: impl FnMut()) -> Columns {
         let vectors = self.vectors();
         let order = &self.params.order;
         let end = vectors.count * Vectors::<K>::KEYS;
@@ -75,7 +75,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 (load_four::<K>(vectors.keys(), at, end), at)
             });
             if first == 0 {
-                self.afresh().start_stream();
+                start_stream();
                 // Later rounds lie further back.
                 columns.there = if rounds[0].1 < end { 0b1111 } else { 0 };
             }
@@ -99,7 +99,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         step: u32,
         attempt: u32,
         value_of: impl Fn(u32, u32) -> u32,
-        behind_first_loads: impl Fn(),
+        mut behind_first_loads: impl FnMut(),
     ) -> Columns {
         let window = self.window();
         let vectors = self.vectors();

@@ -5,17 +5,21 @@
 //! of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
 use super::super::counts::bucket_of;
-use super::super::group::Group;
 use super::super::keys::Extremes;
+use super::super::memory::{ClusterSums, Exchange};
+use super::super::split::CandidateCounts;
 use super::buckets::{Buckets, among_ties};
 use super::fill::{EMPTY, Slots};
-use super::{Memory, Row, lane, shared, thread_index};
+use super::memory::{Counts, Memory, Sums};
+use super::{Row, lane, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::ties::Preference;
 use crate::primitives::{Bucket, strided};
+use cluster_topk_abi::policy::ServingMemory;
 use core::array::from_fn;
 
 /// The values of the slots among which the item lies.
@@ -45,51 +49,20 @@ impl Splitter {
     }
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    #[inline(always)]
-    pub(super) fn histogram(&self) -> Shared<u32> {
-        // SAFETY: the plan has made `HISTOGRAM` a word for each bucket.
-        unsafe { shared(Memory::HISTOGRAM, self.params.plan.buckets) }
-    }
-
-    /// One of the block's counters.
-    #[inline(always)]
-    pub(super) fn counter(&self, nth: u32) -> Shared<u32> {
-        // SAFETY: `COUNTERS` has four words.
-        unsafe { shared(Memory::COUNTERS + 4 * (nth % 4), 1) }
-    }
-
-    /// The counters and the histogram.
-    #[inline(always)]
-    fn counts(&self) -> Shared<u32> {
-        // SAFETY: these parts are adjacent, and the last has a word for each bucket.
-        unsafe {
-            shared(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + self.params.plan.buckets)
-        }
-    }
-
-    /// Clears them. A barrier follows.
-    #[inline(always)]
-    pub(super) fn clear_counts(&self) {
-        let counts = self.counts();
-        strided(4 * thread_index(), counts.len(), 4 * THREADS)
-            .for_each(|at| counts.store16(at, Vec16([0; 4])));
-    }
-
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Calls `each` with the place and the values of this thread's slots, four at a time.
     #[inline(always)]
-    fn each_four(&self, slots: Slots, mut each: impl FnMut(u32, [u32; 4])) {
-        let values = self.slots();
+    fn each_four(&self, slots: Slots, values: Shared<u32>, mut each: impl FnMut(u32, [u32; 4])) {
         strided(4 * thread_index(), slots.count, 4 * THREADS).for_each(|at| each(at, values.load16(at).0));
     }
 
     /// The preferences of the four slots from `at` on.
     #[inline(always)]
-    fn preferences(&self, slots: Slots, at: u32, preference: Preference) -> [u32; 4] {
+    fn preferences(&self, slots: Slots, values: Shared<u32>, at: u32, preference: Preference) -> [u32; 4] {
         if slots.are_adjacent {
             preference.of_four(slots.first.wrapping_add(at))
         } else {
-            self.slots().load16(self.params.plan.capacity + at).0
+            values.load16(self.params.plan.capacity + at).0
         }
     }
 
@@ -113,12 +86,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// # Safety
     ///
     /// All threads of the group call it together. Before the first pass, a barrier of the block has followed
-    /// [`clear_counts`](Self::clear_counts).
+    /// the clearing of the counts.
     #[inline(always)]
-    pub(super) unsafe fn search(&self, slots: Slots, mut splitter: Splitter, mut pass: u32) -> Splitter {
+    pub(super) unsafe fn search(
+        &self,
+        slots: Slots,
+        mut splitter: Splitter,
+        mut pass: u32,
+        Memory { counts, sums, slots: values, .. }: &mut Memory,
+        exchange: &mut Exchange,
+    ) -> Splitter {
         loop {
             if pass > 0 {
-                self.afresh().tighten(slots, &mut splitter);
+                self.afresh().tighten(slots, &mut splitter, values, counts, exchange);
             }
             begin_stage!("count");
             let has_gap = pass < 2 && !splitter.is_tied;
@@ -132,16 +112,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             // The first bucket then has all better keys, too.
             let is_open = slots.are_unread && pass == 0;
             let least = splitter.least;
-            let counts = self.counts();
-            let count = |value| counts.add(buckets.counter(value), 1);
-            self.each_four(slots, |_, values| values.into_iter().for_each(count));
+            let count = counts.counting(&buckets);
+            self.each_four(slots, values.get(), |_, four| four.into_iter().for_each(count));
             self.each_unread(slots, &splitter, |value, _| count(value.max(if is_open { least } else { 0 })));
-            self.afresh().count_coarsely();
-            let is_found = self.afresh().narrow(&mut splitter, &buckets);
+            self.afresh().count_coarsely(counts);
+            let is_found = self.afresh().narrow(&mut splitter, &buckets, counts, sums);
             if is_open && splitter.least == least {
                 splitter.least = 0;
             }
-            let is_small = splitter.count <= Memory::ranked(THREADS);
+            let is_small = splitter.count <= ServingMemory::ranked(THREADS);
             let is_one_item = splitter.is_tied && splitter.least == splitter.greatest;
             // Only if keys have changed are there too few in a later pass.
             let is_done = if is_found { is_small || is_one_item } else { pass > 0 };
@@ -152,26 +131,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Part `nth` of the histogram.
-    #[inline(always)]
-    fn fine(&self, nth: u32) -> Shared<u32> {
-        self.histogram().slice(nth * Memory::FINE, Memory::FINE)
-    }
-
     /// Adds up each part of the histogram.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once they have counted.
     #[inline(always)]
-    unsafe fn count_coarsely(&self) {
+    unsafe fn count_coarsely(&self, counts: &mut Counts) {
         block::sync();
-        for nth in
-            strided(thread_index() / WARP, self.params.plan.buckets / Memory::FINE, const { THREADS / WARP })
-        {
-            let sum = warp::reduce_add(warp::ALL, self.fine(nth).load16(4 * lane()).0.iter().sum());
+        for nth in strided(
+            thread_index() / WARP,
+            self.params.plan.buckets / ServingMemory::FINE,
+            const { THREADS / WARP },
+        ) {
+            let sum = warp::reduce_add(
+                warp::ALL,
+                part_of(&counts.histogram, nth).load16(4 * lane()).0.iter().sum(),
+            );
             if lane() == 0 {
-                shared::<u32>(Memory::COARSE, WARP).store(nth, sum);
+                counts.coarse.get_mut().store(nth, sum);
             }
         }
         self.group.sync();
@@ -185,30 +163,39 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// All threads of the group call it together, behind a barrier of the group that has followed all
     /// counting.
     #[inline(always)]
-    unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
+    unsafe fn narrow(
+        &self,
+        splitter: &mut Splitter,
+        buckets: &Buckets,
+        counts: &Counts,
+        sums: &mut Sums,
+    ) -> bool {
         begin_stage!("scan");
-        let coarse = shared::<u32>(Memory::COARSE, WARP);
+        let coarse = counts.coarse.get();
         let lane = lane();
-        let parts = self.params.plan.buckets / Memory::FINE;
-        let mut level = |counts: Shared<u32>, level, find: &dyn Fn(Shared<u32>, u32) -> Bucket| {
-            let bucket = find(self.group.add_up(counts, level), splitter.rank);
-            if self.group.has_peers() {
-                let ahead = Group::<THREADS, IN_CLUSTER>::sums(counts, 2 * level + 1);
-                let before =
-                    strided(lane, bucket.index.min(ahead.len()), WARP).map(|at| ahead.load(at)).sum();
-                splitter.better_ahead += warp::reduce_add(warp::ALL, before);
-                splitter.ahead = ahead.load(bucket.index % ahead.len());
-            }
-            (splitter.rank, splitter.count) = (splitter.rank - bucket.before, bucket.count);
-            bucket.index
-        };
-        let part = level(coarse, 0, &|counts, rank| bucket_of::<1>(counts, rank));
+        let parts = self.params.plan.buckets / ServingMemory::FINE;
+        let mut level =
+            |counts: Shared<u32>, sums: &mut ClusterSums, find: &dyn Fn(Shared<u32>, u32) -> Bucket| {
+                let bucket = find(self.group.add_up(counts, sums), splitter.rank);
+                if self.group.has_peers() {
+                    let ahead = sums.ahead.get();
+                    let before =
+                        strided(lane, bucket.index.min(ahead.len()), WARP).map(|at| ahead.load(at)).sum();
+                    splitter.better_ahead += warp::reduce_add(warp::ALL, before);
+                    splitter.ahead = ahead.load(bucket.index % ahead.len());
+                }
+                (splitter.rank, splitter.count) = (splitter.rank - bucket.before, bucket.count);
+                bucket.index
+            };
+        let part = level(coarse, &mut sums.coarse, &|counts, rank| bucket_of::<1>(counts, rank));
         if part >= parts {
             (splitter.least, splitter.greatest) = (splitter.greatest.saturating_add(1), u32::MAX);
             return false;
         }
-        let bucket = level(self.fine(part), 1, &|counts, rank| bucket_of::<4>(counts, rank));
-        (splitter.least, splitter.greatest) = buckets.values(part * Memory::FINE + bucket);
+        let bucket = level(part_of(&counts.histogram, part), &mut sums.fine, &|counts, rank| {
+            bucket_of::<4>(counts, rank)
+        });
+        (splitter.least, splitter.greatest) = buckets.values(part * ServingMemory::FINE + bucket);
         true
     }
 
@@ -219,21 +206,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the group call it together, with the same splitter.
     #[inline(always)]
-    unsafe fn tighten(&self, slots: Slots, splitter: &mut Splitter) {
+    unsafe fn tighten(
+        &self,
+        slots: Slots,
+        splitter: &mut Splitter,
+        values: &mut Region<u32>,
+        counts: &mut Counts,
+        exchange: &mut Exchange,
+    ) {
         begin_stage!("tighten");
         self.group.sync();
-        self.clear_counts();
+        counts.clear::<THREADS>();
         loop {
             if splitter.least == splitter.greatest && !splitter.is_tied {
-                self.rewrite_as_ties(slots, splitter);
+                self.rewrite_as_ties(slots, splitter, values);
             }
             let extremes = if slots.are_unread {
                 // To read the keys for this would take as long as the pass that it may save.
                 Extremes { least: splitter.least, biased: splitter.greatest }
             } else {
-                self.extremes_within(slots, splitter)
+                self.extremes_within(slots, splitter, values.get())
             };
-            let Extremes { least, biased } = self.group.exchange(extremes);
+            let Extremes { least, biased } = self.group.exchange(extremes, exchange);
             (splitter.least, splitter.greatest) = (least, biased.max(least));
             if least < biased || splitter.is_tied {
                 return;
@@ -246,21 +240,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Replaces the values of this thread's slots by those [among the ties](among_ties) with the splitter's
     /// one key.
     #[inline(always)]
-    fn rewrite_as_ties(&self, slots: Slots, splitter: &mut Splitter) {
+    fn rewrite_as_ties(&self, slots: Slots, splitter: &mut Splitter, values: &mut Region<u32>) {
         let key = splitter.least;
         let preference = self.preference();
-        let values = self.slots();
+        let values = values.get_mut();
         *splitter =
             Splitter { least: 1, greatest: self.window().len(), is_tied: true, tied: key, ..*splitter };
-        self.each_four(slots, |at, keys| {
-            let preferences = self.preferences(slots, at, preference);
+        self.each_four(slots, values, |at, keys| {
+            let preferences = self.preferences(slots, values, at, preference);
             values.store16(at, Vec16(from_fn(|nth| among_ties(key, keys[nth], preferences[nth]))));
         });
     }
 
     /// The extremes of this thread's slots that lie within the splitter.
     #[inline(always)]
-    fn extremes_within(&self, slots: Slots, splitter: &Splitter) -> Extremes {
+    fn extremes_within(&self, slots: Slots, splitter: &Splitter, values: Shared<u32>) -> Extremes {
         let Splitter { least, greatest, .. } = *splitter;
         // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its
         // width.
@@ -271,14 +265,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         };
         if greatest == EMPTY {
             let preference = self.preference();
-            self.each_four(slots, |at, values| {
-                let preferences = self.preferences(slots, at, preference);
+            self.each_four(slots, values, |at, four| {
+                let preferences = self.preferences(slots, values, at, preference);
                 (0..4)
                     .filter(|&nth| preferences[nth] <= preference.greatest())
-                    .for_each(|nth| add(values[nth]));
+                    .for_each(|nth| add(four[nth]));
             });
         } else {
-            self.each_four(slots, |_, values| values.into_iter().for_each(&mut add));
+            self.each_four(slots, values, |_, four| four.into_iter().for_each(&mut add));
         }
         // With a splitter of all values, a thread without any has the distances that give no extremes.
         let [above, below] = distances;
@@ -288,4 +282,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             Extremes::NONE
         }
     }
+}
+
+/// Part `nth` of the histogram.
+#[inline(always)]
+fn part_of(histogram: &Region<u32>, nth: u32) -> Shared<u32> {
+    histogram.get().slice(nth * ServingMemory::FINE, ServingMemory::FINE)
 }

@@ -3,27 +3,30 @@
 //! The [rings](super::super::ring) lie behind the candidates: one buffer in each half of the slots.
 
 use super::super::keys::{BATCH, each_bit};
-use super::super::ring::{TURN, request};
+use super::super::ring::{TURN, WORDS_OF_LANE, request};
 use super::super::runs::drawn;
+use super::candidates::Keeper;
 use super::fill::Vectors;
 use super::marks::KeyTest;
-use super::{Memory, Row, lane, shared, thread_index};
+use super::memory::{Bound, Counts};
+use super::{Row, lane, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::vectors::bits_of;
 use crate::stages::cutoff::Cutoff;
 use core::array::from_fn;
 
-/// The words of [`Memory::CUTOFF`]: the test for the turns that keep the ties with the cutoff, and that for
+/// The words of [`Bound::cutoff`]: the test for the turns that keep the ties with the cutoff, and that for
 /// the others.
 const WITH_TIES: u32 = 0;
 const WITHOUT_TIES: u32 = 4;
 /// The cutoff, and the vectors with which the former turns begin: the first, and how many.
 const CUTOFF_AND_TURNS: u32 = 8;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// The first vector of the block's turn `nth`. The order of the blocks changes, so that no period of the
     /// keys puts the best ones into one block.
     #[inline(always)]
@@ -35,33 +38,27 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// This lane's first vector in each buffer of its warp's ring.
     #[inline(always)]
-    fn ring(&self) -> [Shared<u32>; 2] {
+    fn ring(&self, slots: &mut Region<u32>) -> [Shared<u32>; 2] {
         let plan = &self.params.plan;
         let index = thread_index();
         let first = plan.candidates() + 4 * (index / WARP * TURN + index % WARP);
-        [first, first + plan.capacity].map(|first| self.slots().slice(first, 4 * (TURN - WARP + 1)))
+        [first, first + plan.capacity].map(|first| slots.get_mut().slice(first, WORDS_OF_LANE))
     }
 
     /// Fills the rings, and loads the edges. [`filter`](Self::filter) follows.
     #[inline(always)]
-    pub(super) fn start_stream(&self) {
+    pub(super) fn start_stream(&self, slots: &mut Region<u32>, edges: &mut Region<u32>) {
         let warp = thread_index() / WARP;
         let readers = self.params.plan.readers;
         if warp < readers {
             let vectors = self.vectors();
-            let [first, second] = self.ring();
+            let [first, second] = self.ring(slots);
             request(vectors.keys(), self.turn(warp), vectors.count, first);
             request(vectors.keys(), self.turn(warp + readers), vectors.count, second);
         }
         if warp == 0 {
-            self.afresh().load_edges();
+            self.afresh().load_edges(edges);
         }
-    }
-
-    #[inline(always)]
-    fn cutoff_words(&self) -> Shared<u32> {
-        // SAFETY: `CUTOFF` has twelve words.
-        unsafe { shared(Memory::CUTOFF, 12) }
     }
 
     /// Says what the filter keeps. One thread, and a barrier follows.
@@ -69,8 +66,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Ties with the cutoff are kept or dropped a turn at a time. So some more may be kept, but none is
     /// dropped that is better than one that is kept.
     #[inline(always)]
-    pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>) {
-        let words = self.cutoff_words();
+    pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>, words: &mut Region<u32>) {
+        let words = words.get_mut();
         let order = &self.params.order;
         let vectors = self.vectors();
         KeyTest::up_to::<K>(cutoff.ordered, order).store(words, WITH_TIES);
@@ -91,29 +88,36 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no
     /// slot.
     #[inline(always)]
-    pub(super) fn filter(&self) {
+    pub(super) fn filter(
+        &self,
+        bound: &Bound,
+        edges: &Region<u32>,
+        slots: &mut Region<u32>,
+        counts: &mut Counts,
+    ) {
         begin_stage!("filter");
         let warp = thread_index() / WARP;
         if warp == 0 || self.vectors().count == 0 {
-            let Vec16([ordered, preference, ..]) = self.cutoff_words().load16(CUTOFF_AND_TURNS);
-            self.afresh().filter_edges(Cutoff { ordered, preference });
+            let Vec16([ordered, preference, ..]) = bound.cutoff.get().load16(CUTOFF_AND_TURNS);
+            let row = self.afresh();
+            let keeper = Keeper::new(&row.params.plan, &bound.buckets, slots, counts);
+            row.filter_edges(Cutoff { ordered, preference }, edges, keeper);
         }
         if warp < self.params.plan.readers {
-            self.afresh().filter_turns(warp);
+            self.afresh().filter_turns(warp, bound, slots, counts);
         }
     }
 
     /// Filters the block's turn `nth`, and the warp's further ones.
     #[inline(always)]
-    fn filter_turns(&self, mut nth: u32) {
+    fn filter_turns(&self, mut nth: u32, bound: &Bound, slots: &mut Region<u32>, counts: &mut Counts) {
         let plan = &self.params.plan;
         let order = &self.params.order;
         let vectors = self.vectors();
         let per_vector = Vectors::<K>::KEYS;
-        let cutoff_words = self.cutoff_words();
+        let cutoff_words = bound.cutoff.get();
         let Vec16([.., first_with_ties, with_ties]) = cutoff_words.load16(CUTOFF_AND_TURNS);
-        let kept = self.counter(Memory::KEPT);
-        let keep = self.keeper();
+        let keeper = Keeper::new(plan, &bound.buckets, slots, counts);
         let has_mask = self.has_mask();
         // From a key to the next, the preference rises or falls by one.
         let [first_preference, next_preference, ..] =
@@ -121,7 +125,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let preference_step = opaque(next_preference.wrapping_sub(first_preference));
         let mut turn = self.turn(nth);
         let mut next_turn = self.turn(nth + plan.readers);
-        let [mut buffer, mut next_buffer] = self.ring();
+        let [mut buffer, mut next_buffer] = self.ring(slots);
         // Only the last turn of a block can lie behind the row.
         while turn < vectors.count {
             let keeps_ties = turn.wrapping_sub(first_with_ties) < with_ties;
@@ -132,13 +136,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 marks &= self.afresh().keys_that_are_there(turn);
             }
             if marks != 0 {
-                let mut at = kept.fetch_add(0, marks.count_ones());
+                let mut at = keeper.reserve(marks.count_ones());
                 let of_turn =
                     (turn * per_vector).wrapping_mul(preference_step).wrapping_add(first_preference);
                 each_bit(marks, |bit| {
                     let ahead = bit + opaque(bit / per_vector) * ((WARP - 1) * per_vector);
                     let key = bits_of(buffer.cast::<K>().load(ahead));
-                    keep(at, order.ordered(key), ahead.wrapping_mul(preference_step).wrapping_add(of_turn));
+                    keeper.keep(
+                        at,
+                        order.ordered(key),
+                        ahead.wrapping_mul(preference_step).wrapping_add(of_turn),
+                    );
                     at += 1;
                 });
             }

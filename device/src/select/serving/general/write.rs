@@ -1,23 +1,24 @@
 //! From a block's list to the output row.
 
+use super::super::memory::Exchange;
 use super::super::rank::each_winner;
 use super::fill::load_key;
 use super::list::Listed;
-use super::{IS_ASCENDING, Memory, Row, lane, shared, thread_index};
+use super::memory::{Memory, Ordering};
+use super::{IS_ASCENDING, Row, lane, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block};
 use crate::output::index_map::{NarrowMap, SegmentMap};
 use crate::output::row::{self, Part};
-use crate::output::team::Team;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
-use crate::stages::sort::{ITEMS, SortBuffer};
 use cluster_topk_abi::params::{Flags, ValueKind};
 use core::array::from_fn;
 
-/// The words of [`Memory::MAP`]: those of a [`NarrowMap`].
+/// The words of [`Memory::destination`]: those of a [`NarrowMap`].
 const MAP: u32 = 0;
 /// The address of the row's indices, the number of items from which on it needs no finishing, and whether its
 /// items are written as they are listed.
@@ -52,7 +53,7 @@ pub(super) struct Destination<'p> {
     pub(super) is_direct: bool,
 }
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     #[inline(always)]
     fn is_ordered(&self) -> bool {
         self.params.call.flags.intersects(Flags::SORTED.union(Flags::BY_INDEX))
@@ -69,16 +70,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         IS_ASCENDING || self.is_ordered() | self.tells_kth()
     }
 
-    #[inline(always)]
-    fn output_words(&self) -> Shared<u32> {
-        // SAFETY: `MAP` has eight words.
-        unsafe { shared(Memory::MAP, 8) }
-    }
-
     /// Finds where the indices of the row go and what becomes of them, and asks for its entries of the page
     /// table. One warp, and a barrier follows.
     #[inline(always)]
-    pub(super) fn prepare_write(&self) {
+    pub(super) fn prepare_write(&self, destination: &mut Region<u32>) {
         let call = &self.params.call;
         let options = &self.params.call.options;
         let whole = self.whole();
@@ -97,7 +92,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let needs_list = if IS_ASCENDING { self.tells_kth() } else { self.is_gathered() };
         let is_direct = NarrowMap::are_words(map) && !needs_list;
         if lane() == 0 {
-            let words = self.output_words();
+            let words = destination.get_mut();
             words.store16(MAP, Vec16(map));
             words.store16(
                 OUTPUT,
@@ -112,8 +107,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// A barrier has followed [`prepare_write`](Self::prepare_write), and the row has room for the items.
     #[inline(always)]
-    pub(super) unsafe fn destination(&self, all: u32) -> Destination<'_> {
-        let words = self.output_words();
+    pub(super) unsafe fn destination(&self, all: u32, destination: &Region<u32>) -> Destination<'_> {
+        let words = destination.get();
         let Vec16([low, high, finished_from, is_direct]) = words.load16(OUTPUT);
         let map = NarrowMap::of_words(&self.params.call.options.map.pages, words.load16(MAP).0);
         Destination {
@@ -130,27 +125,34 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the block call it together, with what the block has listed.
     #[inline(always)]
-    pub(super) unsafe fn write(&self, Listed { mut part, undecided, wanted }: Listed) {
+    pub(super) unsafe fn write(
+        &self,
+        Listed { mut part, undecided, wanted }: Listed,
+        memory: &mut Memory,
+        exchange: &mut Exchange,
+    ) {
         let mut winner = Winner::NONE;
-        each_winner::<THREADS>(self.undecided(), undecided, wanted, |item| {
+        each_winner::<THREADS>(memory.undecided.get(), undecided, wanted, |item| {
             winner = Winner { at: part.len + item.rank, preference: item.preference };
         });
-        if !self.destination(part.all).is_direct {
+        if !self.destination(part.all, &memory.destination).is_direct {
             if winner.is_some() {
-                self.listed().store(winner.at, winner.preference);
+                memory.list.get_mut().store(winner.at, winner.preference);
             }
             winner = Winner::NONE;
             part.len = if self.is_gathered() { part.all } else { part.len + wanted };
             block::sync();
-            self.afresh().write_kth(part.all);
-            self.afresh().sort(part.all);
+            self.afresh().write_kth(part.all, &memory.list, exchange);
+            self.afresh().sort(part.all, &mut memory.list, &mut memory.ordering);
         }
         begin_stage!("write");
-        let Destination { map, indices, finished_from, .. } = self.destination(part.all);
+        let Destination { map, indices, finished_from, .. } = self.destination(part.all, &memory.destination);
         match map {
-            Some(map) if const { THREADS < 1024 } => self.write_narrow::<4>(part, winner, map, indices),
-            Some(map) => self.write_narrow::<2>(part, winner, map, indices),
-            None => self.afresh().write_any(part),
+            Some(map) if const { THREADS < 1024 } => {
+                self.write_narrow::<4>(part, winner, map, indices, &memory.list)
+            }
+            Some(map) => self.write_narrow::<2>(part, winner, map, indices, &memory.list),
+            None => self.afresh().write_any(part, &memory.list),
         }
         if part.first == 0 && part.all < finished_from {
             self.afresh().finish(part.all);
@@ -159,9 +161,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Writes the listed `part` of the row, whatever the outputs and options are.
     #[inline(always)]
-    pub(super) fn write_any(&self, part: Part) {
+    pub(super) fn write_any(&self, part: Part, list: &Region<u32>) {
         let always_first = self.params.call.options.eligible.first;
-        let index = |at| self.listed_index(at).wrapping_add(always_first);
+        let index = |at| self.listed_index(at, list.get()).wrapping_add(always_first);
         self.whole().write_row::<1>(self.output_row(), thread_index(), THREADS, part, index);
     }
 
@@ -178,9 +180,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// The index in the window of item `at` of the list.
     #[inline(always)]
-    fn listed_index(&self, at: u32) -> u32 {
+    fn listed_index(&self, at: u32, list: Shared<u32>) -> u32 {
         let preference = self.preference();
-        preference.index_of(self.listed().load(at).min(preference.greatest()))
+        preference.index_of(list.load(at).min(preference.greatest()))
     }
 
     /// Writes the k-th key of the `all` items in the list, if the call asks for it.
@@ -189,11 +191,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the block call it together, behind a barrier.
     #[inline(always)]
-    pub(super) unsafe fn write_kth(&self, all: u32) {
+    pub(super) unsafe fn write_kth(&self, all: u32, list: &Region<u32>, exchange: &mut Exchange) {
         if self.tells_kth() && all > 0 {
-            let index = |at| self.listed_index(at);
+            let index = |at| self.listed_index(at, list.get());
             let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
-            Team::<THREADS, false>::new().write_kth(&self.window(), all, index, ordered);
+            exchange.team::<THREADS>().write_kth(&self.window(), all, index, ordered);
         }
     }
 
@@ -203,13 +205,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// All threads of the block call it together, behind a barrier.
     #[inline(always)]
-    unsafe fn sort(&self, all: u32) {
-        let list = self.listed();
+    unsafe fn sort(&self, all: u32, list: &mut Region<u32>, ordering: &mut Ordering) {
+        let list = list.get_mut();
         let preference = self.preference();
-        let index = |at| self.listed_index(at);
+        let index = |at| self.listed_index(at, list);
         let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
         if self.is_ordered() && all > 1 {
-            let buffer = SortBuffer::<u32, THREADS, ITEMS>::carve(self.params.plan.memory.slots, all);
+            let buffer = ordering.sort_buffer::<THREADS>(all);
             // Equal keys are sorted by index.
             let key =
                 |_, index| if self.params.call.flags.contains(Flags::SORTED) { ordered(index) } else { 0 };
@@ -233,8 +235,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         winner: Winner,
         map: NarrowMap<'_>,
         indices: Global<u32>,
+        list: &Region<u32>,
     ) {
-        let list = self.listed();
+        let list = list.get();
         let preference = self.preference();
         let index_of = |listed: u32| preference.index_of(listed.min(preference.greatest()));
         let writes_keys = self.params.call.flags.contains(Flags::WRITE_KEYS);

@@ -9,6 +9,7 @@
 
 mod buckets;
 mod long;
+mod memory;
 mod output;
 mod plateau;
 mod row;
@@ -18,10 +19,12 @@ mod sorted;
 use super::assign::Job;
 use super::extent::Extent;
 use super::group::Group;
+use super::memory::BlockMemory;
 use crate::arch::parameter::Parameter;
 use crate::arch::{begin_stage, warp};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
+pub(super) use memory::SortNotes;
 use row::Row;
 pub(super) use sorted::write_sorted;
 
@@ -53,6 +56,7 @@ impl Outcome {
 #[inline(always)]
 pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
+    memory: &mut BlockMemory,
 ) -> (Outcome, Extent) {
     begin_stage!("load");
     let rows = parameter.get().usual;
@@ -80,13 +84,13 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
         // Such a launch has no table, which leaves registers for the head.
         let has = rows.has.difference(UsualFlags::PAGES | UsualFlags::SMALL_PAGES | UsualFlags::WIDE_ENTRIES);
         let unmapped = &UsualRows { has, table: 0, page_shift: 31, ..*rows };
-        return (short::select(row.with(unmapped), 2), Extent::UNKNOWN);
+        return (short::select(row.with(unmapped), 2, memory), Extent::UNKNOWN);
     }
     let aligned =
         &UsualRows { has: rows.has.difference(UsualFlags::UNALIGNED | UsualFlags::CUT_VECTORS), ..*rows };
     // With more spare vectors, ptxas 12.9 spills on sm_90.
     let spare_vectors = if IN_CLUSTER { 2 * K::BYTES } else { 4 };
-    (short::select(row.with(aligned), spare_vectors), Extent::UNKNOWN)
+    (short::select(row.with(aligned), spare_vectors, memory), Extent::UNKNOWN)
 }
 
 /// Selects from the row of a job.
@@ -99,6 +103,7 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
+    memory: &mut BlockMemory,
 ) -> Outcome {
     let rows = parameter.get().usual;
     let rows = &UsualRows { early_len: 0, has: rows.has.difference(UsualFlags::DIRECT), ..rows };
@@ -112,12 +117,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if !row.set_extent(extent) {
         Outcome::LEFT
     } else if !short::holds(&row) {
-        long::select(row, job.reader)
+        long::select(row, job.reader, memory)
     } else if !IN_CLUSTER && job.reader.rank > 0 {
         // Of the blocks of a split row, the first takes one that it can hold.
         Outcome::DONE
     } else {
-        short::select(row, 4)
+        short::select(row, 4, memory)
     }
 }
 

@@ -5,8 +5,9 @@
 use super::row::Row;
 use crate::arch::{Vec16, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::select::serving::group::Group;
-use crate::select::serving::{Memory, lane, shared, thread_index};
+use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::UsualFlags;
 
 /// What a block has found.
@@ -34,6 +35,8 @@ pub(super) struct Share {
 }
 
 impl Share {
+    /// That of a block that has found so much. It tells its peers in the four words of its `record`.
+    ///
     /// # Safety
     ///
     /// All threads of the group call it together, once for a row. The group has another barrier before a
@@ -43,13 +46,14 @@ impl Share {
         row: &Row<'_, K, THREADS, IN_CLUSTER>,
         group: Group<THREADS, IN_CLUSTER>,
         own: Found,
+        record: &mut Region<u32>,
     ) -> Self {
         // The better keys and the ties of all blocks, and of those of a lower rank.
         let mut all = [own.better, own.ties];
         let mut ahead = [0; 2];
         let mut is_worst = own.is_worst;
         if group.has_peers() {
-            let record = shared::<u32>(Memory::SPLIT, 4);
+            let record = record.get_mut();
             if thread_index() == 0 {
                 record.store16(0, Vec16([own.better, own.ties, own.is_worst.into(), 0]));
             }

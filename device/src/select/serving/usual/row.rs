@@ -3,10 +3,11 @@
 //! It is read in [vectors](crate::primitives::vectors), and may have a head.
 
 use super::super::extent::Extent;
-use super::super::{Memory, shared};
+use super::super::memory::{Note, Noted};
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
+use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
@@ -15,9 +16,6 @@ use crate::primitives::vectors::{bits_of, by_position, head_of, number_of};
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{Flags, ServingParams, UsualFlags, UsualRows};
 use core::marker::PhantomData;
-
-/// The four words of a [noted](Row::note) row. Those before them are for [sorting](super::sorted).
-const NOTE: u32 = Memory::FOUND + 16;
 
 /// The usual paths make each key an `f32` of which the largest is the best. This is the order of these.
 pub(super) const ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
@@ -32,6 +30,23 @@ pub(super) fn value_of(key: f32) -> u32 {
 #[inline(always)]
 pub(super) fn key_of(value: u32) -> f32 {
     f32::from_bits(ORDER.bits(!value))
+}
+
+/// What a [noted](Row::note) row keeps: its number, start, length and number in the row map.
+pub(super) struct NotedRow([u32; 4]);
+
+impl Noted for NotedRow {
+    const WORDS: u32 = 4;
+
+    #[inline(always)]
+    fn store(self, words: Shared<u32>) {
+        words.store16(0, Vec16(self.0));
+    }
+
+    #[inline(always)]
+    fn load(words: Shared<u32>) -> Self {
+        Self(words.load16(0).0)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -72,19 +87,19 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     ///
     /// As above, and a barrier has followed the note.
     #[inline(always)]
-    pub(super) unsafe fn noted(rows: &'p UsualRows, parameter: Parameter<ServingParams>) -> Self {
-        let Vec16([number, start, len, mapped]) = shared::<u32>(NOTE, 4).load16(0);
+    pub(super) unsafe fn noted(
+        rows: &'p UsualRows,
+        parameter: Parameter<ServingParams>,
+        note: &Note<NotedRow>,
+    ) -> Self {
+        let NotedRow([number, start, len, mapped]) = note.load();
         Self { rows, parameter, number, start, head: 0, len, mapped, key: PhantomData }
     }
 
-    /// Notes it in shared memory for later steps.
-    ///
-    /// # Safety
-    ///
-    /// One thread calls it, once for a row.
+    /// Notes it for later steps. One thread, once for a row.
     #[inline(always)]
-    pub(super) unsafe fn note(&self) {
-        shared::<u32>(NOTE, 4).store16(0, Vec16([self.number, self.start, self.len, self.mapped]));
+    pub(super) fn note(&self, note: &mut Note<NotedRow>) {
+        note.store(NotedRow([self.number, self.start, self.len, self.mapped]));
     }
 
     /// Starts the load of its number in the row map, which should come together with its length.

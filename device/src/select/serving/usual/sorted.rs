@@ -5,28 +5,34 @@
 //! but sorted by their index. So the splitter's items have the former, and all others the latter.
 
 use super::super::group::Group;
+use super::super::memory::{Note, Noted};
 use super::super::rank::each_winner;
-use super::super::{Memory, shared, thread_index};
+use super::super::thread_index;
 use super::Outcome;
+use super::memory::{SortMemory, SortNotes};
 use super::output::Item;
-use super::row::{Row, key_of};
+use super::row::{NotedRow, Row, key_of};
 use crate::arch::compare::count_if_less;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
-use crate::stages::sort::{ITEMS, SortBuffer};
+use crate::stages::sort::ITEMS;
 use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
+use cluster_topk_abi::policy::ServingMemory;
 
 /// Up to so many items are sorted by comparing each with all others. For more, buckets take less time.
 const COMPARED: u32 = 208;
 /// The lanes that compare one such item, and the other items that they load at a time.
 const LANES_OF_ITEM: u32 = 2;
 const AT_ONCE: u32 = 8 * LANES_OF_ITEM;
-const _: () =
-    assert!(COMPARED + AT_ONCE <= Memory::BEYOND_SELECTED && UsualRows::RANKED <= Memory::BEYOND_SELECTED);
+const _: () = assert!(
+    COMPARED + AT_ONCE <= ServingMemory::BEYOND_SELECTED
+        && UsualRows::RANKED <= ServingMemory::BEYOND_SELECTED
+);
 
 /// The items that the leader gets.
 #[derive(Clone, Copy)]
@@ -38,14 +44,19 @@ pub(super) struct Gathering {
     pub(super) wanted: u32,
 }
 
-/// The list of the items: first the splitter's, and then the better ones.
-///
-/// # Safety
-///
-/// On a usual path of a call that sorts. A barrier lies between a store and the loads of other threads.
-#[inline(always)]
-pub(super) unsafe fn items(rows: &UsualRows) -> Shared<u64> {
-    Shared::carve(rows.list, u32::MAX)
+impl Noted for Gathering {
+    const WORDS: u32 = 4;
+
+    #[inline(always)]
+    fn store(self, words: Shared<u32>) {
+        words.store16(0, Vec16([self.better, self.count, self.wanted, 0]));
+    }
+
+    #[inline(always)]
+    fn load(words: Shared<u32>) -> Self {
+        let Vec16([better, count, wanted, _]) = words.load16(0);
+        Self { better, count, wanted }
+    }
 }
 
 /// The item of a better key.
@@ -54,38 +65,28 @@ pub(super) fn item_of(value: u32, index: u32) -> u64 {
     u64::from(value) << 32 | u64::from(index)
 }
 
-/// The words of the [`Gathering`], for [`write_sorted`]. A kernel has several copies of the paths, and only
-/// one of the sort.
-///
-/// # Safety
-///
-/// As for [`items`].
-#[inline(always)]
-unsafe fn notes() -> Shared<u32> {
-    shared(Memory::FOUND, 4)
-}
-
 impl Gathering {
-    /// Ends the gathering. Only the leader goes on.
+    /// Ends the gathering, and notes it for [`write_sorted`]. Only the leader goes on.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once they have sent their items and noted the row.
     #[inline(always)]
-    pub(super) unsafe fn end<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    pub(super) unsafe fn end<const THREADS: u32, const IN_CLUSTER: bool>(
         self,
-        row: &Row<'_, K, THREADS, IN_CLUSTER>,
         group: Group<THREADS, IN_CLUSTER>,
+        items: &mut Region<u64>,
+        note: &mut Note<Self>,
     ) -> Outcome {
         // The last threads have the fewest keys.
         let nth = THREADS - 1 - thread_index();
         if nth < AT_ONCE {
             let all = self.better + self.count;
             if all <= COMPARED {
-                items(row.rows).store(all + nth, u64::MAX);
+                items.get_mut().store(all + nth, u64::MAX);
             }
             if nth == 0 {
-                notes().store16(0, Vec16([self.better, self.count, self.wanted, 0]));
+                note.store(self);
             }
         }
         group.sync();
@@ -101,20 +102,21 @@ impl Gathering {
 #[inline(always)]
 pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
+    notes: &SortNotes,
 ) {
     begin_stage!("sort");
     let rows = &parameter.get().usual;
-    let Vec16([better, count, wanted, _]) = notes().load16(0);
-    let gathering = Gathering { better, count, wanted };
+    let memory = &mut SortMemory::new(rows);
+    let gathering @ Gathering { better, count, wanted } = notes.gathering.load();
     // The order of the output then also says which of the splitter's items are selected.
     let is_one_order = !rows.has.contains(UsualFlags::PREFER_LARGER_INDEX);
     if is_one_order & (better + count <= COMPARED) {
-        write_by_ranks::<K, THREADS, IN_CLUSTER>(parameter, gathering);
+        write_by_ranks::<K, THREADS, IN_CLUSTER>(parameter, gathering, &notes.row, &memory.items);
     } else if better + count > 0 {
-        write_by_buckets::<K, THREADS, IN_CLUSTER>(parameter, gathering, is_one_order);
+        write_by_buckets::<K, THREADS, IN_CLUSTER>(parameter, gathering, is_one_order, &notes.row, memory);
     }
     if better + wanted < rows.finished_below {
-        Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().usual, parameter)
+        Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().usual, parameter, &notes.row)
             .output()
             .finish(better + wanted);
     }
@@ -129,9 +131,11 @@ pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN
 unsafe fn write_by_ranks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     Gathering { better, count, wanted }: Gathering,
+    row: &Note<NotedRow>,
+    items: &Region<u64>,
 ) {
     let rows = &parameter.get().usual;
-    let (list, all) = (items(rows), better + count);
+    let (list, all) = (items.get(), better + count);
     let index = thread_index();
     let helper = index % LANES_OF_ITEM;
     for first in strided(index / WARP * (WARP / LANES_OF_ITEM), all, THREADS / LANES_OF_ITEM) {
@@ -146,7 +150,7 @@ unsafe fn write_by_ranks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         }
         let rank = before + warp::shuffle_xor(warp::ALL, before, 1);
         if (helper == 0) & (own != u64::MAX) & (rank < better + wanted) {
-            let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter);
+            let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter, row);
             let key = key_of((own >> 32) as u32);
             row.write_any([Item { nth: rank, index: own as u32, key, is_there: true }]);
         }
@@ -164,10 +168,12 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     Gathering { better, count, wanted }: Gathering,
     is_one_order: bool,
+    row: &Note<NotedRow>,
+    memory: &mut SortMemory,
 ) {
     let rows = &parameter.get().usual;
-    let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter);
-    let mut unsorted = items(rows).slice(0, better + count);
+    let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter, row);
+    let mut unsorted = memory.items.get_mut().slice(0, better + count);
     if !is_one_order | (unsorted.len() > THREADS * ITEMS as u32) {
         let mut winner = (u32::MAX, 0);
         each_winner::<THREADS>(unsorted, count, wanted, |item| {
@@ -184,7 +190,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     // the bits that a narrow key lacks.
     let lacking = if row.has_halves() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
-    SortBuffer::<u32, THREADS, ITEMS>::carve(rows.slots, unsorted.len()).sort(
+    memory.buffer::<THREADS>(unsorted.len()).sort(
         unsorted.len(),
         row.len - 1,
         |at| halves.load(2 * at),

@@ -6,18 +6,18 @@
 
 use super::super::output::{Item, LOST_KEY};
 use super::LongRow;
-use super::batch::{AT_ONCE, places, undecided};
-use super::memory::{candidates, counters, rings};
+use super::batch::{AT_ONCE, Decided, places};
+use super::memory::{Counts, Memory};
 use super::verdict::Splitter;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
 use crate::select::serving::order::IndexOrder;
 use crate::select::serving::rank::each_winner;
-use crate::select::serving::{Memory, lane, thread_index};
-use cluster_topk_abi::params::UsualRows;
+use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
 use core::hint::select_unpredictable;
 
@@ -27,28 +27,15 @@ const CHUNK: u32 = 4 * WARP;
 /// A bit for each key of a block.
 #[derive(Clone, Copy)]
 struct Bitmap {
-    /// Whole chunks, in the place of the rings.
+    /// Whole chunks.
     words: Shared<u32>,
-    /// For each word, the bits of its chunk before it. They take the place of the candidates.
+    /// For each word, the bits of its chunk before it.
     before_word: Shared<u32>,
     /// For each chunk, the bits before it. They are cleared with the counters.
     before_chunk: Shared<u32>,
 }
 
 impl Bitmap {
-    /// # Safety
-    ///
-    /// The `keys` are at most the rows' `bitmap_keys`.
-    #[inline(always)]
-    unsafe fn of(rows: &UsualRows, keys: u32) -> Self {
-        let words = keys.div_ceil(32 * CHUNK) * CHUNK;
-        Self {
-            words: rings(rows).slice(0, words),
-            before_word: candidates(rows).cast::<u32>().slice(0, words),
-            before_chunk: Shared::carve(Memory::COARSE, WARP),
-        }
-    }
-
     #[inline(always)]
     fn is_there(self) -> bool {
         !self.words.is_empty()
@@ -103,14 +90,14 @@ struct Listed {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// It is empty if the block has too many keys, or so many candidates that they reach into the rings.
+    /// The words of the bitmap. It has none if the block has too many keys, or so many candidates that they
+    /// reach into its place.
     #[inline(always)]
-    fn bitmap(&self, kept: u32) -> Bitmap {
+    fn bitmap_words(&self, kept: u32) -> u32 {
         let long = &self.row.rows.long;
         let keys = self.own_keys().1;
         let fits = (keys <= long.bitmap_keys) & (kept <= long.room);
-        // SAFETY: the keys are few enough.
-        unsafe { Bitmap::of(self.row.rows, if fits { keys } else { 0 }) }
+        (if fits { keys } else { 0 }).div_ceil(32 * CHUNK) * CHUNK
     }
 
     /// Clears the bitmap of a block with so many candidates, while the first warp finds the splitter.
@@ -119,8 +106,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// The other warps call it, between two barriers. No copy to the rings is under way.
     #[inline(always)]
-    pub(super) unsafe fn clear_bitmap(&self, kept: u32) {
-        let words = self.bitmap(kept).words;
+    pub(super) unsafe fn clear_bitmap(&self, kept: u32, bitmap: &mut Region<u32>) {
+        let words = bitmap.get_mut().slice(0, self.bitmap_words(kept));
         strided(4 * (thread_index() - WARP), words.len(), 4 * (THREADS - WARP))
             .for_each(|at| words.store16(at, Vec16([0; 4])));
     }
@@ -131,10 +118,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, with the splitter that has decided.
     #[inline(always)]
-    pub(super) unsafe fn write_ascending(&self, splitter: Splitter) {
+    pub(super) unsafe fn write_ascending(
+        &self,
+        splitter: Splitter,
+        Memory { bound, counts, undecided, list, slots, .. }: &mut Memory,
+    ) {
         let (first_index, keys) = self.own_keys();
-        let bitmap = self.bitmap(splitter.kept);
-        let (list, ahead) = self.list_selected(splitter, bitmap);
+        let words = self.bitmap_words(splitter.kept);
+        let bitmap = Bitmap {
+            words: slots.bitmap.get_mut().slice(0, words),
+            before_word: slots.before_word.get_mut().slice(0, words),
+            before_chunk: counts.before_chunk.get_mut(),
+        };
+        let decided = Decided { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        let (list, ahead) = self.list_selected(decided, bitmap, counts, undecided, list);
 
         begin_stage!("order");
         let first = self.load_listed(list, thread_index());
@@ -143,7 +140,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             block::sync();
             self.write_list(list, first, |index| ahead + bitmap.rank(index.wrapping_sub(first_index)));
         } else {
-            let order = IndexOrder::<THREADS>::carve(self.row.rows.slots, list.len(), keys - 1);
+            let order = IndexOrder::<THREADS>::new(&mut slots.ordering, list.len(), keys - 1);
             order.clear();
             block::sync();
             order.group(|place| list.load(place).wrapping_sub(first_index));
@@ -158,13 +155,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, with the splitter that has decided.
     #[inline(always)]
-    unsafe fn list_selected(&self, splitter: Splitter, bitmap: Bitmap) -> (Shared<u32>, u32) {
+    unsafe fn list_selected(
+        &self,
+        decided: Decided<'_>,
+        bitmap: Bitmap,
+        counts: &mut Counts,
+        undecided: &mut Region<u64>,
+        list: &mut Region<u32>,
+    ) -> (Shared<u32>, u32) {
         begin_stage!("list");
         let group = self.group();
         let (first_index, keys) = self.own_keys();
-        let list = Shared::<u32>::carve(self.row.rows.list, self.row.rows.k);
-        self.each_batch::<AT_ONCE>(splitter, |batch| {
-            let places = places(batch);
+        let (splitter, list) = (decided.splitter, list.get_mut());
+        self.each_batch::<AT_ONCE>(decided, |batch| {
+            let places = places(batch, &mut counts.listed);
             for nth in 0..AT_ONCE {
                 if batch[nth].is_better {
                     list.store(places[nth], batch[nth].index);
@@ -175,15 +179,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     .into_iter()
                     .for_each(|one| bitmap.set_if(one.index.wrapping_sub(first_index), one.is_better));
             }
-            self.each_within(splitter, batch, |place, item| group.send_to_all(undecided(), place, item));
+            self.each_within(decided, batch, &mut counts.sent, |place, item| {
+                group.send_to_all(undecided, place, item)
+            });
         });
         group.sync();
         // Every block ranks all items of the splitter, which spares a barrier of the cluster.
-        each_winner::<THREADS>(undecided(), splitter.count, splitter.wanted, |item| {
+        each_winner::<THREADS>(undecided.get(), splitter.count, splitter.wanted, |item| {
             let index = self.row.preference().index_of(item.preference);
             if !IN_CLUSTER || index.wrapping_sub(first_index) < keys {
                 // Opaque, so that the assembler does not add up the few lanes that come here.
-                let place = counters().fetch_add(opaque(Memory::LISTED), 1);
+                let place = counts.listed.get_mut().fetch_add(opaque(0), 1);
                 // If lengths have changed, a split row may have an item twice, and so more winners than
                 // places.
                 if IN_CLUSTER || place < list.len() {
@@ -193,13 +199,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     }
                 }
             } else if (index as i32) < first_index as i32 {
-                counters().add(Memory::WON_AHEAD, 1);
+                counts.won_ahead.get_mut().add(0, 1);
             }
         });
         block::sync();
-        let Vec16(counts) = counters().load16(0);
-        let ahead = if IN_CLUSTER { splitter.better_ahead + counts[Memory::WON_AHEAD as usize] } else { 0 };
-        (list.slice(0, counts[Memory::LISTED as usize].min(list.len())), ahead)
+        let ahead = if IN_CLUSTER { splitter.better_ahead + counts.won_ahead.get().load(0) } else { 0 };
+        (list.slice(0, counts.listed.get().load(0).min(list.len())), ahead)
     }
 
     /// The items from `place` on of a `list`. Beyond its end the last one is loaded again.

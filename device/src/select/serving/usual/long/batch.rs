@@ -4,16 +4,16 @@
 use super::super::output::LOST_KEY;
 use super::super::row::value_of;
 use super::LongRow;
-use super::memory::{Candidate, Filter, candidates, counters};
+use super::filter::{Candidate, Filter};
 use super::verdict::Splitter;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::keys::each_bit;
-use crate::select::serving::{Memory, lane, thread_index};
-use cluster_topk_abi::params::UsualRows;
+use crate::select::serving::memory::Note;
+use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
 use core::hint::select_unpredictable;
 
@@ -33,23 +33,22 @@ pub(super) struct Judged {
     pub(super) is_within: bool,
 }
 
-/// The items of the splitter.
-///
-/// # Safety
-///
-/// On this path. A barrier lies between a store and the loads of other threads.
-#[inline(always)]
-pub(super) unsafe fn undecided() -> Shared<u64> {
-    Shared::carve(Memory::UNDECIDED, UsualRows::RANKED)
+/// The block's candidates, with the splitter that has decided.
+#[derive(Clone, Copy)]
+pub(super) struct Decided<'m> {
+    pub(super) splitter: Splitter,
+    pub(super) filter: &'m Note<Filter>,
+    pub(super) candidates: &'m Region<u64>,
 }
 
-/// The places of a batch's better keys among all of the block. Those of a warp's lanes are adjacent.
+/// The places of a batch's better keys among all that the block has `listed`. Those of a warp's lanes are
+/// adjacent.
 ///
 /// # Safety
 ///
 /// All lanes of the warp call it together.
 #[inline(always)]
-pub(super) unsafe fn places<const N: usize>(batch: [Judged; N]) -> [u32; N] {
+pub(super) unsafe fn places<const N: usize>(batch: [Judged; N], listed: &mut Region<u32>) -> [u32; N] {
     let mut of_warp = 0;
     let in_warp = batch.map(|one| {
         let lanes = warp::ballot(warp::ALL, one.is_better);
@@ -58,27 +57,27 @@ pub(super) unsafe fn places<const N: usize>(batch: [Judged; N]) -> [u32; N] {
         place
     });
     // The lane, which is 0, keeps the assembler from adding up the lanes once more.
-    let first = if lane() == 0 { counters().fetch_add(Memory::LISTED + lane(), of_warp) } else { 0 };
+    let first = if lane() == 0 { listed.get_mut().fetch_add(lane(), of_warp) } else { 0 };
     let first = warp::shuffle(warp::ALL, first, 0);
     in_warp.map(|place| first + place)
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// Calls `each` with the batches of this thread. All lanes of a warp have equally many.
-    ///
-    /// # Safety
-    ///
-    /// With the splitter that has decided.
     #[inline(always)]
-    pub(super) unsafe fn each_batch<const N: usize>(&self, splitter: Splitter, each: impl Fn([Judged; N])) {
-        let Filter { buckets, has_lost_keys, .. } = Filter::load();
+    pub(super) fn each_batch<const N: usize>(
+        &self,
+        Decided { splitter, filter, candidates }: Decided<'_>,
+        mut each: impl FnMut([Judged; N]),
+    ) {
+        let Filter { buckets, has_lost_keys, .. } = filter.load();
         // The last warps begin, since the first ones rank.
         let of_warp = (THREADS - 1 - thread_index()) / WARP * WARP * N as u32;
         for first in strided(of_warp, splitter.kept, THREADS * N as u32) {
             let first = first + lane();
             each(from_fn(|nth| {
                 let slot = first + nth as u32 * WARP;
-                let word = candidates(self.row.rows).load_below(slot, slot, splitter.kept, 0);
+                let word = candidates.get().load_below(slot, slot, splitter.kept, 0);
                 let Candidate { key, index } = Candidate::of_word(word);
                 let bucket = select_unpredictable(slot < splitter.kept, buckets.bucket(key), u32::MAX);
                 Judged {
@@ -94,23 +93,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     /// Calls `send` for each key of a batch that is in the splitter: with its place among these, and its
     /// [item](super::Row::item).
-    ///
-    /// # Safety
-    ///
-    /// With the splitter that has decided.
     #[inline(always)]
-    pub(super) unsafe fn each_within(
+    pub(super) fn each_within(
         &self,
-        splitter: Splitter,
+        Decided { splitter, candidates, .. }: Decided<'_>,
         batch: [Judged; AT_ONCE],
-        send: impl Fn(u32, u64),
+        sent: &mut Region<u32>,
+        mut send: impl FnMut(u32, u64),
     ) {
         let marks = (0..AT_ONCE).fold(0, |marks, nth| marks | u32::from(batch[nth].is_within) << nth);
         each_bit(marks, |nth| {
             // Opaque, so that the assembler does not add up the few lanes that come here.
-            let place = splitter.ahead + counters().fetch_add(opaque(Memory::SENT), 1);
+            let place = splitter.ahead + sent.get_mut().fetch_add(opaque(0), 1);
             let Candidate { key, index } =
-                Candidate::of_word(candidates(self.row.rows).load(batch[0].slot + nth * WARP));
+                Candidate::of_word(candidates.get().load(batch[0].slot + nth * WARP));
             send(place, self.row.item(value_of(key), index));
         });
     }

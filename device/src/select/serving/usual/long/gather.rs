@@ -2,14 +2,14 @@
 
 use super::super::Outcome;
 use super::super::row::value_of;
-use super::super::sorted::{Gathering, item_of, items};
+use super::super::sorted::{Gathering, item_of};
 use super::LongRow;
-use super::batch::{WITH_KEYS, places};
-use super::memory::{Filter, counters};
+use super::batch::{Decided, WITH_KEYS, places};
+use super::memory::Memory;
 use super::verdict::Splitter;
 use crate::arch::{begin_stage, opaque};
 use crate::primitives::ordered_key::Key;
-use crate::select::serving::Memory;
+use crate::select::serving::memory::Note;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// Sends the leader the keys that are better than the splitter, and those in it.
@@ -18,21 +18,26 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, with the splitter that has decided.
     #[inline(always)]
-    pub(super) unsafe fn gather(&self, splitter: Splitter) -> Outcome {
+    pub(super) unsafe fn gather(
+        &self,
+        splitter: Splitter,
+        Memory { bound, counts, gathered: list, slots, .. }: &mut Memory,
+        note: &mut Note<Gathering>,
+    ) -> Outcome {
         begin_stage!("gather");
         let (row, group) = (&self.row, self.group());
         let Splitter { count, wanted, .. } = splitter;
         let gathering = Gathering { better: row.rows.k - splitter.missing() - wanted, count, wanted };
         let first_better = count + splitter.better_ahead;
-        let list = items(row.rows);
-        let has_lost_keys = Filter::load().has_lost_keys;
-        self.each_batch::<WITH_KEYS>(splitter, |batch| {
+        let decided = Decided { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        let has_lost_keys = bound.filter.load().has_lost_keys;
+        self.each_batch::<WITH_KEYS>(decided, |batch| {
             let keys = if has_lost_keys {
                 row.load_signed(batch.map(|one| one.index))
             } else {
                 batch.map(|one| one.key)
             };
-            let places = places(batch);
+            let places = places(batch, &mut counts.listed);
             for nth in 0..WITH_KEYS {
                 let (value, index) = (value_of(keys[nth]), batch[nth].index);
                 if batch[nth].is_better {
@@ -40,11 +45,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 }
                 if batch[nth].is_within {
                     // Opaque, so that the assembler does not add up the few lanes that come here.
-                    let place = splitter.ahead + counters().fetch_add(opaque(Memory::SENT), 1);
+                    let place = splitter.ahead + counts.sent.get_mut().fetch_add(opaque(0), 1);
                     group.send(list, place, row.item(value, index));
                 }
             }
         });
-        gathering.end(row, group)
+        gathering.end(group, list, note)
     }
 }

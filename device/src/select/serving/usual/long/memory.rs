@@ -1,199 +1,211 @@
-//! The shared memory of the path for long rows.
+//! The layout of shared memory on the path for long rows. See [that of the
+//! block](crate::select::serving::memory).
 //!
-//! The slots begin with the candidates, and end with the rings. Four histograms of [`BUCKETS`] counts
-//! take the place of the one of the other paths.
+//! The slots serve three steps in turn:
 //!
-//! # Safety
+//! ```text
+//! while the block streams      candidates, up to their room    rings
+//! afterwards                   candidates: also those of other blocks, or ties
+//! in the ascending end         before_word                     bitmap       or else: ordering
+//! ```
 //!
-//! The functions are for a block on that path. A barrier lies between a store and the loads of other threads.
+//! The bitmap is written while the candidates are read, so a block has one only if these keep to their room.
 
-use super::super::buckets;
-use crate::arch::shared::Shared;
+use super::super::memory::gathered_items;
+use super::filter::{BUCKETS, Filter};
+use super::sample::Sampled;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, opaque, warp};
+use crate::primitives::region::Region;
 use crate::primitives::warp_inclusive_sum;
-use crate::select::serving::{Memory, lane, thread_index};
-use cluster_topk_abi::params::UsualRows;
+use crate::select::serving::memory::{Area, ClusterSums, Note};
+use crate::select::serving::split::CandidateCounts;
+use crate::select::serving::{lane, thread_index};
+use cluster_topk_abi::params::{ServingParams, ServingPlan, UsualRows};
+use cluster_topk_abi::policy::ServingMemory;
 use core::hint::select_unpredictable;
 
-pub(super) const BUCKETS: u32 = 256;
-const _: () = assert!(4 * BUCKETS <= UsualRows::BUCKETS);
-
-pub(super) type Buckets = buckets::Buckets<BUCKETS>;
-
-/// The histograms: of the block's candidates, of its sample, of the candidates of its cluster, and of those
-/// of the blocks of a lower rank.
-pub(super) const OF_BLOCK: u32 = 0;
-pub(super) const OF_SAMPLE: u32 = 1;
-pub(super) const OF_CLUSTER: u32 = 2;
-pub(super) const AHEAD: u32 = 3;
-
-/// A vector that is cleared with the counters behind it, and that nobody on this path reads.
-const UNREAD: u32 = Memory::COUNTERS - 16;
-
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn histogram(nth: u32) -> Shared<u32> {
-    Shared::carve(Memory::HISTOGRAM + 4 * BUCKETS * nth, BUCKETS)
+pub(super) struct Memory {
+    pub(super) bound: Bound,
+    pub(super) counts: Counts,
+    /// The histogram of the candidates of a cluster.
+    pub(super) sums: ClusterSums,
+    /// What the first warp has found in the counts.
+    pub(super) verdict: Region<u32>,
+    /// What the block tells its peers of a plateau.
+    pub(super) plateau: Region<u32>,
+    /// The items of the splitter.
+    pub(super) undecided: Region<u64>,
+    /// The list: the indices of the block's selected keys, or else the items that the leader sorts.
+    pub(super) list: Region<u32>,
+    pub(super) gathered: Region<u64>,
+    pub(super) slots: Slots,
+    /// The counts, and behind them those of the sample.
+    cleared: Region<u32>,
 }
 
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn counters() -> Shared<u32> {
-    Shared::carve(Memory::COUNTERS, 4)
+/// The bound, and what it follows from.
+pub(super) struct Bound {
+    pub(super) filter: Note<Filter>,
+    pub(super) sampled: Note<Sampled>,
+    /// That of the sample.
+    pub(super) histogram: Region<u32>,
 }
 
-/// Counts a candidate in a bucket of the block's histogram if it `is_there`, and otherwise in a word that
-/// nobody reads. To count under a condition would take a branch.
-///
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn count(bucket: u32, is_there: bool) {
-    let unread = const { ((UNREAD / 4) as i32 - (Memory::HISTOGRAM / 4) as i32) as u32 };
-    histogram(OF_BLOCK).add(select_unpredictable(is_there, bucket, unread), 1);
+/// What each stream of a row needs cleared.
+pub(super) struct Counts {
+    /// That of the block's candidates.
+    pub(super) histogram: Region<u32>,
+    /// Its candidates, also those that have found no slot.
+    pub(super) kept: Region<u32>,
+    /// Not 0 if it has met keys that this path cannot take.
+    pub(super) obstacles: Region<u32>,
+    /// The keys that it has listed, and the items of the splitter that it has sent.
+    pub(super) listed: Region<u32>,
+    pub(super) sent: Region<u32>,
+    /// The selected items of the splitter that blocks of a lower rank have, in the ascending form.
+    pub(super) won_ahead: Region<u32>,
+    /// For each chunk of the bitmap, the bits before it.
+    pub(super) before_chunk: Region<u32>,
+    /// A count that nobody reads.
+    unread: Region<u32>,
+    /// All of these.
+    all: Region<u32>,
 }
 
-/// Adds what all lanes `want` to a counter. Returns the first of this lane's places.
-///
-/// # Safety
-///
-/// See the module. All lanes of the warp call it together.
-#[inline(always)]
-pub(super) unsafe fn reserve(counter: u32, want: u32) -> u32 {
-    let through = warp_inclusive_sum(want);
-    // Only the last lane adds, and its distance is 0. The assembler still makes a second scan for the case
-    // that all lanes come here, and a vote that skips it.
-    let from_last = opaque(WARP - 1 - lane());
-    let first = if from_last == 0 { counters().fetch_add(counter + opaque(from_last), through) } else { 0 };
-    warp::shuffle(warp::ALL, first, WARP - 1) + through - want
+/// See the module for which of these overlay each other.
+pub(super) struct Slots {
+    /// The [words](super::filter::Candidate::word) of the candidates.
+    pub(super) candidates: Region<u64>,
+    pub(super) rings: Region<u32>,
+    /// A bit for each key of the block.
+    pub(super) bitmap: Region<u32>,
+    /// For each of its words, the bits of that word's chunk before it.
+    pub(super) before_word: Region<u32>,
+    /// For an [`IndexOrder`](crate::select::serving::order::IndexOrder).
+    pub(super) ordering: Region<u32>,
 }
 
-/// Clears the counters and the first so many histograms.
-///
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-unsafe fn clear(histograms: u32) {
-    let words = (Memory::HISTOGRAM - UNREAD) / 4 + histograms * BUCKETS;
-    if thread_index() < words / 4 {
-        Shared::<u32>::carve(UNREAD, words).store16(4 * thread_index(), Vec16([0; 4]));
-    }
-}
+// SAFETY: no region is used.
+const _: Memory = unsafe {
+    let slots = Slots {
+        candidates: Region::new(0, 0),
+        rings: Region::new(0, 0),
+        bitmap: Region::new(0, 0),
+        before_word: Region::new(0, 0),
+        ordering: Region::new(0, 0),
+    };
+    Memory::with(slots, 0, 0)
+};
 
-/// Clears what a row needs cleared.
-///
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn clear_all() {
-    clear(OF_SAMPLE + 1);
-}
-
-/// The same but for the counts of the sample.
-///
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn clear_candidates() {
-    clear(OF_BLOCK + 1);
-}
-
-/// A key within the bound.
-#[derive(Clone, Copy)]
-pub(super) struct Candidate {
-    pub(super) key: f32,
-    pub(super) index: u32,
-}
-
-impl Candidate {
+impl Memory {
+    /// # Safety
+    ///
+    /// The block is on this path.
     #[inline(always)]
-    pub(super) fn of_word(word: u64) -> Self {
-        Self { key: f32::from_bits(word as u32), index: (word >> 32) as u32 }
-    }
-
-    #[inline(always)]
-    pub(super) fn word(self) -> u64 {
-        u64::from(self.index) << 32 | u64::from(self.key.to_bits())
-    }
-}
-
-/// The [words](Candidate::word) of the candidates. The last block of a split row also takes the place of the
-/// rings for them.
-///
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn candidates(rows: &UsualRows) -> Shared<u64> {
-    Shared::carve(rows.slots, u32::MAX)
-}
-
-/// # Safety
-///
-/// See the module.
-#[inline(always)]
-pub(super) unsafe fn rings(rows: &UsualRows) -> Shared<u32> {
-    Shared::carve(rows.slots + 8 * rows.long.room, u32::MAX)
-}
-
-/// Which keys are candidates, and their buckets.
-#[derive(Clone, Copy)]
-pub(super) struct Filter {
-    /// The least key that passes, negated. It is never −0, so both zeros pass a bound of zero.
-    pub(super) minus_bound: f32,
-    pub(super) buckets: Buckets,
-    /// False if there is an obstacle, and no key needs to be read.
-    pub(super) is_open: bool,
-    /// Whether [narrowing](super::narrow) has replaced the keys of the candidates.
-    pub(super) has_lost_keys: bool,
-}
-
-impl Filter {
-    /// No bound lets −∞ pass. Where it would, −∞ counts as a [plateau](super::plateau).
-    #[inline(always)]
-    pub(super) fn new(bound: f32, buckets: Buckets) -> Self {
-        let bound = if bound > f32::MIN { bound } else { f32::MIN };
-        Self { minus_bound: 0.0 - bound, buckets, is_open: true, has_lost_keys: false }
-    }
-
-    /// Whether all keys pass but −∞.
-    #[inline(always)]
-    pub(super) fn admits_all_others(self) -> bool {
-        self.minus_bound >= f32::MAX
+    pub(super) unsafe fn new(ServingParams { usual: rows, plan, .. }: &ServingParams) -> Self {
+        let behind_room = rows.slots + 8 * rows.long.room;
+        let slots = Slots {
+            candidates: Region::new(rows.slots, plan.capacity),
+            rings: Region::new(behind_room, rows.long.readers * (ServingPlan::RING_BYTES / 4)),
+            bitmap: Region::new(behind_room, rows.long.bitmap_keys / 32),
+            before_word: Region::new(rows.slots, rows.long.bitmap_keys / 32),
+            ordering: Region::new(rows.slots, (plan.memory.bytes - rows.slots) / 4),
+        };
+        Self::with(slots, rows.list, rows.k)
     }
 
     /// # Safety
     ///
-    /// See the module.
+    /// As for [`new`](Self::new), with the call's numbers.
     #[inline(always)]
-    pub(super) unsafe fn store(self) {
-        let [scale, offset] = self.buckets.words();
-        let state = u32::from(self.is_open) | u32::from(self.has_lost_keys) << 1;
-        let words = Vec16([self.minus_bound.to_bits(), scale, offset, state]);
-        Shared::<u32>::carve(Memory::CUTOFF, 4).store16(0, words);
-    }
-
-    /// # Safety
-    ///
-    /// See the module.
-    #[inline(always)]
-    pub(super) unsafe fn load() -> Self {
-        let Vec16([minus_bound, scale, offset, state]) = Shared::<u32>::carve(Memory::CUTOFF, 4).load16(0);
-        let buckets = Buckets::of_words([scale, offset]);
-        Self {
-            minus_bound: f32::from_bits(minus_bound),
-            buckets,
-            is_open: state != 0,
-            has_lost_keys: state > 1,
+    const unsafe fn with(slots: Slots, list: u32, k: u32) -> Self {
+        const fn histogram(nth: u32) -> Region<u32> {
+            assert!((nth + 1) * BUCKETS <= UsualRows::BUCKETS, "a plan may have no more buckets");
+            // SAFETY: every plan has these buckets, and each number is asked for once.
+            unsafe { Region::new(ServingMemory::HISTOGRAM + 4 * BUCKETS * nth, BUCKETS) }
         }
+        let mut area = Area::OF_PATH;
+        Self {
+            counts: Counts {
+                histogram: histogram(0),
+                before_chunk: area.take_last(WARP),
+                kept: area.take_last(1),
+                obstacles: area.take_last(1),
+                listed: area.take_last(1),
+                won_ahead: area.take_last(1),
+                sent: area.take_last(1),
+                unread: area.take_last(1),
+                all: area.with_histogram(BUCKETS),
+            },
+            cleared: area.with_histogram(2 * BUCKETS),
+            bound: Bound { filter: area.note(), sampled: area.note(), histogram: histogram(1) },
+            sums: ClusterSums { all: histogram(2), ahead: histogram(3) },
+            verdict: area.take(8),
+            plateau: area.take(4),
+            undecided: area.take(UsualRows::RANKED),
+            list: Region::new(list, k),
+            gathered: gathered_items(list, k),
+            slots,
+        }
+    }
+
+    /// Clears what a row needs cleared. All threads of the block, and a barrier follows.
+    #[inline(always)]
+    pub(super) fn clear(&mut self) {
+        clear(&mut self.cleared);
+    }
+}
+
+/// Clears a region that has at most a vector for each thread.
+#[inline(always)]
+pub(super) fn clear(region: &mut Region<u32>) {
+    let words = region.get_mut();
+    if thread_index() < words.len() / 4 {
+        words.store16(4 * thread_index(), Vec16([0; 4]));
+    }
+}
+
+impl Counts {
+    /// Counts a candidate in a bucket if it `is_there`, and otherwise in a word that nobody reads. To count
+    /// under a condition would take a branch.
+    #[inline(always)]
+    pub(super) fn count(&mut self, bucket: u32, is_there: bool) {
+        let unread = (self.unread.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
+        self.histogram.get_mut().add(select_unpredictable(is_there, bucket, unread), 1);
+    }
+
+    /// Adds what all lanes `want` to the kept candidates. Returns the first of this lane's slots.
+    ///
+    /// # Safety
+    ///
+    /// All lanes of the warp call it together.
+    #[inline(always)]
+    pub(super) unsafe fn reserve(&mut self, want: u32) -> u32 {
+        let through = warp_inclusive_sum(want);
+        // Only the last lane adds, and its distance is 0. The assembler still makes a second scan for the
+        // case that all lanes come here, and a vote that skips it.
+        let from_last = opaque(WARP - 1 - lane());
+        let first =
+            if from_last == 0 { self.kept.get_mut().fetch_add(opaque(from_last), through) } else { 0 };
+        warp::shuffle(warp::ALL, first, WARP - 1) + through - want
+    }
+}
+
+impl CandidateCounts for Counts {
+    #[inline(always)]
+    fn own_candidates(&self) -> u32 {
+        let [kept, obstacles] = [&self.kept, &self.obstacles].map(|counter| counter.get().load(0));
+        if obstacles == 0 { kept } else { u32::MAX }
+    }
+
+    #[inline(always)]
+    fn clear<const THREADS: u32>(&mut self) {
+        clear(&mut self.all);
+    }
+
+    #[inline(always)]
+    fn kept(&mut self) -> &mut Region<u32> {
+        &mut self.kept
     }
 }

@@ -19,6 +19,7 @@
 mod any_order;
 mod ascending;
 mod batch;
+mod filter;
 mod gather;
 mod memory;
 mod narrow;
@@ -31,12 +32,14 @@ mod verdict;
 use super::super::IS_ASCENDING;
 use super::super::assign::Reader;
 use super::super::group::Group;
+use super::super::memory::BlockMemory;
+use super::super::split::CandidateCounts;
 use super::Outcome;
 use super::row::Row;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::UsualFlags;
-use memory::Filter;
+use memory::Memory;
 use split::Candidates;
 use verdict::{Splitter, Verdict};
 
@@ -60,43 +63,51 @@ struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: Row<'_, K, THREADS, IN_CLUSTER>,
     reader: Reader,
+    of_block: &mut BlockMemory,
 ) -> Outcome {
     if (row.rows.long.readers == 0) | (row.len <= row.rows.k) {
         return Outcome::LEFT;
     }
     let mut long = LongRow { row, reader };
+    let memory = &mut Memory::new(&row.parameter.get());
     let sample = long.load_sample();
-    memory::clear_all();
+    memory.clear();
     // The sample's loads are now ahead of the stream, which keeps the memory busy until the bound is known.
     block::sync();
-    long.start_stream();
+    long.start_stream(&mut memory.slots.rings);
     long.prefetch_entries();
     long.prefetch_edges();
-    let columns = long.find_bound(sample);
-    if !Filter::load().is_open {
-        long.look_for_plateau(columns);
-        if !IN_CLUSTER && !Filter::load().is_open {
+    let columns = long.find_bound(sample, &mut memory.bound, &mut memory.counts.obstacles, of_block);
+    if !memory.bound.filter.load().is_open {
+        long.look_for_plateau(
+            columns,
+            &mut memory.bound,
+            &mut memory.counts.obstacles,
+            &mut of_block.exchange,
+        );
+        if !IN_CLUSTER && !memory.bound.filter.load().is_open {
             copy::wait::<0>();
             return Outcome::LEFT;
         }
     }
-    let (mut verdict, mut splitter) = long.find_splitter();
-    let rows = &row.parameter.get().usual;
-    let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter);
+    let (mut verdict, mut splitter) = long.find_splitter(memory, of_block);
+    let params = &row.parameter.get();
+    let (rows, memory) = (&params.usual, &mut Memory::new(params));
+    let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter, &of_block.for_sort.row);
     noted.head = row.head;
     let long = LongRow { row: noted, reader: long.reader };
     if verdict == Verdict::ON_PLATEAU {
-        (verdict, splitter) = long.add_ties(splitter);
+        (verdict, splitter) = long.add_ties(splitter, memory, &mut of_block.exchange);
     }
     if verdict != Verdict::DECIDED {
         return if verdict == Verdict::HANDED_OVER { Outcome::DONE } else { Outcome::LEFT_TO_THIS_BLOCK };
     }
     if IS_ASCENDING {
-        long.write_ascending(splitter);
+        long.write_ascending(splitter, memory);
     } else if long.row.has(UsualFlags::SORTED) {
-        return long.gather(splitter);
+        return long.gather(splitter, memory, &mut of_block.for_sort.gathering);
     } else {
-        long.write_in_any_order(splitter);
+        long.write_in_any_order(splitter, memory);
     }
     if long.group().rank == 0 {
         long.row.output().finish(rows.k - splitter.missing());
@@ -123,16 +134,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// The stream has started, and the bound is known.
     #[inline(always)]
-    unsafe fn find_splitter(&mut self) -> (Verdict, Splitter) {
+    unsafe fn find_splitter(
+        &mut self,
+        memory: &mut Memory,
+        of_block: &mut BlockMemory,
+    ) -> (Verdict, Splitter) {
         let mut pass = 0;
         let mut streams = true;
         loop {
             // Candidates that come from elsewhere have all found room.
             let mut room = u32::MAX;
             if streams {
-                self.keep_candidates();
+                self.keep_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);
                 if self.is_split() {
-                    match self.hand_over() {
+                    match self.hand_over(
+                        &of_block.split,
+                        &memory.bound.filter,
+                        &mut memory.slots.candidates,
+                        &mut memory.counts,
+                    ) {
                         Candidates::AllHere => self.reader = Reader::ALONE,
                         Candidates::Elsewhere => return (Verdict::HANDED_OVER, Splitter::NONE),
                         Candidates::Incomplete => return (Verdict::HOPELESS, Splitter::NONE),
@@ -141,7 +161,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     room = self.row.rows.long.room;
                 }
             }
-            let (verdict, splitter) = self.judge(pass, room);
+            let (verdict, splitter) = self.judge(pass, room, memory);
             if (verdict == Verdict::DECIDED) | (verdict == Verdict::ON_PLATEAU) {
                 return (verdict, splitter);
             }
@@ -152,11 +172,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
             streams = verdict == Verdict::MISLED;
             if streams {
-                memory::clear_candidates();
+                memory.counts.clear::<THREADS>();
                 block::sync();
-                self.start_stream();
+                self.start_stream(&mut memory.slots.rings);
             } else {
-                self.narrow(splitter);
+                self.narrow(
+                    splitter,
+                    &mut memory.bound.filter,
+                    &mut memory.slots.candidates,
+                    &mut memory.counts.histogram,
+                    &mut of_block.exchange,
+                );
             }
             // Opaque, so that the loop is not unrolled.
             pass = opaque(pass + 1);

@@ -5,12 +5,14 @@
 
 use super::super::row::ORDER;
 use super::LongRow;
-use super::memory::{BUCKETS, Buckets, Candidate, Filter, OF_BLOCK, candidates, histogram};
+use super::filter::{BUCKETS, Buckets, Candidate, Filter};
 use super::verdict::Splitter;
 use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::keys::Extremes;
+use crate::select::serving::memory::{Exchange, Note};
 use crate::select::serving::thread_index;
 
 /// The part of the new range that lies on either side of the keys, so that the infinities have buckets of
@@ -24,10 +26,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, behind a barrier of the group. Another one follows.
     #[inline(always)]
-    pub(super) unsafe fn narrow(&self, splitter: Splitter) {
+    pub(super) unsafe fn narrow(
+        &self,
+        splitter: Splitter,
+        noted_filter: &mut Note<Filter>,
+        candidates: &mut Region<u64>,
+        histogram: &mut Region<u32>,
+        exchange: &mut Exchange,
+    ) {
         begin_stage!("narrow");
-        let filter = Filter::load();
-        let slots = candidates(self.row.rows);
+        let filter = noted_filter.load();
+        let slots = candidates.get_mut();
         let own_slots = || strided(thread_index(), splitter.kept, THREADS);
         let mut extremes = Extremes::NONE;
         for slot in own_slots() {
@@ -37,9 +46,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
         }
         if thread_index() < BUCKETS {
-            histogram(OF_BLOCK).store(thread_index(), 0);
+            histogram.get_mut().store(thread_index(), 0);
         }
-        let Extremes { least, biased } = self.group().exchange(extremes);
+        let Extremes { least, biased } = self.group().exchange(extremes, exchange);
         let are_tied = least == biased;
         let [least, top] = if are_tied {
             [-(self.row.len as f32), 0.0]
@@ -49,7 +58,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let span = top - least;
         let buckets = Buckets::below(top + span * MARGIN, span, 1.0 - 2.0 * MARGIN);
         if thread_index() == 0 {
-            Filter { buckets, has_lost_keys: true, ..filter }.store();
+            noted_filter.store(Filter { buckets, has_lost_keys: true, ..filter });
         }
         for slot in own_slots() {
             let Candidate { key, index } = Candidate::of_word(slots.load(slot));
@@ -64,7 +73,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 key
             };
             slots.store(slot, Candidate { key, index }.word());
-            histogram(OF_BLOCK).add(buckets.bucket(key), 1);
+            histogram.get_mut().add(buckets.bucket(key), 1);
         }
     }
 }

@@ -7,18 +7,20 @@
 use super::super::plateau::{Found, Share};
 use super::super::row::{key_of, value_of};
 use super::LongRow;
-use super::memory::{Candidate, Filter, candidates, counters};
+use super::filter::{Candidate, Filter};
+use super::memory::{Bound, Memory};
 use super::sample::{Columns, Sampled};
 use super::verdict::{Splitter, Verdict};
 use crate::arch::compare::highest_bit;
 use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, block, opaque, warp};
-use crate::output::team::Team;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
-use crate::select::serving::{IS_ASCENDING, Memory, lane, thread_index};
+use crate::select::serving::memory::Exchange;
+use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::UsualFlags;
 use core::array::from_fn;
 
@@ -32,10 +34,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, behind [`find_bound`](Self::find_bound).
     #[inline(always)]
-    pub(super) unsafe fn look_for_plateau(&self, columns: Columns) {
+    pub(super) unsafe fn look_for_plateau(
+        &self,
+        columns: Columns,
+        bound: &mut Bound,
+        obstacles: &mut Region<u32>,
+        exchange: &mut Exchange,
+    ) {
         begin_stage!("plateau");
-        let sampled = Sampled::load();
-        let (filter, bucket) = sampled.filter(sampled.safe_rank());
+        let sampled = bound.sampled.load();
+        let (filter, bucket) = sampled.filter(sampled.safe_rank(), &bound.histogram);
         let [first, second] = columns.map(|key| sampled.buckets().bucket(key) == bucket.index);
         // Each lane shows a column of the bucket. A warp names the last one if most show the same.
         let shown = value_of(if first { columns[0] } else { columns[1] });
@@ -44,14 +52,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let agreeing = warp::ballot(warp::ALL, shown == last).count_ones();
         let names_a_key = (showing != 0) & (agreeing > (showing.count_ones() / 2).max(1));
         let named = if names_a_key { Extremes { least: last, biased: last } } else { Extremes::NONE };
-        let best = Group::<THREADS, false>::ALONE.exchange(named).least;
+        let best = Group::<THREADS, false>::ALONE.exchange(named, exchange).least;
 
         // If no warp has named a key, this is a NaN. No bound lies above +∞.
         let plateau = key_of(best);
         if (thread_index() == 0) & (plateau < f32::INFINITY) & !sampled.top.is_nan() {
-            Filter::new(key_of(best - 1), filter.buckets).store();
-            Sampled { plateau, ..sampled }.store();
-            counters().store(Memory::OBSTACLES, 0);
+            bound.filter.store(Filter::new(key_of(best - 1), filter.buckets));
+            bound.sampled.store(Sampled { plateau, ..sampled });
+            obstacles.get_mut().store(0, 0);
         }
         block::sync();
     }
@@ -62,17 +70,23 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, with the splitter of [`Verdict::ON_PLATEAU`].
     #[inline(always)]
-    pub(super) unsafe fn add_ties(&self, Splitter { kept, wanted, .. }: Splitter) -> (Verdict, Splitter) {
+    pub(super) unsafe fn add_ties(
+        &self,
+        Splitter { kept, wanted, .. }: Splitter,
+        Memory { bound, plateau: record, slots, .. }: &mut Memory,
+        exchange: &mut Exchange,
+    ) -> (Verdict, Splitter) {
         begin_stage!("ties");
-        let plateau = Sampled::load().plateau;
+        let plateau = bound.sampled.load().plateau;
         let is_worst = plateau == f32::NEG_INFINITY;
         let are_absent = is_worst & self.row.has(UsualFlags::SKIPS_WORST);
         // The ties may take the place of the rings. Together with the block's candidates they are at most
         // `k`.
         let have_room = self.row.rows.k <= self.row.parameter.get().plan.capacity;
-        let ties = self.keep_ties(plateau, kept, if have_room & !are_absent { wanted } else { 0 });
+        let wanted = if have_room & !are_absent { wanted } else { 0 };
+        let ties = self.keep_ties(plateau, kept, wanted, &mut slots.candidates, exchange);
         block::sync();
-        let share = Share::of(&self.row, self.group(), Found { better: kept, ties, is_worst });
+        let share = Share::of(&self.row, self.group(), Found { better: kept, ties, is_worst }, record);
         if !(share.is_right & have_room) {
             // The general path clears what peers may still be reading.
             self.group().sync();
@@ -81,7 +95,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let kept = kept + share.ties;
         if IS_ASCENDING {
             if thread_index() >= WARP {
-                self.clear_bitmap(kept);
+                self.clear_bitmap(kept, &mut slots.bitmap);
             }
             block::sync();
         }
@@ -95,7 +109,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together. Nobody uses these slots.
     #[inline(always)]
-    unsafe fn keep_ties(&self, plateau: f32, first_slot: u32, wanted: u32) -> u32 {
+    unsafe fn keep_ties(
+        &self,
+        plateau: f32,
+        first_slot: u32,
+        wanted: u32,
+        candidates: &mut Region<u64>,
+        exchange: &mut Exchange,
+    ) -> u32 {
         let row = &self.row;
         let (first_index, keys) = self.own_keys();
         let from = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
@@ -113,7 +134,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let is_tie = |nth: usize| (numbers[nth] < to - from) & (keys[nth] == plateau);
             let marks = (0..AT_ONCE).fold(0, |marks, nth| marks | u32::from(is_tie(nth)) << nth);
 
-            let (before, of_block) = Team::<THREADS, false>::new().sums(marks.count_ones());
+            let (before, of_block) = exchange.team::<THREADS>().sums(marks.count_ones());
             let mut next = found + warp::shuffle(warp::ALL, before, 0);
             // Opaque, so that the loop is not unrolled.
             for nth in strided(0, opaque(if next < wanted { AT_ONCE as u32 } else { 0 }), 1) {
@@ -122,7 +143,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 let place = next + (lanes & warp::lanes_below()).count_ones();
                 if is_tie & (place < wanted) {
                     let tie = Candidate { key: plateau, index: index_of(first + nth * WARP) };
-                    candidates(row.rows).store(first_slot + place, tie.word());
+                    candidates.get_mut().store(first_slot + place, tie.word());
                 }
                 next += lanes.count_ones();
             }

@@ -7,19 +7,22 @@
 use super::super::buckets::ROUNDING;
 use super::super::row::ORDER;
 use super::LongRow;
-use super::memory::{BUCKETS, Buckets, Filter, OF_SAMPLE, counters, histogram};
+use super::filter::{BUCKETS, Buckets, Filter};
+use super::memory::Bound;
 use crate::arch::float::{max_or_nan, multiply_add, reciprocal};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, block, opaque};
 use crate::primitives::Bucket;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::vectors::key_of_vector;
 use crate::select::serving::counts::bucket_of;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
+use crate::select::serving::memory::{BlockMemory, Exchange, Noted};
 use crate::select::serving::runs::{ROUNDS, RUN, drawn, load_four};
-use crate::select::serving::{Memory, thread_index};
+use crate::select::serving::thread_index;
 use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 
@@ -51,30 +54,24 @@ pub(super) struct Sampled {
     pub(super) plateau: f32,
 }
 
-impl Sampled {
-    /// The words behind those of the [`Filter`].
-    const WORDS: u32 = Memory::CUTOFF + 16;
-    /// The byte of the plateau, which peers read.
-    pub(super) const PLATEAU: u32 = Self::WORDS + 12;
+impl Noted for Sampled {
+    const WORDS: u32 = 4;
 
-    /// # Safety
-    ///
-    /// A barrier has followed [`LongRow::find_bound`].
     #[inline(always)]
-    pub(super) unsafe fn load() -> Self {
-        let [least, top, mean, plateau] =
-            Shared::<u32>::carve(Self::WORDS, 4).load16(0).0.map(f32::from_bits);
+    fn store(self, words: Shared<u32>) {
+        words.store16(0, Vec16([self.least, self.top, self.mean, self.plateau].map(f32::to_bits)));
+    }
+
+    #[inline(always)]
+    fn load(words: Shared<u32>) -> Self {
+        let [least, top, mean, plateau] = words.load16(0).0.map(f32::from_bits);
         Self { least, top, mean, plateau }
     }
+}
 
-    /// # Safety
-    ///
-    /// One thread of a block on this path calls it, and a barrier follows.
-    #[inline(always)]
-    pub(super) unsafe fn store(self) {
-        let words = [self.least, self.top, self.mean, self.plateau].map(f32::to_bits);
-        Shared::<u32>::carve(Self::WORDS, 4).store16(0, Vec16(words));
-    }
+impl Sampled {
+    /// The word of the plateau, which peers read.
+    pub(super) const PLATEAU: u32 = 3;
 
     #[inline(always)]
     pub(super) fn buckets(self) -> Buckets {
@@ -96,8 +93,8 @@ impl Sampled {
     ///
     /// All lanes of a warp call it together, behind the barrier that has followed the counting.
     #[inline(always)]
-    pub(super) unsafe fn filter(self, rank: u32) -> (Filter, Bucket) {
-        let bucket = bucket_of::<8>(histogram(OF_SAMPLE), rank);
+    pub(super) unsafe fn filter(self, rank: u32, histogram: &Region<u32>) -> (Filter, Bucket) {
+        let bucket = bucket_of::<8>(histogram.get(), rank);
         let bound = self.buckets().floor(bucket.index);
         let least = if bucket.index < BUCKETS - 1 { bound } else { self.least };
         // A thin sample may have none of the k best, so the candidates' buckets then reach beyond its top.
@@ -181,14 +178,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together.
     #[inline(always)]
-    unsafe fn range(&self, [first, second]: Columns) -> [f32; 2] {
+    unsafe fn range(&self, [first, second]: Columns, exchange: &mut Exchange) -> [f32; 2] {
         let huge = self.row.huge();
         let top = max_or_nan(first, second);
         let top = if top >= huge { -huge } else { top };
         let least = if first < second { first } else { second };
         let least = if least > -huge { least } else { huge };
         let [least, biased] = [least, top].map(|key| ORDER.ordered(key.to_bits()));
-        let Extremes { least, biased } = Group::<THREADS, false>::ALONE.exchange(Extremes { least, biased });
+        let Extremes { least, biased } =
+            Group::<THREADS, false>::ALONE.exchange(Extremes { least, biased }, exchange);
         [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)))
     }
 
@@ -199,19 +197,26 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together. A barrier has followed the clearing of the counts.
     #[inline(always)]
-    pub(super) unsafe fn find_bound(&self, sample: Sample) -> Columns {
+    pub(super) unsafe fn find_bound(
+        &self,
+        sample: Sample,
+        bound: &mut Bound,
+        obstacles: &mut Region<u32>,
+        of_block: &mut BlockMemory,
+    ) -> Columns {
         begin_stage!("bound");
         let rows = self.row.rows;
         let step = sample.step;
         let columns = self.columns(sample);
-        let [least, top] = self.range(columns);
+        let [least, top] = self.range(columns, &mut of_block.exchange);
         let mut sampled = Sampled { least, top, mean: 0.0, plateau: f32::NAN };
         let buckets = sampled.buckets();
-        columns.into_iter().for_each(|key| histogram(OF_SAMPLE).add(buckets.bucket(key), 1));
+        let histogram = bound.histogram.get_mut();
+        columns.into_iter().for_each(|key| histogram.add(buckets.bucket(key), 1));
         block::sync();
         if thread_index() < WARP {
             sampled.mean = rows.k as f32 * reciprocal(step as f32);
-            let (filter, bucket) = sampled.filter(sampled.safe_rank());
+            let (filter, bucket) = sampled.filter(sampled.safe_rank(), &bound.histogram);
             sampled.plateau = if filter.admits_all_others() { f32::NEG_INFINITY } else { f32::NAN };
             let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS as u32 * THREADS / 4;
             let room = if self.is_split() {
@@ -222,10 +227,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let overflows = (bucket.before + bucket.count) * step > room;
             let is_obstacle = top.is_nan() | is_plateau | overflows;
             if thread_index() == 0 {
-                Filter { is_open: !is_obstacle, ..filter }.store();
-                sampled.store();
-                self.row.note();
-                counters().store(Memory::OBSTACLES, is_obstacle.into());
+                bound.filter.store(Filter { is_open: !is_obstacle, ..filter });
+                bound.sampled.store(sampled);
+                self.row.note(&mut of_block.for_sort.row);
+                obstacles.get_mut().store(0, is_obstacle.into());
             }
         }
         block::sync();

@@ -2,13 +2,15 @@
 
 use super::LongRow;
 use super::batch::AT_ONCE;
-use super::memory::{self, Candidate, Filter, candidates, count, counters};
-use crate::arch::Vec16;
+use super::filter::{Buckets, Candidate, Filter};
+use super::memory::Counts;
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
+use crate::select::serving::memory::{Note, SplitNotes};
 use crate::select::serving::split::{NOT_LAST, hand_over, slab};
-use crate::select::serving::{Memory, thread_index};
+use crate::select::serving::thread_index;
 use core::array::from_fn;
 
 /// Where the candidates of a split row are, once a block has handed over its own.
@@ -28,19 +30,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, once they have kept the candidates of a split row.
     #[inline(always)]
-    pub(super) unsafe fn hand_over(&self) -> Candidates {
+    pub(super) unsafe fn hand_over(
+        &self,
+        notes: &SplitNotes,
+        filter: &Note<Filter>,
+        candidates: &mut Region<u64>,
+        counts: &mut Counts,
+    ) -> Candidates {
         let params = &self.row.parameter.get();
-        let slab = slab(params).cast::<u64>();
-        let kept = || {
-            let Vec16(counts) = counters().load16(0);
-            if counts[Memory::OBSTACLES as usize] == 0 { counts[Memory::KEPT as usize] } else { u32::MAX }
-        };
-        let put = |from, to: u32| slab.store(to.into(), candidates(self.row.rows).load(from));
-        let all = hand_over::<THREADS>(params, self.reader.size, kept, put, || memory::clear_candidates());
+        let slab = slab(params, notes).cast::<u64>();
+        let put = |from, to: u32| slab.store(to.into(), candidates.get().load(from));
+        let all = hand_over::<THREADS>(params, self.reader.size, notes, counts, put);
         if all > params.plan.slab {
             return if all == NOT_LAST { Candidates::Elsewhere } else { Candidates::Incomplete };
         }
-        self.take_over(slab, all);
+        self.take_over(slab, all, filter.load().buckets, candidates, counts);
         Candidates::AllHere
     }
 
@@ -50,19 +54,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the last block of a split row call it.
     #[inline(always)]
-    unsafe fn take_over(&self, slab: Global<u64>, all: u32) {
-        let buckets = Filter::load().buckets;
+    unsafe fn take_over(
+        &self,
+        slab: Global<u64>,
+        all: u32,
+        buckets: Buckets,
+        candidates: &mut Region<u64>,
+        counts: &mut Counts,
+    ) {
         for first in strided(thread_index(), all, AT_ONCE as u32 * THREADS) {
             // Beyond the end the last one is loaded again: without a branch all loads are in flight together.
             let slots: [u32; AT_ONCE] = from_fn(|nth| first + nth as u32 * THREADS);
             let words = slots.map(|slot| slab.load_once(slot.min(all - 1).into()));
             for nth in 0..AT_ONCE {
                 let Candidate { key, index } = Candidate::of_word(words[nth]);
-                count(buckets.bucket(key), slots[nth] < all);
+                counts.count(buckets.bucket(key), slots[nth] < all);
                 // If keys or lengths have changed, the slab may have anything.
                 let candidate = Candidate { key, index: index.min(self.row.len - 1) };
                 if slots[nth] < all {
-                    candidates(self.row.rows).store(slots[nth], candidate.word());
+                    candidates.get_mut().store(slots[nth], candidate.word());
                 }
             }
         }

@@ -4,18 +4,21 @@
 //! split row take turns instead, so that a run of good keys fills the slots of none.
 
 use super::LongRow;
-use super::memory::{Candidate, Filter, candidates, count, counters, reserve, rings};
+use super::filter::{Candidate, Filter};
+use super::memory::{Counts, Slots};
 use crate::arch::compare::{highest_bit, push_sign};
 use crate::arch::float::{max_or_nan, multiply_add};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::vectors::{bits_of, key_of_vector, number_of};
 use crate::select::serving::keys::{BATCH, each_bit};
-use crate::select::serving::ring::{TURN, copy_turn, each_vector, vector};
+use crate::select::serving::memory::Note;
+use crate::select::serving::ring::{TURN, WORDS_OF_LANE, copy_turn, each_vector, vector};
 use crate::select::serving::runs::drawn;
-use crate::select::serving::{Memory, lane, thread_index};
+use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::{LongRows, ServingPlan, UsualFlags};
 use core::array::from_fn;
 
@@ -25,6 +28,14 @@ struct Turns {
     stride: u32,
     end: u32,
     buffers: [Shared<u32>; 2],
+}
+
+/// A lane's keys of a turn, with a bit for each one that passes the filter.
+struct Marked {
+    marks: u32,
+    buffer: Shared<u32>,
+    /// That of its first key.
+    first_index: u32,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -53,7 +64,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All lanes of the warp call it together.
     #[inline(always)]
-    unsafe fn turns(&self) -> Turns {
+    unsafe fn turns(&self, rings: &mut Region<u32>) -> Turns {
         // The shuffle gives all lanes one number. The assembler still branches on whether they have parted,
         // before the votes in the loop over the turns.
         let warp = warp::shuffle(warp::ALL, thread_index() / WARP, 0);
@@ -69,8 +80,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let place = place.min(place.wrapping_sub(size));
             (((team * size + place) * LongRows::TEAM + in_team) * TURN, readers * size * TURN, self.vectors())
         };
-        let ring = rings(self.row.rows).slice(warp * (ServingPlan::RING_BYTES / 4) + 4 * lane(), u32::MAX);
-        let buffers = [ring, ring.slice(4 * TURN, u32::MAX)];
+        let ring = rings
+            .get_mut()
+            .slice(warp * (ServingPlan::RING_BYTES / 4) + 4 * lane(), 4 * TURN + WORDS_OF_LANE);
+        let buffers = [0, 4 * TURN].map(|first| ring.slice(first, WORDS_OF_LANE));
         Turns { first: if warp < readers { first } else { end }, stride, end, buffers }
     }
 
@@ -80,8 +93,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, and nobody uses the rings.
     #[inline(always)]
-    pub(super) unsafe fn start_stream(&self) {
-        let Turns { first, stride, end, buffers } = self.turns();
+    pub(super) unsafe fn start_stream(&self, rings: &mut Region<u32>) {
+        let Turns { first, stride, end, buffers } = self.turns(rings);
         let inner_turns = self.inner_turns(end);
         // The first turn is like any other if the row's first vector may be read whole.
         let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(UsualFlags::CUT_VECTORS);
@@ -181,10 +194,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, once the stream has started and the filter is stored.
     #[inline(always)]
-    pub(super) unsafe fn keep_candidates(&self) {
+    pub(super) unsafe fn keep_candidates(
+        &self,
+        filter: &Note<Filter>,
+        slots: &mut Slots,
+        counts: &mut Counts,
+    ) {
         begin_stage!("filter");
-        let filter = Filter::load();
-        let Turns { first, stride, end, buffers: [mut buffer, mut next_buffer] } = self.turns();
+        let filter = filter.load();
+        let Turns { first, stride, end, buffers: [mut buffer, mut next_buffer] } =
+            self.turns(&mut slots.rings);
         let inner_turns = self.inner_turns(end);
         let mut greatest = 0.0;
         let mut turn = if filter.is_open { first } else { end };
@@ -195,7 +214,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             if !Self::is_inner(turn, inner_turns) {
                 marks = self.marks_in_row(marks, opaque(position), buffer, filter);
             }
-            self.keep_marked(marks, buffer, position.wrapping_sub(self.row.head), filter, &mut greatest);
+            let marked = Marked { marks, buffer, first_index: position.wrapping_sub(self.row.head) };
+            self.keep_marked(marked, filter, &mut greatest, &mut slots.candidates, counts);
             let requested = turn + 2 * stride;
             self.request(requested, requested <= inner_turns, end, buffer);
             turn += stride;
@@ -203,7 +223,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
         copy::wait::<0>();
         if greatest.is_nan() {
-            counters().add(Memory::OBSTACLES, 1);
+            counts.obstacles.get_mut().add(0, 1);
         }
     }
 
@@ -237,7 +257,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             .unbounded_shl(left / of_vectors * Self::PER_VECTOR + (left % of_vectors).min(Self::PER_VECTOR))
     }
 
-    /// Keeps and counts the marked keys of a lane's `buffer`, whose first key has `first_index`.
+    /// Keeps and counts the marked keys of a lane.
     ///
     /// # Safety
     ///
@@ -245,17 +265,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     unsafe fn keep_marked(
         &self,
-        mut marks: u32,
-        buffer: Shared<u32>,
-        first_index: u32,
+        Marked { mut marks, buffer, first_index }: Marked,
         filter: Filter,
         greatest: &mut f32,
+        candidates: &mut Region<u64>,
+        counts: &mut Counts,
     ) {
         if warp::ballot(warp::ALL, marks != 0) == 0 {
             return;
         }
         let room = self.row.rows.long.room;
-        let mut slot = reserve(Memory::KEPT, marks.count_ones());
+        let mut slot = counts.reserve(marks.count_ones());
         loop {
             // A lane without a mark takes the same steps. Whether it branches is up to the assembler.
             let is_there = marks != 0;
@@ -264,9 +284,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let ahead = Self::ahead_of(bit);
             let key = self.row.signed(bits_of(buffer.cast::<K>().load_below(ahead, bit, 32, K::ZERO)));
             *greatest = max_or_nan(*greatest, key);
-            count(filter.buckets.bucket(key), is_there);
+            counts.count(filter.buckets.bucket(key), is_there);
             if is_there & (slot < room) {
-                candidates(self.row.rows)
+                candidates
+                    .get_mut()
                     .store(slot, Candidate { key, index: first_index.wrapping_add(ahead) }.word());
             }
             slot += 1;

@@ -2,7 +2,8 @@
 //! alike, since they read the same counts.
 
 use super::LongRow;
-use super::memory::{AHEAD, BUCKETS, Filter, OF_BLOCK, OF_CLUSTER, counters, histogram};
+use super::filter::{BUCKETS, Filter};
+use super::memory::{Bound, Counts, Memory};
 use super::sample::Sampled;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -10,7 +11,8 @@ use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::Bucket;
 use crate::primitives::ordered_key::Key;
 use crate::select::serving::counts::bucket_of;
-use crate::select::serving::{IS_ASCENDING, Memory, lane, thread_index};
+use crate::select::serving::memory::ClusterSums;
+use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::UsualRows;
 
 /// A row is streamed at most so often: with the sample's bound, with a looser one, and with the exact one
@@ -78,15 +80,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// All threads of the group call it together, once they have counted. The group has another barrier
     /// before a block exits.
     #[inline(always)]
-    pub(super) unsafe fn judge(&self, pass: u32, room: u32) -> (Verdict, Splitter) {
+    pub(super) unsafe fn judge(
+        &self,
+        pass: u32,
+        room: u32,
+        Memory { bound, counts, sums, verdict, slots, .. }: &mut Memory,
+    ) -> (Verdict, Splitter) {
         begin_stage!("scan");
-        let words = Shared::<u32>::carve(Memory::MAP, 8);
+        let words = verdict.get_mut();
         self.group().sync();
-        let kept = counters().load(Memory::KEPT);
-        let of_member = self.add_up();
+        let kept = counts.kept.get().load(0);
+        let of_member = self.add_up(counts, sums);
         if thread_index() < WARP {
             let k = self.row.rows.k;
-            let bucket = bucket_of::<8>(histogram(if IN_CLUSTER { OF_CLUSTER } else { OF_BLOCK }), k);
+            let bucket = bucket_of::<8>(if IN_CLUSTER { sums.all.get() } else { counts.histogram.get() }, k);
             let [most_kept, obstacles] =
                 of_member.map(|count| if IN_CLUSTER { warp::reduce_max(warp::ALL, count) } else { count });
             let is_decided = (obstacles == 0)
@@ -98,9 +105,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             } else if obstacles != 0 {
                 Verdict::HOPELESS
             } else {
-                self.next_pass(pass, bucket, most_kept > room)
+                self.next_pass(pass, bucket, most_kept > room, bound)
             };
-            let ahead = if IN_CLUSTER { Self::ahead(bucket.index) } else { [0; 2] };
+            let ahead = if IN_CLUSTER { Self::ahead(bucket.index, sums.ahead.get()) } else { [0; 2] };
             if thread_index() == 0 {
                 words.store16(0, Vec16([verdict.0, bucket.index, bucket.count, k - bucket.before]));
                 if IN_CLUSTER {
@@ -108,7 +115,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 }
             }
         } else if IS_ASCENDING {
-            self.clear_bitmap(kept);
+            self.clear_bitmap(kept, &mut slots.bitmap);
         }
         block::sync();
         let Vec16([verdict, bucket, count, wanted]) = words.load16(0);
@@ -123,32 +130,32 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, between two barriers of the group.
     #[inline(always)]
-    unsafe fn add_up(&self) -> [u32; 2] {
+    unsafe fn add_up(&self, counts: &Counts, sums: &mut ClusterSums) -> [u32; 2] {
         let group = self.group();
         let mut of_member = [0; 2];
         if thread_index() < WARP {
             // A block that is ahead already uses the other counters.
-            of_member = [Memory::KEPT, Memory::OBSTACLES].map(|nth| group.load_of_lane(counters(), nth));
+            of_member = [&counts.kept, &counts.obstacles].map(|counter| group.load_of_lane(counter.get(), 0));
         }
         if IN_CLUSTER {
             if thread_index() < BUCKETS {
-                let sum = group.sum_of_lane(histogram(OF_BLOCK).slice(thread_index() / WARP * WARP, WARP));
-                histogram(OF_CLUSTER).store(thread_index(), sum.all);
-                histogram(AHEAD).store(thread_index(), sum.ahead);
+                let sum = group.sum_of_lane(counts.histogram.get().slice(thread_index() / WARP * WARP, WARP));
+                sums.all.get_mut().store(thread_index(), sum.all);
+                sums.ahead.get_mut().store(thread_index(), sum.ahead);
             }
             block::sync();
         }
         of_member
     }
 
-    /// How many keys the blocks of a lower rank have in better buckets than that one, and in it.
+    /// How many keys the blocks of a lower rank have in better buckets than that one, and in it, by their
+    /// `counts`.
     ///
     /// # Safety
     ///
     /// All lanes of a warp call it together, behind [`add_up`](Self::add_up).
     #[inline(always)]
-    unsafe fn ahead(bucket: u32) -> [u32; 2] {
-        let counts = histogram(AHEAD);
+    unsafe fn ahead(bucket: u32, counts: Shared<u32>) -> [u32; 2] {
         let of_lane = (0..BUCKETS / WARP).map(|nth| nth * WARP + lane());
         let better = of_lane.map(|at| counts.load_below(at, at, bucket, 0)).sum();
         [warp::reduce_add(warp::ALL, better), counts.load(bucket % BUCKETS)]
@@ -160,27 +167,33 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All lanes of the first warp call it together, between two barriers.
     #[inline(always)]
-    unsafe fn next_pass(&self, pass: u32, splitter: Bucket, has_overflowed: bool) -> Verdict {
+    unsafe fn next_pass(
+        &self,
+        pass: u32,
+        splitter: Bucket,
+        has_overflowed: bool,
+        bound: &mut Bound,
+    ) -> Verdict {
         let are_too_few = splitter.index >= BUCKETS;
         if !are_too_few && !has_overflowed {
             return if pass + 1 < PASSES { Verdict::CROWDED } else { Verdict::HOPELESS };
         }
         // Any block's plateau counts, so that all decide alike even if keys have changed.
-        let plateau = f32::from_bits(self.group().load_of_lane(Shared::carve(Sampled::PLATEAU, 1), 0));
+        let plateau = f32::from_bits(self.group().load_of_lane(bound.sampled.words(), Sampled::PLATEAU));
         if are_too_few & (pass == 0) & (warp::ballot(warp::ALL, !plateau.is_nan()) != 0) {
             return if has_overflowed { Verdict::HOPELESS } else { Verdict::ON_PLATEAU };
         }
         let filter = if are_too_few {
-            let sampled = Sampled::load();
-            sampled.filter((2 * sampled.safe_rank()).wrapping_shl(pass)).0
+            let sampled = bound.sampled.load();
+            sampled.filter((2 * sampled.safe_rank()).wrapping_shl(pass), &bound.histogram).0
         } else {
-            let buckets = Filter::load().buckets;
+            let buckets = bound.filter.load().buckets;
             Filter::new(buckets.floor(splitter.index), buckets)
         };
         // The other lanes have loaded what the first one replaces.
         warp::sync(warp::ALL);
         if thread_index() == 0 {
-            filter.store();
+            bound.filter.store(filter);
         }
         let will_fit = are_too_few || splitter.before + splitter.count <= self.row.rows.long.room;
         if will_fit && pass + 1 < STREAMS { Verdict::MISLED } else { Verdict::HOPELESS }

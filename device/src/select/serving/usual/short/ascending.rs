@@ -2,17 +2,16 @@
 //! so sums over the marks give each item its place, and nothing is sorted.
 
 use super::super::output::LOST_KEY;
+use super::Decided;
+use super::memory::{Counts, Memory};
 use super::tile::Tile;
-use super::{Decided, counter};
-use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
-use crate::select::serving::Memory;
 use crate::select::serving::keys::each_bit;
 use crate::select::serving::rank::each_rank;
-use cluster_topk_abi::params::UsualRows;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
     /// Each block writes its selected keys.
@@ -21,9 +20,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    pub(super) unsafe fn write_ascending(&self) {
-        let (winners, won_ahead) = self.winners();
-        self.write_marked(self.better | winners, self.splitter.better_ahead + won_ahead);
+    pub(super) unsafe fn write_ascending(&self, memory: &mut Memory) {
+        let (winners, won_ahead) =
+            self.winners(&mut memory.counts, &mut memory.undecided, &mut memory.has_won);
+        let ahead = self.splitter.better_ahead + won_ahead;
+        self.write_marked(
+            self.better | winners,
+            ahead,
+            &mut memory.of_warps,
+            &mut memory.list,
+            &memory.entries,
+        );
     }
 
     /// Which of this thread's keys within the splitter are selected, and how many the blocks of a lower rank
@@ -36,14 +43,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn winners(&self) -> (u32, u32) {
+    unsafe fn winners(
+        &self,
+        counts: &mut Counts,
+        undecided: &mut Region<u64>,
+        has_won: &mut Region<u32>,
+    ) -> (u32, u32) {
         begin_stage!("list");
         let Self { row, group, entries, splitter, within, .. } = *self;
-        let undecided = Shared::<u64>::carve(Memory::UNDECIDED, UsualRows::RANKED);
-        let has_won = Shared::<u32>::carve(Memory::OF_UNDECIDED, UsualRows::RANKED);
+        let has_won = has_won.get_mut();
         let mut first_place = 0;
         if within != 0 {
-            first_place = splitter.ahead + counter(Memory::SENT).fetch_add(0, within.count_ones());
+            first_place = splitter.ahead + counts.sent.get_mut().fetch_add(0, within.count_ones());
             let mut place = first_place;
             each_bit(within, |bit| {
                 let index = entries.first_index.wrapping_add(Tile::<K>::place(thread::index(), bit));
@@ -59,13 +70,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let (from, to) = if looks_behind {
             (splitter.ahead, splitter.count)
         } else {
-            (0, splitter.ahead + counter(Memory::SENT).load(0))
+            (0, splitter.ahead + counts.sent.get().load(0))
         };
-        each_rank::<THREADS>(undecided.slice(0, splitter.count), from..to, |item| {
+        each_rank::<THREADS>(undecided.get().slice(0, splitter.count), from..to, |item| {
             let wins = item.rank < splitter.rank;
             has_won.store(item.place, wins.into());
             if IN_CLUSTER && wins && (looks_behind || item.place < splitter.ahead) {
-                counter(Memory::LISTED).add(0, 1);
+                counts.won_by_peers.get_mut().add(0, 1);
             }
         });
         block::sync();
@@ -75,7 +86,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             winners |= has_won.load(place) << bit;
             place += 1;
         });
-        let counted = if IN_CLUSTER { counter(Memory::LISTED).load(0) } else { 0 };
+        let counted = if IN_CLUSTER { counts.won_by_peers.get().load(0) } else { 0 };
         (winners, if looks_behind { splitter.rank - counted } else { counted })
     }
 
@@ -85,9 +96,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
     /// # Safety
     ///
     /// All threads of the block call it together. The output row has room for the block's items and those
-    /// ahead. A barrier has followed the last use of the scratch.
+    /// ahead.
     #[inline(always)]
-    unsafe fn write_marked(&self, selected: u32, ahead: u32) {
+    unsafe fn write_marked(
+        &self,
+        selected: u32,
+        ahead: u32,
+        of_warps: &mut Region<u32>,
+        list: &mut Region<u32>,
+        entries: &Region<u32>,
+    ) {
         begin_stage!("order");
         let lane = thread::index() % WARP;
         let warp_index = thread::index() / WARP;
@@ -101,7 +119,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let totals = warp::shuffle(warp::ALL, through, WARP - 1);
         let of_warp: u32 = vectors().map(|shift| field(totals, shift)).sum();
 
-        let of_warps = Shared::<u32>::carve(Memory::SCRATCH, THREADS / WARP);
+        let of_warps = of_warps.get_mut();
         if lane == 0 {
             of_warps.store(warp_index, of_warp);
         }
@@ -109,7 +127,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let in_front = warp::reduce_add(warp::ALL, of_warps.load_below(lane, lane, warp_index, 0));
 
         // Each warp lists its items in their order, and writes them side by side.
-        let list = Shared::<u32>::carve(self.row.rows.list, self.row.rows.k).slice(in_front, of_warp);
+        let list = list.get_mut().slice(in_front, of_warp);
         // The list has twice the place of each key in the block, plus whichever of its two bits is set.
         let mut start = 0;
         for shift in vectors() {
@@ -126,7 +144,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let output = self.row.output();
         for nth in strided(lane, of_warp, WARP) {
             let index = self.entries.first_index.wrapping_add(list.load(nth) / 2);
-            output.write(ahead + in_front + nth, index, self.entries.translated(index), LOST_KEY);
+            output.write(ahead + in_front + nth, index, self.entries.translated(index, entries), LOST_KEY);
         }
     }
 }

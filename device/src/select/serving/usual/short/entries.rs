@@ -3,9 +3,9 @@
 
 use super::super::output::IndexMap;
 use super::super::row::Row;
-use crate::arch::shared::Shared;
 use crate::arch::{opaque, thread};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use cluster_topk_abi::params::UsualFlags;
 
 #[derive(Clone, Copy)]
@@ -13,23 +13,16 @@ pub(super) struct Entries {
     map: IndexMap,
     /// The index of the block's first key. It wraps around if that belongs to the row's head.
     pub(super) first_index: u32,
-    /// For each page from that key's on, what becomes of its first index.
-    kept: Shared<u32>,
     are_too_many: bool,
 }
 
 impl Entries {
-    /// # Safety
-    ///
-    /// Nobody uses the slots. A barrier lies between [`keep_own`](Self::keep_own) and
-    /// [`translated`](Self::translated), whose keys are the block's.
     #[inline(always)]
-    pub(super) unsafe fn of<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    pub(super) fn of<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         row: &Row<'_, K, THREADS, IN_CLUSTER>,
         first_index: u32,
     ) -> Self {
-        let kept = Shared::carve(row.rows.slots, THREADS);
-        Self { map: row.map(), first_index, kept, are_too_many: row.has(UsualFlags::SMALL_PAGES) }
+        Self { map: row.map(), first_index, are_too_many: row.has(UsualFlags::SMALL_PAGES) }
     }
 
     #[inline(always)]
@@ -48,18 +41,20 @@ impl Entries {
         self.map.entry_if(page, page < self.map.pages(end))
     }
 
+    /// Keeps what becomes of the first index of this thread's page.
     #[inline(always)]
-    pub(super) fn keep_own(self, entry: u32) {
-        self.kept.store(thread::index(), self.map.translated(0, entry));
+    pub(super) fn keep_own(self, entry: u32, kept: &mut Region<u32>) {
+        kept.get_mut().store(thread::index(), self.map.translated(0, entry));
     }
 
-    /// What is written for a key.
+    /// What is written for a key of the block, behind a barrier that has followed
+    /// [`keep_own`](Self::keep_own).
     #[inline(always)]
-    pub(super) fn translated(self, index: u32) -> u32 {
+    pub(super) fn translated(self, index: u32, kept: &Region<u32>) -> u32 {
         if self.are_too_many {
             return self.map.translated(index, self.map.entry_of(index));
         }
-        let of_page = self.kept.load(self.map.page_of(index).wrapping_sub(self.first_page()));
+        let of_page = kept.get().load(self.map.page_of(index).wrapping_sub(self.first_page()));
         of_page.wrapping_add(self.map.in_page(index))
     }
 }

@@ -1,12 +1,14 @@
 //! The end of the path for a row in registers, if its items are [sorted](super::super::sorted).
 
 use super::super::Outcome;
-use super::super::sorted::{Gathering, item_of, items};
+use super::super::memory::SortNotes;
+use super::super::sorted::{Gathering, item_of};
+use super::Decided;
+use super::memory::Counts;
 use super::tile::Tile;
-use super::{Decided, counter};
 use crate::arch::{begin_stage, opaque, thread};
 use crate::primitives::ordered_key::Key;
-use crate::select::serving::Memory;
+use crate::primitives::region::Region;
 use crate::select::serving::keys::each_bit;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
@@ -16,7 +18,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    pub(super) unsafe fn gather(&self) -> Outcome {
+    pub(super) unsafe fn gather(
+        &self,
+        counts: &mut Counts,
+        list: &mut Region<u64>,
+        notes: &mut SortNotes,
+    ) -> Outcome {
         begin_stage!("gather");
         let Self { row, group, entries, splitter, better, within, .. } = *self;
         let gathering = Gathering {
@@ -24,10 +31,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             count: splitter.count,
             wanted: splitter.rank,
         };
-        let list = items(row.rows);
         let index_of = |bit| entries.first_index.wrapping_add(Tile::<K>::place(thread::index(), bit));
         if better != 0 {
-            let in_block = counter(Memory::LISTED).fetch_add(0, better.count_ones());
+            let in_block = counts.listed.get_mut().fetch_add(0, better.count_ones());
             let mut next = splitter.count + splitter.better_ahead + in_block;
             each_bit(better, |bit| {
                 group.send(list, next, item_of(self.tile.ordered(bit), index_of(bit)));
@@ -36,12 +42,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         }
         each_bit(within, |bit| {
             // Opaque, so that the assembler does not add up the few lanes that come here.
-            let place = splitter.ahead + counter(Memory::SENT).fetch_add(opaque(0), 1);
+            let place = splitter.ahead + counts.sent.get_mut().fetch_add(opaque(0), 1);
             group.send(list, place, row.item(self.tile.ordered(bit), index_of(bit)));
         });
         if thread::index() == THREADS - 1 {
-            row.note();
+            row.note(&mut notes.row);
         }
-        gathering.end(&row, group)
+        gathering.end(group, list, &mut notes.gathering)
     }
 }

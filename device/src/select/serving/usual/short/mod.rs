@@ -13,23 +13,26 @@ mod any_order;
 mod ascending;
 mod entries;
 mod gather;
+mod memory;
 mod plateau;
 mod splitter;
 mod tile;
 
+use super::super::IS_ASCENDING;
 use super::super::extent::{Extent, StoredLength};
 use super::super::group::Group;
-use super::super::{IS_ASCENDING, Memory};
+use super::super::memory::{BlockMemory, Exchange};
 use super::Outcome;
 use super::output::LOST_KEY;
 use super::row::Row;
-use crate::arch::shared::Shared;
-use crate::arch::{Vec16, block, thread};
+use crate::arch::{block, thread};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{UsualFlags, UsualRows};
 use entries::Entries;
-use splitter::{BUCKETS, Splitter};
+use memory::Memory;
+use splitter::Splitter;
 use tile::Tile;
 
 /// The keys that the registers of a block hold.
@@ -69,8 +72,10 @@ struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     mut row: Row<'_, K, THREADS, IN_CLUSTER>,
     spare_vectors: u32,
+    of_block: &mut BlockMemory,
 ) -> Outcome {
     let rows = row.rows;
+    let memory = &mut Memory::new::<THREADS>(rows);
     let cluster = Group::<THREADS, IN_CLUSTER>::whole();
     let held = keys_of_block(THREADS);
     let first_position = cluster.rank * held;
@@ -101,15 +106,16 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if cluster.rank >= group.size {
         return Outcome::DONE;
     }
-    entries.keep_own(own_entry);
+    entries.keep_own(own_entry, &mut memory.entries);
     if is_copied {
-        write_all(&row, entries);
+        write_all(&row, entries, &memory.entries);
         return Outcome::DONE;
     }
 
-    clear_counts::<THREADS>();
+    memory.counts.clear::<THREADS>();
     let tile = Tile::<K>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
-    let (splitter, [better, within]) = decide(&row, group, &tile, spare_vectors);
+    let (splitter, [better, within]) =
+        decide(&row, group, &tile, spare_vectors, memory, &mut of_block.exchange);
     if !splitter.can_be_ranked() {
         // The general path clears what other blocks may still be reading.
         group.sync();
@@ -119,11 +125,11 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let row = row.with(rows).afresh();
     let decided = Decided { row, group, entries, tile, splitter, better, within };
     if IS_ASCENDING {
-        decided.write_ascending();
+        decided.write_ascending(memory);
     } else if row.has(UsualFlags::SORTED) {
-        return decided.gather();
+        return decided.gather(&mut memory.counts, &mut memory.gathered, &mut of_block.for_sort);
     } else {
-        decided.write_in_any_order();
+        decided.write_in_any_order(memory);
     }
     if group.rank == 0 {
         row.output().finish(rows.k - splitter.missing);
@@ -140,31 +146,13 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Row<'_, K, THREADS, IN_CLUSTER>,
     entries: Entries,
+    kept: &Region<u32>,
 ) {
     let output = row.output();
     block::sync();
     strided(thread::index(), row.len, THREADS)
-        .for_each(|index| output.write(index, index, entries.translated(index), LOST_KEY));
+        .for_each(|index| output.write(index, index, entries.translated(index, kept), LOST_KEY));
     output.finish(row.len);
-}
-
-/// Clears the counters and the histogram.
-///
-/// # Safety
-///
-/// Nobody uses them, and a barrier follows.
-#[inline(always)]
-unsafe fn clear_counts<const THREADS: u32>() {
-    let counts = Shared::<u32>::carve(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + BUCKETS);
-    strided(4 * thread::index(), counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
-}
-
-/// # Safety
-///
-/// A barrier has followed [`clear_counts`].
-#[inline(always)]
-unsafe fn counter(nth: u32) -> Shared<u32> {
-    Shared::<u32>::carve(Memory::COUNTERS, 4).slice(nth, 1)
 }
 
 /// The splitter, and the marks of the keys that are better and of those in it. It cannot be ranked if the
@@ -179,21 +167,24 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     group: Group<THREADS, IN_CLUSTER>,
     tile: &Tile<K>,
     spare_vectors: u32,
+    memory: &mut Memory,
+    exchange: &mut Exchange,
 ) -> (Splitter, [u32; 2]) {
-    let (buckets, has_nan) = tile.buckets(group, row.huge());
+    let (buckets, has_nan) = tile.buckets(group, row.huge(), exchange);
     if has_nan {
         return (Splitter::NONE, [0; 2]);
     }
     let mut within = 0;
     if row.len > row.rows.k {
-        tile.count(buckets);
-        let splitter = Splitter::find(group, row.rows.k, spare_vectors);
+        tile.count(buckets, &mut memory.counts.histogram);
+        let splitter =
+            Splitter::find(group, row.rows.k, spare_vectors, &memory.counts.histogram, &mut memory.search);
         let marks = tile.marks(buckets, splitter.bucket);
         if splitter.can_be_ranked() {
             return (splitter, marks);
         }
         within = marks[1];
     }
-    let (splitter, selected) = plateau::select(row, tile, within, group);
+    let (splitter, selected) = plateau::select(row, tile, within, group, exchange, &mut memory.plateau);
     (splitter, [selected, 0])
 }

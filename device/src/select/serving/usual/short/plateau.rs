@@ -11,10 +11,11 @@ use super::splitter::Splitter;
 use super::tile::Tile;
 use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, opaque, warp};
-use crate::output::team::Team;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
+use crate::select::serving::memory::Exchange;
 use crate::select::serving::thread_index;
 use cluster_topk_abi::params::{UsualFlags, UsualRows};
 
@@ -32,11 +33,13 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     tile: &Tile<K>,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
+    exchange: &mut Exchange,
+    record: &mut Region<u32>,
 ) -> (Splitter, u32) {
     begin_stage!("plateau");
     let is_reversed = row.has(UsualFlags::PREFER_LARGER_INDEX);
     let worst = value_of(f32::NEG_INFINITY);
-    let named = if row.len > row.rows.k { named_keys(tile, within, group) } else { Extremes::NONE };
+    let named = if row.len > row.rows.k { named_keys(tile, within, group, exchange) } else { Extremes::NONE };
     let plateau = if named.least == named.biased { named.least } else { worst };
     let is_worst = plateau == worst;
     let [better, ties] = tile.compared(plateau);
@@ -45,13 +48,13 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let before = |position: u32| Tile::<K>::before(position.saturating_sub(of_warp));
     let ties = ties & before(row.end()) & !before(row.head);
     // One sum counts both: the better keys in the high half of a word, and the ties in the low one.
-    let (before, of_block) =
-        Team::<THREADS, false>::new().sums(better.count_ones() << 16 | ties.count_ones());
+    let (before, of_block) = exchange.team::<THREADS>().sums(better.count_ones() << 16 | ties.count_ones());
     let before = warp::shuffle(warp::ALL, before, 0) & 0xffff;
     let of_warp = warp::reduce_add(warp::ALL, ties.count_ones());
     let before = if is_reversed { (of_block & 0xffff) - before - of_warp } else { before };
 
-    let share = Share::of(row, group, Found { better: of_block >> 16, ties: of_block & 0xffff, is_worst });
+    let share =
+        Share::of(row, group, Found { better: of_block >> 16, ties: of_block & 0xffff, is_worst }, record);
     if !share.is_right {
         return (Splitter::NONE, 0);
     }
@@ -87,6 +90,7 @@ unsafe fn named_keys<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     tile: &Tile<K>,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
+    exchange: &mut Exchange,
 ) -> Extremes {
     let mut shown = Extremes::NONE;
     let lanes = warp::ballot(warp::ALL, within != 0);
@@ -95,5 +99,5 @@ unsafe fn named_keys<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     let shown = shown.of_warp();
     let names_a_key = shown.least == shown.biased && lanes.count_ones() > 1;
-    group.exchange(if names_a_key { shown } else { Extremes::NONE })
+    group.exchange(if names_a_key { shown } else { Extremes::NONE }, exchange)
 }

@@ -1,26 +1,17 @@
 //! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
 
+use super::memory::Search;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::primitives::region::Region;
 use crate::primitives::warp_inclusive_sum;
-use crate::select::serving::Memory;
 use crate::select::serving::counts::sum_of_part;
 use crate::select::serving::group::Group;
 use cluster_topk_abi::params::UsualRows;
 
 pub(super) const BUCKETS: u32 = WARP * WARP;
 const _: () = assert!(BUCKETS == UsualRows::BUCKETS);
-
-/// The block's counts.
-///
-/// # Safety
-///
-/// As for [`Shared::carve`].
-#[inline(always)]
-pub(super) unsafe fn histogram() -> Shared<u32> {
-    Shared::carve(Memory::HISTOGRAM, BUCKETS)
-}
 
 /// A bucket, as a block of the group sees it.
 #[derive(Clone, Copy)]
@@ -58,40 +49,38 @@ impl Splitter {
         group: Group<THREADS, IN_CLUSTER>,
         k: u32,
         at_once: u32,
+        histogram: &Region<u32>,
+        memory: &mut Search,
     ) -> Self {
         begin_stage!("scan");
-        let coarse = Shared::<u32>::carve(Memory::COARSE, WARP);
-        let found = Shared::<u32>::carve(Memory::MAP, 4);
+        let coarse = memory.coarse.get_mut();
+        let found = memory.splitter.get_mut();
         let is_first_warp = thread::index() < WARP;
         let lane = thread::index() % WARP;
         block::sync();
         if is_first_warp {
-            coarse.store(lane, sum_of_part(histogram(), lane, at_once));
+            coarse.store(lane, sum_of_part(histogram.get(), lane, at_once));
         }
         if group.has_peers() {
             group.sync();
         }
         let mut rank = k;
         let mut better_ahead = 0;
-        let mut narrow = |sums: Shared<u32>, level: u32| {
+        let mut narrow = |sums: Shared<u32>, ahead: &Region<u32>| {
             let count = sums.load(lane);
-            let ahead = if group.has_peers() {
-                Group::<THREADS, IN_CLUSTER>::sums(sums, 2 * level + 1).load(lane)
-            } else {
-                0
-            };
+            let ahead = if group.has_peers() { ahead.get().load(lane) } else { 0 };
             let is_before = warp_inclusive_sum(count) < rank;
             rank -= warp::reduce_add(warp::ALL, if is_before { count } else { 0 });
             better_ahead += if is_before { ahead } else { 0 };
             (warp::ballot(warp::ALL, is_before).count_ones(), count, ahead)
         };
         // Four warps add up the counts of a cluster.
-        let sums = group.add_up(coarse, 0);
+        let sums = group.add_up(coarse, &mut memory.coarse_sums);
         let helpers = if group.has_peers() { 4 * WARP } else { WARP };
-        let part = if thread::index() < helpers { narrow(sums, 0).0 } else { 0 };
-        let sums = group.add_up(histogram().slice(WARP * part, WARP), 1);
+        let part = if thread::index() < helpers { narrow(sums, &memory.coarse_sums.ahead).0 } else { 0 };
+        let sums = group.add_up(histogram.get().slice(WARP * part, WARP), &mut memory.fine_sums);
         if is_first_warp {
-            let (fine, count, ahead) = narrow(sums, 1);
+            let (fine, count, ahead) = narrow(sums, &memory.fine_sums.ahead);
             let better_ahead = if IN_CLUSTER { warp::reduce_add(warp::ALL, better_ahead) } else { 0 };
             if lane == fine {
                 let bucket = WARP * part + fine;

@@ -3,15 +3,17 @@
 
 use super::super::buckets::ROUNDING;
 use super::super::row::{ORDER, Row, key_of};
-use super::splitter::{BUCKETS, histogram};
+use super::splitter::BUCKETS;
 use crate::arch::float::{max_or_nan, multiply_add, multiply_add_saturated, of_half};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::primitives::vectors::vector_of;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::{Extremes, picked};
+use crate::select::serving::memory::Exchange;
 use cluster_topk_abi::params::{UsualFlags, UsualRows};
 use core::array::from_fn;
 use core::marker::PhantomData;
@@ -142,6 +144,7 @@ impl<K: Key> Tile<K> {
         &self,
         group: Group<THREADS, IN_CLUSTER>,
         huge: f32,
+        exchange: &mut Exchange,
     ) -> (Buckets, bool) {
         let mut extremes = Extremes::NONE;
         if self.has_keys {
@@ -154,7 +157,7 @@ impl<K: Key> Tile<K> {
             let [least, biased] = [least, greatest].map(|key| ORDER.ordered(opaque(key.to_bits())));
             extremes = Extremes { least, biased };
         }
-        let Extremes { least, biased } = group.exchange(extremes);
+        let Extremes { least, biased } = group.exchange(extremes, exchange);
         begin_stage!("count");
         let [least, greatest] = [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)));
         (Buckets::below(greatest, greatest - least, 0.875), greatest.is_nan())
@@ -166,9 +169,11 @@ impl<K: Key> Tile<K> {
     ///
     /// A barrier has followed its clearing.
     #[inline(always)]
-    pub(super) unsafe fn count(&self, buckets: Buckets) {
+    pub(super) unsafe fn count(&self, buckets: Buckets, histogram: &mut Region<u32>) {
         if self.has_keys {
-            let counts = histogram().slice(ROUNDING.to_bits().wrapping_neg(), u32::MAX);
+            // So the bits of a rounded bucket are its index.
+            let first = ROUNDING.to_bits();
+            let counts = histogram.get_mut().slice(first.wrapping_neg(), first + BUCKETS);
             self.keys.into_iter().for_each(|key| counts.add(buckets.rounded(key).to_bits(), 1));
         }
     }

@@ -1,0 +1,62 @@
+//! The shared memory of the [sort](super::sorted) that follows a usual path. The paths have layouts of their
+//! own.
+
+use super::row::NotedRow;
+use super::sorted::Gathering;
+use crate::primitives::region::Region;
+use crate::select::serving::memory::{Area, Note};
+use crate::stages::sort::{ITEMS, SortBuffer};
+use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::policy::ServingMemory;
+
+/// The arguments of the sort. A kernel has several copies of the paths and one of the sort, and no registers
+/// to pass them in.
+pub(in crate::select::serving) struct SortNotes {
+    /// The path for long rows reads it, too, once it has found the splitter.
+    pub(super) row: Note<NotedRow>,
+    pub(super) gathering: Note<Gathering>,
+}
+
+impl SortNotes {
+    /// # Safety
+    ///
+    /// As for [`Area::take`].
+    #[inline(always)]
+    pub(in crate::select::serving) const unsafe fn new(area: &mut Area) -> Self {
+        Self { row: area.note(), gathering: area.note() }
+    }
+}
+
+/// The list of a call that sorts: first the splitter's items, and then the better ones. Both paths and the
+/// sort have it in this place.
+///
+/// # Safety
+///
+/// A layout calls it once, and uses the region only if the call sorts.
+#[inline(always)]
+pub(super) const unsafe fn gathered_items(list: u32, k: u32) -> Region<u64> {
+    Region::new(list, k + ServingMemory::BEYOND_SELECTED)
+}
+
+pub(super) struct SortMemory {
+    pub(super) items: Region<u64>,
+    /// Where the slots begin, which take the buckets.
+    slots: u32,
+}
+
+impl SortMemory {
+    /// # Safety
+    ///
+    /// A usual path has gathered the items, and ended.
+    #[inline(always)]
+    pub(super) unsafe fn new(rows: &UsualRows) -> Self {
+        Self { items: gathered_items(rows.list, rows.k), slots: rows.slots }
+    }
+
+    /// The memory in which so many of the items are sorted by buckets.
+    #[inline(always)]
+    pub(super) fn buffer<const THREADS: u32>(&mut self, count: u32) -> SortBuffer<u32, THREADS, ITEMS> {
+        // SAFETY: the slots of a call that sorts have room for that.
+        unsafe { SortBuffer::carve(self.slots, count) }
+    }
+}
