@@ -127,7 +127,10 @@ fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     assert!(!release(&folder, "release", "--results out --only tests --seconds warm=0,tests=4").0);
     let left = |name| fs::read_to_string(folder.join("work/release").join(name)).unwrap();
     assert_eq!(left("tested.txt"), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n89ab  sm_90/a.zst\n");
-    assert_eq!(left("verdicts.txt"), "open hangs c\nended limits a b\nopen one \nfailed limits::a b\n");
+    assert_eq!(
+        left("verdicts.txt"),
+        "open hangs c\nended limits a b\nopen one \nfailed limits::a b\nfailed part\n"
+    );
 }
 
 /// The rows of a part.

@@ -2,8 +2,8 @@
 //! reaches them has failed or has not ended.
 //!
 //! A run leaves a line `VERDICT GROUP MODULE…` for each group of tests, and one for each test that has
-//! failed. What a group reaches that has not ended is known from the last run in which it did. Without such a
-//! run it may reach anything.
+//! failed. It ends with `failed part` unless all went well. What a group reaches that has not ended is known
+//! from the last run in which it did. Without such a run it may reach anything.
 //!
 //! The record has a line for the PTX of such a module, and one for the cubin that has run.
 
@@ -17,6 +17,9 @@ pub(crate) struct Record {
     pub(crate) passed: String,
     /// A line `GROUP MODULE…` for each group.
     pub(crate) reached: String,
+    /// The part of `passed` that the last run without a failure or an open group has given. README's
+    /// sentences on the tests come from it, so a run that was cut leaves it as it is.
+    pub(crate) all_passed: String,
 }
 
 type Modules<'a> = BTreeSet<&'a str>;
@@ -93,11 +96,17 @@ impl Record {
     /// The record after a run. `tested` has a comment that names it and the lines of `sha256sum` for all its
     /// modules, and `verdicts` its lines.
     pub(crate) fn after(&self, tested: &str, verdicts: &str) -> Self {
+        let have_all_passed = !verdicts.is_empty() && verdicts.lines().all(|line| line.starts_with("ended "));
         let mut reached = self.reached_by_group();
         let verdicts = Verdicts::read(verdicts, &mut reached);
 
         let of_this_run =
             tested.lines().filter(|line| is_comment(line) || verdicts.has_passed(module_of(line)));
+        let all_passed = if have_all_passed {
+            of_this_run.clone().flat_map(|line| [line, "\n"]).collect()
+        } else {
+            self.all_passed.clone()
+        };
         // An earlier pass stands if the module is the same, and this run has no verdict on it.
         let still_stands = |line: &str| {
             let module = module_of(line);
@@ -110,7 +119,7 @@ impl Record {
         let line = |(group, modules): (&str, Modules<'_>)| {
             Vec::from_iter([group].into_iter().chain(modules)).join(" ") + "\n"
         };
-        Self { passed, reached: reached.into_iter().map(line).collect() }
+        Self { passed, reached: reached.into_iter().map(line).collect(), all_passed }
     }
 
     fn reached_by_group(&self) -> BTreeMap<&str, Modules<'_>> {
@@ -134,7 +143,7 @@ mod tests {
             (&*first.passed, &*first.reached),
             ("# first\n1  a.zst\n2  b.zst\n", "one a b\ntwo b c\n")
         );
-        let cut = Record { passed: String::new(), reached: first.reached.clone() }
+        let cut = Record { reached: first.reached.clone(), ..Record::default() }
             .after(&tested("cut", 2), "ended one a b\nopen two\n");
         assert_eq!(cut.passed, "# cut\n1  a.zst\n");
         let with_cubins = "# cubins\n1  a.zst\n2  b.zst\n5  sm_90/a.zst\n6  sm_90/b.zst\n";
@@ -148,5 +157,18 @@ mod tests {
             first.after(&tested("third", 2), "ended one a b\nfailed one::x a\nopen two\n").passed,
             "# first\n2  b.zst\n"
         );
+    }
+
+    #[test]
+    fn only_a_run_in_which_all_tests_pass_replaces_the_last_such_run() {
+        let tested = |run, a| format!("# {run}\n{a}  a.zst\n2  never-loaded.zst\n");
+        let first = Record::default().after(&tested("first", 1), "ended one a\nended two \n");
+        assert_eq!(first.all_passed, "# first\n1  a.zst\n");
+
+        let after = |verdicts| first.after(&tested("second", 3), verdicts).all_passed;
+        for verdicts in ["", "ended one a\nopen two\n", "ended one a\nended two \nfailed two::x \n"] {
+            assert_eq!(after(verdicts), first.all_passed, "{verdicts}");
+        }
+        assert_eq!(after("ended one a\nended two \n"), "# second\n3  a.zst\n");
     }
 }

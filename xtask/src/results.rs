@@ -21,7 +21,7 @@ pub(crate) struct Results {
 /// `variants.csv` has the late forms.
 const FITS: [&str; 4] = ["fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
-const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
+const RECORD: [&str; 3] = ["passed.txt", "reached.txt", "all-passed.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
@@ -64,10 +64,11 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
 /// call that it has, since times of two runs must not compete. The other calls stay, so the model is never
 /// fitted to fewer; they come first, where the next run begins.
 fn merged(old: &str, new: &str) -> String {
-    /// The outputs, the options, and all between the name and the time.
-    fn call(row: &str) -> Option<[&str; 3]> {
+    /// The outputs, whether they are sorted, the options, and all between the name and the time.
+    fn call(row: &str) -> Option<(&str, bool, &str, &str)> {
         let (name, rest) = row.strip_prefix("ours-")?.split_once(',')?;
-        Some([name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1, rest.rsplit_once(',')?.0])
+        let (outputs, options) = (name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1);
+        Some((outputs, name.contains("-sorted-"), options, rest.rsplit_once(',')?.0))
     }
     let calls = BTreeSet::from_iter(new.lines().filter_map(call));
     let (old_rows, old_head): (Vec<_>, Vec<_>) = old.lines().partition(|line| call(line).is_some());
@@ -132,11 +133,13 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
         ["benches/results", "target/plots", "docs/plots"].map(|path| workspace::root().join(path));
     publish(unpacked, parts, &results)?;
     if let [Ok(tested), Ok(verdicts)] = TESTED.map(|name| fs::read_to_string(unpacked.join(name))) {
-        let [passed, reached] = RECORD.map(|name| fs::read_to_string(results.join(name)).unwrap_or_default());
-        let Record { passed, reached } = Record { passed, reached }.after(&tested, &verdicts);
+        let [passed, reached, all_passed] =
+            RECORD.map(|name| fs::read_to_string(results.join(name)).unwrap_or_default());
+        let Record { passed, reached, all_passed } =
+            Record { passed, reached, all_passed }.after(&tested, &verdicts);
         RECORD
             .iter()
-            .zip([passed, reached])
+            .zip([passed, reached, all_passed])
             .try_for_each(|(name, text)| fs::write(results.join(name), text))?;
     }
     tables::run(&tables::Tables { check: false })?;
@@ -191,6 +194,7 @@ mod tests {
         let kept = [
             row("pairs-nondet-warp", "2,9,1,normal,full,3"),
             row("pairs-nondet-warp+mask", "1,9,1,normal,full,4"),
+            row("pairs-nondet-sorted-warp", "1,9,1,normal,full,8"),
             row("index-nondet-warp", "1,9,1,normal,full,5"),
             row("pairs-nondet-warp", "1,9,1,normal,mixed,6"),
         ]

@@ -147,6 +147,8 @@ part_tests() {
             verdict "$([[ -e $groups/$one.ended ]] && echo ended || echo open)" "$one" "$groups/$one.log"
         done
         for one in "$groups"/*.failed; do [[ ! -e $one ]] || verdict failed "$(basename "$one" .failed)" "$one"; done
+        # The last test and the examples belong to no group, and a run in which they fail has not passed either.
+        ((status == 0)) || echo "failed part"
     } >"$work/verdicts.txt"
     return "$status"
 }
