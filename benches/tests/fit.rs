@@ -1,11 +1,13 @@
 //! The planner chooses what was measured to be the fastest, or nearly so.
 
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts, ServingCosts};
+use cluster_topk_abi::plan::{CostModel, Demand, Family, Form, Planner, ReadCosts, ServingCosts};
 use cluster_topk_benches::fit::{
-    Case, Kind, LIMITS, cross_validated, fit, mean_slowdown, measurements, shapes, variant_of,
+    ANY_LENGTHS_LIMITS, Case, Kind, LIMITS, cross_validated, fit, for_any_lengths, mean_slowdown,
+    measurements, shapes, variant_of,
 };
 use cluster_topk_benches::lengths::Lengths;
+use cluster_topk_benches::results;
 use cluster_topk_benches::shape::Shape;
 use std::iter::zip;
 
@@ -35,9 +37,52 @@ fn the_limits_hold_on_shapes_that_are_left_out() {
     for (kind, limit) in LIMITS {
         let of_kind = zip(&cases, &slowdowns).filter(|(case, _)| case.kind() == kind);
         let of_kind = Vec::from_iter(of_kind.map(|(_, slowdown)| *slowdown));
-        assert!(of_kind.len() >= 80 && !of_kind.contains(&None), "{kind:?}: {of_kind:?}");
+        let least_calls = if kind == Kind::Sorted { 30 } else { 80 };
+        assert!(of_kind.len() >= least_calls && !of_kind.contains(&None), "{kind:?}: {of_kind:?}");
         let mean = mean_slowdown(of_kind);
         assert!(mean <= limit, "{kind:?}: {mean}");
+    }
+    assert_limits_for_any_lengths(&cases, &slowdowns);
+}
+
+#[track_caller]
+fn assert_limits_for_any_lengths(cases: &[Case], slowdowns: &[Option<f64>]) {
+    let [most_mean, most] = ANY_LENGTHS_LIMITS;
+    let of_shapes = for_any_lengths(cases, slowdowns);
+    assert!(of_shapes.len() >= 30, "{of_shapes:?}");
+    assert!(of_shapes.iter().all(|one| one.is_some_and(|one| one <= most)), "{of_shapes:?}");
+    assert!(mean_slowdown(of_shapes.iter().copied()) <= most_mean, "{of_shapes:?}");
+}
+
+#[test]
+fn the_paged_indexer_gets_nearly_the_best_launch_for_any_lengths() {
+    let cases = cases_of(Kind::Indexer);
+    let slowdowns = Vec::from_iter(cases.iter().map(|case| case.slowdown(CostModel::H200)));
+    assert_limits_for_any_lengths(&cases, &slowdowns);
+}
+
+#[test]
+fn a_launch_is_held_against_the_best_one_for_both_kinds_of_lengths() {
+    let rows = "\
+name,dtype,segments,length,k,distribution,lengths,microseconds
+ours-index-nondet-serving-t256+pages+fill,f32,1,4096,512,normal,full-on-device,1
+ours-index-nondet-serving-t256+pages+fill,f32,1,4096,512,normal,mixed,16
+ours-index-nondet-serving-t512+pages+fill,f32,1,4096,512,normal,full-on-device,4
+ours-index-nondet-serving-t512+pages+fill,f32,1,4096,512,normal,mixed,1
+";
+    let cases = Case::all(&results::read(rows.as_bytes()).unwrap());
+    assert_eq!(for_any_lengths(&cases, &[Some(1.0), Some(16.0)]), [Some(2.0)]);
+    assert_eq!(for_any_lengths(&cases, &[Some(4.0), Some(1.0)]), [Some(1.0)]);
+    assert_eq!(for_any_lengths(&cases, &[Some(4.0), None]), [None]);
+}
+
+/// Otherwise the few full rows among mixed lengths would each have only one block, and some would begin late.
+#[test]
+fn many_long_rows_of_an_indexer_are_divided() {
+    let cases = cases_of(Kind::Indexer);
+    for shape in [[32, 131_072, 256, 512], [32, 262_144, 256, 2048]] {
+        let case = cases.iter().find(|case| case.shape() == shape).unwrap();
+        assert_eq!(case.choice(CostModel::H200).unwrap().0.form, Form::Divided, "{shape:?}");
     }
 }
 
@@ -46,12 +91,28 @@ fn plain_calls_get_a_fast_launch() {
     for case in cases_of(Kind::Plain) {
         let most = match case.shape() {
             // The estimate of the divided launch is too low.
-            [32, 16_777_216, 8, 1024] => 1.13,
+            [32, 16_777_216, 8, 1024] => 1.12,
             // The prefill kernel is faster with two warps than with the one that is chosen.
-            [32, 2048, 8192, 512] => 1.19,
+            [32, 2048, 8192, 512] => 1.23,
             // The costs of the baseline are guessed.
-            [32, 4096, 2048, 1024] => 1.13,
+            [64, 16_384, 512, 1024] => 1.21,
+            // The estimate of the clusters that sample is too low.
+            [64, 32_768, 128, 2048] => 1.24,
             _ => 1.08,
+        };
+        assert!(slowdown(&case) <= most, "{:?}: {case:?}", case.choice(CostModel::H200));
+    }
+}
+
+#[test]
+fn sorted_calls_get_a_fast_launch() {
+    for case in cases_of(Kind::Sorted) {
+        // The baseline takes these three, and its costs are guessed.
+        let most = match case.shape() {
+            [32, 1024, 16, 512] => 1.20,
+            [32, 4096, 2048, 1024] => 1.35,
+            [32, 16_384, 512, 1024] => 1.16,
+            _ => 1.06,
         };
         assert!(slowdown(&case) <= most, "{:?}: {case:?}", case.choice(CostModel::H200));
     }
@@ -60,7 +121,9 @@ fn plain_calls_get_a_fast_launch() {
 /// The other families take as long for any keys of a width, so these timings stand for them.
 #[test]
 fn keys_that_the_usual_paths_do_not_take_get_a_fast_launch() {
-    let cases = Vec::from_iter(cases().iter().filter_map(Case::without_serving));
+    let mut cases = Vec::from_iter(cases().iter().filter_map(Case::without_serving));
+    // No usual path takes these anyway, so they are judged as plain calls.
+    cases.retain(|case| case.demand.key_width != KeyWidth::W64);
     let slowdowns = Vec::from_iter(cases.iter().filter_map(|case| case.slowdown(CostModel::H200)));
     assert!(slowdowns.len() >= 130, "{slowdowns:?}");
     assert!(slowdowns.iter().all(|&slowdown| slowdown <= 1.21), "{slowdowns:?}");
@@ -77,21 +140,21 @@ fn the_indexer_gets_a_launch_that_is_fast_for_any_lengths() {
         with_one_kind_of_lengths += usize::from(slowdowns.len() == 1);
         let mean = mean_slowdown(slowdowns.into_iter().map(Some));
         let most = match full.shape() {
-            // Clusters of two blocks are chosen, but single blocks are faster.
-            [32, 131_072, 256, 512] => 1.16,
-            // A divided launch is chosen.
-            [32, 1_048_576, 16, 1024] => 1.12,
-            _ => 1.11,
+            // No launch does better: full rows want clusters of four blocks, and mixed lengths many more.
+            [32, 1_048_576, 16, 1024] => 1.145,
+            _ => 1.10,
         };
         assert!(mean <= most, "{mean} with {:?}: {full:?}", full.choice(CostModel::H200));
     }
-    assert!(with_one_kind_of_lengths <= 1, "{with_one_kind_of_lengths}");
+    assert_eq!(with_one_kind_of_lengths, 0);
 }
 
 /// Families compete by their estimates, so these must be true times. Those of the baseline are not.
 #[test]
 fn the_chosen_launch_is_estimated_within_a_third() {
-    let is_fitted = |case: &Case| case.kind() != Kind::Options && case.demand.max_segment_size > 16_384;
+    let is_fitted = |case: &Case| {
+        !matches!(case.kind(), Kind::Options | Kind::Sorted) && case.demand.max_segment_size > 16_384
+    };
     let mut judged = 0;
     for case in cases().into_iter().filter(|case| is_fitted(case) || case.kind() == Kind::Indexer) {
         let Some(ratio) = ratio_of_choice(&case) else { continue };

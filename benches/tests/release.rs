@@ -174,7 +174,7 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
-    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 4]].concat());
+    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 3], &[(Kind::Sorted, "full")]].concat());
     // It serves lengths, but options go to another kernel, whose time is not its own.
     let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
     assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);

@@ -111,6 +111,7 @@ fn time(
     let segments = u128::from(demand.num_segments);
     let multiprocessors = device.key_groups.iter().sum::<u64>();
     let at_once = segments.min(clusters.into());
+    let for_width = u128::from(if demand.key_width == KeyWidth::W64 { COSTS.wide_wave } else { 0 });
     if large_k(policy, demand, width, stages) {
         // As many as there are where each block takes all the shared memory that it may have.
         let most = device.limits().smem_per_block_optin_bytes.into();
@@ -119,7 +120,7 @@ fn time(
         let chunk = COSTS.large_k_chunk[demand.key_width.bytes().ilog2().min(2) as usize];
         let wave = |clusters| {
             let of = |time: Time| u128::from(if clusters <= alone { time.alone } else { time.sharing });
-            of(COSTS.large_k_wave) + of(chunk) * share
+            of(COSTS.large_k_wave) + for_width + of(chunk) * share
         };
         // One wave after another, the last with what is left.
         let (waves, clusters) = (segments / u128::from(clusters), u128::from(clusters));
@@ -136,7 +137,7 @@ fn time(
         let streamed = of(COSTS.streamed_chunk) * passes * (share - resident);
         of(COSTS.wave) + of(COSTS.resident_chunk) * resident + streamed
     };
-    segments.div_ceil(clusters.into()) * one
+    segments.div_ceil(clusters.into()) * (one + for_width)
 }
 
 /// What stands for so many looks at keys that where they lie makes no difference.

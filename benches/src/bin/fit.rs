@@ -2,7 +2,9 @@
 //! model as the source text of a constant.
 
 use cluster_topk_abi::plan::CostModel;
-use cluster_topk_benches::fit::{Case, FOLDS, Kind, LIMITS, cross_validated, fit, mean_slowdown};
+use cluster_topk_benches::fit::{
+    ANY_LENGTHS_LIMITS, Case, FOLDS, Kind, LIMITS, cross_validated, fit, for_any_lengths, mean_slowdown,
+};
 use cluster_topk_benches::results::{self, grouped};
 use std::error::Error;
 use std::fs::File;
@@ -41,7 +43,7 @@ fn print_means(cases: &[Case], fitted: CostModel) {
     let left_out = cross_validated(cases);
     eprintln!("\nThe planner's launch over the fastest, in the mean. Shapes are left out in {FOLDS} folds.");
     eprintln!("kind     calls  fitted  left out  unmeasured  limit");
-    for kind in [Kind::Plain, Kind::Indexer, Kind::Lengths, Kind::Options] {
+    for kind in [Kind::Plain, Kind::Sorted, Kind::Indexer, Kind::Lengths, Kind::Options] {
         let of_kind = Vec::from_iter(zip(cases, &left_out).filter(|(case, _)| case.kind() == kind));
         let seen = mean_slowdown(of_kind.iter().map(|(case, _)| case.slowdown(fitted)));
         let unseen = mean_slowdown(of_kind.iter().map(|(_, slowdown)| **slowdown));
@@ -53,5 +55,13 @@ fn print_means(cases: &[Case], fitted: CostModel) {
         };
         let (name, calls) = (format!("{kind:?}"), of_kind.len());
         eprintln!("{name:<8} {calls:>5}  {seen:>6.4}  {unseen:>8.4}  {unmeasured:>10}  {limit}");
+    }
+    let [most_mean, most] = ANY_LENGTHS_LIMITS;
+    eprintln!("\nThe paged indexer's launch over the best for any lengths. Limits: {most_mean} and {most}.");
+    let seen = Vec::from_iter(cases.iter().map(|case| case.slowdown(fitted)));
+    for (name, slowdowns) in [("fitted", seen), ("left out", left_out)] {
+        let of_shapes = for_any_lengths(cases, &slowdowns);
+        let worst = of_shapes.iter().flatten().copied().max_by(f64::total_cmp).unwrap_or(f64::NAN);
+        eprintln!("{name:<8} mean {:.4}, worst {worst:.4}", mean_slowdown(of_shapes));
     }
 }

@@ -32,7 +32,9 @@ pub enum Kind {
     Indexer,
     /// Lengths on the device alone.
     Lengths,
-    /// Full rows with an option, or with sorted output. The fit does not use these.
+    /// Full rows with sorted output, as Python's `topk` has by default.
+    Sorted,
+    /// Full rows with an option. The fit does not use these.
     Options,
 }
 
@@ -94,7 +96,8 @@ impl Case {
     /// Which kind of call it is.
     #[must_use]
     pub const fn kind(&self) -> Kind {
-        match (self.demand.lengths_vary, self.demand.has_options || self.demand.sorts) {
+        match (self.demand.lengths_vary, self.demand.has_options) {
+            (false, false) if self.demand.sorts => Kind::Sorted,
             (false, false) => Kind::Plain,
             (true, true) => Kind::Indexer,
             (true, false) => Kind::Lengths,
@@ -132,7 +135,13 @@ impl Case {
                 planner.variants(&self.demand, Automatic).filter(|one| was_timed(one.variant.family));
             chosen = rivals.min_by_key(|one| (!one.is_trusted, one.time))?;
         }
-        self.measured.iter().copied().find(|&(variant, _)| variant == chosen.variant)
+        Some((chosen.variant, self.time_of(chosen.variant)?))
+    }
+
+    /// How long a launch took, if it was measured.
+    #[must_use]
+    pub fn time_of(&self, wanted: Variant) -> Option<f64> {
+        self.measured.iter().find(|(variant, _)| *variant == wanted).map(|&(_, time)| time)
     }
 
     /// The launch that took the least time, and that time.

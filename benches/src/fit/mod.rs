@@ -13,7 +13,7 @@ mod least_squares;
 mod part;
 
 pub use case::{Case, Kind, variant_of};
-pub use judge::{FOLDS, LIMITS, cross_validated, mean_slowdown};
+pub use judge::{ANY_LENGTHS_LIMITS, FOLDS, LIMITS, cross_validated, for_any_lengths, mean_slowdown};
 
 use crate::results::{self, Row};
 use crate::shape::Shape;
@@ -46,11 +46,11 @@ pub fn shapes() -> Vec<Shape> {
 
 /// The model that is to replace the `present` one.
 ///
-/// The costs of the serving and the prefill kernel depend on the cases alone. Those of the plain families
-/// also decide for key types and orders that no case has, so they stay unless new ones choose better.
+/// The costs of the plain families also decide for key types and orders that no case has, so they stay unless
+/// new ones choose better. All others are fitted from scratch.
 #[must_use]
 pub fn fit(cases: &[Case], present: CostModel) -> CostModel {
-    let kept = from_scratch([Part::Serving, Part::Prefill], cases, present);
+    let kept = from_scratch([Part::Serving, Part::Prefill, Part::Wide], cases, present);
     let renewed = Part::Plain.fitted(cases, kept);
     let plain = Vec::from_iter(cases.iter().filter_map(Case::without_serving));
     let slowdown = |costs| mean_slowdown(plain.iter().map(|case| case.slowdown(costs)));
@@ -59,7 +59,7 @@ pub fn fit(cases: &[Case], present: CostModel) -> CostModel {
 
 /// A model in which no fitted number owes anything to other measurements than the cases.
 fn fit_from_scratch(cases: &[Case]) -> CostModel {
-    from_scratch([Part::Serving, Part::Prefill, Part::Plain], cases, CostModel::H200)
+    from_scratch([Part::Serving, Part::Prefill, Part::Plain, Part::Wide], cases, CostModel::H200)
 }
 
 /// The model with each of these parts in turn blanked and fitted.

@@ -1,9 +1,12 @@
-//! The three parts of the model, and the errors that the fit of each makes small.
+//! The parts of the model, and the errors that the fit of each makes small.
 
 use super::least_squares::minimise;
 use super::{Case, Kind};
-use cluster_topk_abi::plan::{CostModel, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time, Variant};
-use cluster_topk_abi::selector::Backend;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{
+    CostModel, Family, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time, Variant,
+};
+use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend};
 use std::iter::zip;
 
 /// What each number is before a fit from scratch.
@@ -23,6 +26,8 @@ pub(super) enum Part {
     Serving,
     /// Those of the other families for long rows.
     Plain,
+    /// Those that these have for keys of 64 bits.
+    Wide,
     /// Those of the prefill kernel.
     Prefill,
 }
@@ -51,12 +56,19 @@ impl Part {
 
     /// The case with those of its timings that this part is fitted to. None if it has none.
     fn timings(self, case: &Case, model: CostModel) -> Option<Case> {
+        let is_wide = case.demand.key_width == KeyWidth::W64;
+        let is_plain_launch = |family: Family| {
+            !family.is_serving() && family.backend() != Backend::Baseline && case.kind() == Kind::Plain
+        };
         let is_fitted = |Variant { family, .. }| match self {
             Self::Serving => {
-                family.is_serving() && case.demand.has_usual_rows && case.kind() != Kind::Options
+                let is_of_kind = matches!(case.kind(), Kind::Plain | Kind::Indexer | Kind::Lengths);
+                family.is_serving() && case.demand.has_usual_rows && is_of_kind
             }
-            Self::Plain => {
-                !family.is_serving() && family.backend() != Backend::Baseline && case.kind() == Kind::Plain
+            Self::Plain => is_plain_launch(family) && !is_wide,
+            // On shorter rows the planner takes the baseline, and their times would bend the fit.
+            Self::Wide => {
+                is_plain_launch(family) && is_wide && case.demand.max_segment_size > BASELINE_MAX_SEGMENT_SIZE
             }
             // Its rival's timings count, too: what both estimates miss changes no choice between them.
             Self::Prefill => {
@@ -84,7 +96,7 @@ impl Part {
         match self {
             Self::Serving | Self::Prefill => speed * speed * speed,
             // Only slow launches show what it costs if candidates overflow.
-            Self::Plain => speed,
+            Self::Plain | Self::Wide => speed,
         }
     }
 
@@ -105,6 +117,7 @@ impl Part {
         match self {
             Self::Serving => numbers_of_serving(&mut model.serving),
             Self::Plain => numbers_of_plain_families(model),
+            Self::Wide => numbers_of_wide_keys(model),
             Self::Prefill => numbers_of_prefill(&mut model.prefill),
         }
     }
@@ -125,6 +138,7 @@ fn numbers_of_serving(costs: &mut ServingCosts) -> Vec<&mut u64> {
         mixed_percent,
         divided_mixed_percent,
         later_mixed_percent,
+        crowded_percent,
         short,
         long,
     } = costs;
@@ -142,6 +156,7 @@ fn numbers_of_serving(costs: &mut ServingCosts) -> Vec<&mut u64> {
         mixed_percent,
         divided_mixed_percent,
         later_mixed_percent,
+        crowded_percent,
     ];
     for path in [short, long] {
         let PathCosts {
@@ -184,6 +199,7 @@ fn numbers_of_prefill(costs: &mut PrefillCosts) -> Vec<&mut u64> {
         mebibyte,
         mebi_item,
         mebi_written_key,
+        reread_mebibyte,
         row,
         key_in_flight,
         key,
@@ -198,6 +214,7 @@ fn numbers_of_prefill(costs: &mut PrefillCosts) -> Vec<&mut u64> {
         mebibyte,
         mebi_item,
         mebi_written_key,
+        reread_mebibyte,
         row,
         key_in_flight,
         key,
@@ -215,9 +232,12 @@ fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
         every_pass_chunk,
         large_k_wave,
         large_k_chunk,
+        wide_wave: _,
         unit: _,
         sampled_cluster,
         sampled_cooperative,
+        wide_sampled_cluster: _,
+        wide_sampled_cooperative: _,
         unlisted_kilo_item,
         overflow_kib,
         serving: _,
@@ -228,9 +248,18 @@ fn numbers_of_plain_families(model: &mut CostModel) -> Vec<&mut u64> {
     for Time { alone, sharing } in times.into_iter().chain(large_k_chunk) {
         numbers.extend([alone, sharing]);
     }
-    for costs in [sampled_cluster, sampled_cooperative] {
-        let ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean } = costs;
-        numbers.extend([fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]);
-    }
+    numbers.extend([sampled_cluster, sampled_cooperative].into_iter().flat_map(numbers_of_reading));
     numbers
+}
+
+fn numbers_of_wide_keys(model: &mut CostModel) -> Vec<&mut u64> {
+    let CostModel { wide_wave, wide_sampled_cluster, wide_sampled_cooperative, .. } = model;
+    let mut numbers = vec![wide_wave];
+    numbers.extend([wide_sampled_cluster, wide_sampled_cooperative].into_iter().flat_map(numbers_of_reading));
+    numbers
+}
+
+const fn numbers_of_reading(costs: &mut ReadCosts) -> [&mut u64; 7] {
+    let ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean } = costs;
+    [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
 }

@@ -13,6 +13,7 @@ pub(super) use guessed::{GUESSED, GeneralCosts, WaveCosts};
 pub use prefill::PrefillCosts;
 
 use super::{Demand, DeviceLimits};
+use crate::key_order::KeyWidth;
 use crate::policy::GridPolicy;
 
 /// How long parts of a launch take on a class of devices.
@@ -36,12 +37,18 @@ pub struct CostModel {
     /// A chunk of the kernels for large k: the more keys it has, the longer. First 8-bit keys, then 16-bit
     /// keys, then wider ones. (64-bit keys are half as many, and take twice the memory.)
     pub large_k_chunk: [Time; 3],
+    /// What keys of 64 bits add to a wave of either kind.
+    pub wide_wave: u64,
     /// How many nanoseconds the unit of the above takes.
     pub unit: u64,
     /// The clusters that sample.
     pub sampled_cluster: ReadCosts,
     /// The blocks that sample, and may cooperate.
     pub sampled_cooperative: ReadCosts,
+    /// The clusters that sample, with keys of 64 bits. Their candidates take more memory and more passes.
+    pub wide_sampled_cluster: ReadCosts,
+    /// Likewise the blocks that sample.
+    pub wide_sampled_cooperative: ReadCosts,
     /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one
     /// block writes them, in nanoseconds.
     pub unlisted_kilo_item: u64,
@@ -81,8 +88,11 @@ pub struct ServingCosts {
     pub mixed_percent: u64,
     /// The same in a divided launch.
     pub divided_mixed_percent: u64,
-    /// What many waves add to these percents.
+    /// What many waves add to that of a divided launch.
     pub later_mixed_percent: u64,
+    /// The percent of the full rows' time that adds to it if each multiprocessor serves many rows, and again
+    /// if there are many waves. A divided launch has neither.
+    pub crowded_percent: u64,
     /// The path for a row in registers.
     pub short: PathCosts,
     /// The path for a longer one.
@@ -192,4 +202,14 @@ pub struct Time {
 impl CostModel {
     /// Fitted to an H200. It is taken for all devices: no other was measured.
     pub const H200: Self = h200::MODEL;
+
+    /// Those of the clusters that sample keys of this width.
+    pub(super) const fn of_sampled_cluster(&self, width: KeyWidth) -> ReadCosts {
+        if matches!(width, KeyWidth::W64) { self.wide_sampled_cluster } else { self.sampled_cluster }
+    }
+
+    /// Those of the blocks that sample keys of this width.
+    pub(super) const fn of_sampled_cooperative(&self, width: KeyWidth) -> ReadCosts {
+        if matches!(width, KeyWidth::W64) { self.wide_sampled_cooperative } else { self.sampled_cooperative }
+    }
 }

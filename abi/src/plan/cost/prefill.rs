@@ -15,6 +15,8 @@ pub struct PrefillCosts {
     pub mebi_item: u64,
     /// What writing their keys adds.
     pub mebi_written_key: u64,
+    /// What a MiB of keys adds if the selected ones are written: the kernel reads these a second time.
+    pub reread_mebibyte: u64,
     /// What a block takes for any row.
     pub row: u64,
     /// What each key of a thread adds to that, over the vectors that the thread has in flight.

@@ -176,8 +176,9 @@ impl<'a> Estimate<'a> {
 
         let for_warps = if keys == 0 { 0 } else { costs.warp * threads / 32 };
         let bytes = keys * u64::from(self.demand.key_width.bytes());
-        let of_memory =
-            costs.mebibyte * bytes + costs.mebi_item * items + costs.mebi_written_key * written_keys;
+        let reread_bytes = if written_keys > 0 { bytes } else { 0 };
+        let for_reading = costs.mebibyte * bytes + costs.reread_mebibyte * reread_bytes;
+        let of_memory = for_reading + costs.mebi_item * items + costs.mebi_written_key * written_keys;
         let for_keys = costs.key_in_flight * keys / vectors + costs.key * keys;
         let for_items = costs.item * items + costs.written_key * written_keys;
         RowTimes {

@@ -39,7 +39,7 @@ pub(super) fn launch(width: u32, planner: &Planner, demand: &Demand) -> Option<L
         resident_blocks: 2,
         multiprocessors: limits.usable_by(width),
     };
-    let time = limits.costs.sampled_cluster.time(demand, limits, &reading);
+    let time = limits.costs.of_sampled_cluster(demand.key_width).time(demand, limits, &reading);
     Some(Launch::of(Family::SampledCluster, kernel, shape, params, len.div_ceil(width), time))
 }
 

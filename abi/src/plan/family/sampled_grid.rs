@@ -95,7 +95,7 @@ fn time(demand: &Demand, limits: &DeviceLimits, members: u32, buffers: &Buffers)
         resident_blocks: 1,
         multiprocessors: limits.multiprocessors,
     };
-    let reading_once = costs.sampled_cooperative.time(demand, limits, &launch);
+    let reading_once = costs.of_sampled_cooperative(demand.key_width).time(demand, limits, &launch);
 
     let expected = (buffers.kept / 2).max(k);
     let overflows = expected > u64::from(buffers.candidates) * u64::from(members);

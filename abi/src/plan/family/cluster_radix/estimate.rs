@@ -79,6 +79,7 @@ pub(super) const fn wave_time(
     blocks: Blocks,
 ) -> u64 {
     let chunks = plan.chunks_per_rank as u64;
+    let for_width = if matches!(width, KeyWidth::W64) { costs.wide_wave } else { 0 };
     if plan.large_k {
         let [w8, w16, wider] = &costs.large_k_chunk;
         let chunk = match width {
@@ -86,11 +87,11 @@ pub(super) const fn wave_time(
             KeyWidth::W16 => w16,
             KeyWidth::W32 | KeyWidth::W64 => wider,
         };
-        let wave = blocks.take(&costs.large_k_wave);
+        let wave = blocks.take(&costs.large_k_wave) + for_width;
         let of_chunks = chunks * blocks.take(chunk);
         return wave + of_chunks;
     }
-    let wave = blocks.take(&costs.wave);
+    let wave = blocks.take(&costs.wave) + for_width;
     let reads = match reads {
         Reads::Once => 1,
         Reads::Twice => 2,

@@ -46,12 +46,29 @@ fn time_of_mixed_lengths(launch: &Estimate, short_len: u64) -> f64 {
     let short_time = short.time();
 
     // The two kinds of rows are served side by side, as far as the device has room for both.
-    let in_one_wave = if launch.is_divided() { costs.divided_mixed_percent } else { costs.mixed_percent };
-    let later_waves = 1.0 - 1.0 / short.waves() as f64;
-    let percent = in_one_wave as f64 + costs.later_mixed_percent as f64 * later_waves;
-    let [shorter, longer] = ascending(short_time, full.time());
+    let percent = if launch.is_divided() {
+        let later_waves = 1.0 - 1.0 / short.waves() as f64;
+        costs.divided_mixed_percent as f64 + costs.later_mixed_percent as f64 * later_waves
+    } else {
+        costs.mixed_percent as f64
+    };
+    let full_time =
+        full.time() * (1.0 + costs.crowded_percent as f64 / 100.0 * crowding(launch, short.waves()));
+    let [shorter, longer] = ascending(short_time, full_time);
     let both = longer + shorter * percent / 100.0;
     both - chance_of_no_full_row(rows) * (both - short_time)
+}
+
+/// How much other rows are in the way of the full ones. These may share a multiprocessor, and they may begin
+/// in a later wave; each counts up to 1. A divided launch spreads them evenly.
+fn crowding(launch: &Estimate, waves: u64) -> f64 {
+    if launch.is_divided() {
+        return 0.0;
+    }
+    let blocks_of_busiest = launch.shape.blocks.div_ceil(launch.limits.multiprocessors).max(1);
+    let by_sharing = 1.0 - 1.0 / f64::from(blocks_of_busiest);
+    let by_waves = 1.0 - 1.0 / waves as f64;
+    by_sharing + by_waves
 }
 
 fn chance_of_no_full_row(rows: u64) -> f64 {
