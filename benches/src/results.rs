@@ -193,11 +193,7 @@ impl Run {
     ///
     /// If it is no CSV file of rows.
     pub fn parse(text: &str) -> Result<Self, csv::Error> {
-        let field = |name: &str| {
-            let start = format!("# {name}:");
-            let value = text.lines().find_map(|line| line.strip_prefix(&start))?.trim();
-            (!value.is_empty()).then(|| value.to_owned())
-        };
+        let field = |name| described(text, name);
         Ok(Self {
             machine: field("machine"),
             commit: field("commit"),
@@ -226,6 +222,13 @@ impl Run {
     pub fn read_ceiling(&self) -> Option<f64> {
         self.rows.iter().find(|row| row.name == "read-ceiling").map(Row::bytes_per_microsecond)
     }
+}
+
+/// What follows `# field:` in the comments of a file, unless that is nothing.
+pub(crate) fn described(text: &str, field: &str) -> Option<String> {
+    let start = format!("# {field}:");
+    let value = text.lines().find_map(|line| line.strip_prefix(&start))?.trim();
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// The library that [`Name::who`] stands for. Both programs of CUB give `CUB`.

@@ -2,6 +2,7 @@
 
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::report::pages::{fill, stale_pages};
+use cluster_topk_benches::report::python::AgainstTorch;
 use cluster_topk_benches::results::Run;
 use std::path::Path;
 
@@ -120,6 +121,36 @@ vllm-index-nondet+fill+starts,f32,8192,8192,2048,normal,causal,20
             "| paged prefill, ascending | SGLang | **4.00** (4.00–4.00) | 0/1 |  |",
         ]
     );
+}
+
+#[test]
+fn the_headlines_begin_with_the_default_call_from_python() {
+    let output = "\
+# machine: a GPU
+# commit: 7654321
+section,case,dtype,rows,length,k,ours,torch,verdict
+dropin,default,float32,8,256,8,2,4,right
+dropin,raw-nans,float32,8,256,8,1,100,right
+dropin,default,float32,1,256,8,1,8,right
+eager,host,float32,8,256,8,100,1,right
+";
+    let measured = "ours-pairs-nondet,f32,1,9,1,normal,full,1\ncub-pairs-nondet,f32,1,9,1,normal,full,3\n";
+    let (runs, python) = ([run("peers", DESCRIPTION, measured)], AgainstTorch::parse(output).unwrap());
+    let table = Figures::of(&runs).unwrap().with_python(&python).table("headlines").unwrap();
+    assert_eq!(
+        Vec::from_iter(table.lines().skip(2)),
+        [
+            "| `topk` from Python, with its defaults | `torch.topk` | **4.00** (2.00–8.00) |",
+            "| unsorted top-k with values and indices | CUB | **3.00** (3.00–3.00) |",
+            "",
+            "(a GPU, commit 1234567; a GPU, commit 7654321.)",
+        ]
+    );
+
+    let error = |from, to| AgainstTorch::parse(&output.replace(from, to)).unwrap_err().to_string();
+    assert_eq!(error("7654321", ""), "it needs a line `# commit: …`");
+    assert_eq!(error("8,right", "8,WRONG"), "a default call has the verdict `WRONG`");
+    assert_eq!(error("default", "other"), "it has no default calls");
 }
 
 /// `gpu-bench` leaves the commit empty.

@@ -1,6 +1,7 @@
 //! The text of each table of the documentation. A figure comes from one part of a run, so a peer's time is
 //! always from the same minutes as ours.
 
+use super::python::AgainstTorch;
 use super::slowdown::Slowdown;
 use super::standing::{self, KINDS, Standing, WAIVED_FOR_SERVERS};
 use super::{Line, Ratio, Summary, Table};
@@ -92,6 +93,7 @@ impl Times<'_> {
 #[derive(Debug)]
 pub struct Figures<'a> {
     runs: &'a [(String, Run)],
+    python: Option<&'a AgainstTorch>,
 }
 
 impl<'a> Figures<'a> {
@@ -107,7 +109,13 @@ impl<'a> Figures<'a> {
                 return Err(format!("{file} needs a line `# {field}: …`"));
             }
         }
-        Ok(Self { runs })
+        Ok(Self { runs, python: None })
+    }
+
+    /// With the times from Python, which head README's table.
+    #[must_use]
+    pub const fn with_python(self, python: &'a AgainstTorch) -> Self {
+        Self { python: Some(python), ..self }
     }
 
     /// The table `standing`, `headlines`, `times`, `indexer`, `prefill`, `jobs`, `slowdowns`, `first-calls`
@@ -119,7 +127,10 @@ impl<'a> Figures<'a> {
     pub fn table(&self, name: &str) -> Result<String, String> {
         Ok(match name {
             "standing" => standing::summary(&self.standings()),
-            "headlines" => format!("{}\n({}.)\n", standing::headlines(&self.standings()), self.origins()),
+            "headlines" => {
+                let table = standing::headlines(self.python, &self.standings());
+                format!("{table}\n({}.)\n", self.origins())
+            }
             "times" => {
                 let times = Times::of(|row| row.name == USUAL, TIMES);
                 Times { like_call: Some((INDICES, "indices only")), ..times }.markdown(self.rows("peers"))
@@ -152,7 +163,9 @@ impl<'a> Figures<'a> {
     }
 
     fn origins(&self) -> String {
-        Vec::from_iter(BTreeSet::from_iter(self.runs.iter().map(|(_, run)| run.origin()))).join("; ")
+        let mut origins = BTreeSet::from_iter(self.runs.iter().map(|(_, run)| run.origin()));
+        origins.extend(self.python.map(|python| python.origin.clone()));
+        Vec::from_iter(origins).join("; ")
     }
 
     /// The files of each machine and commit, the versions of the peers, and how fast the memory is.
@@ -202,15 +215,15 @@ impl<'a> Figures<'a> {
     fn first_calls(&self) -> Option<String> {
         let rows = self.rows("first-calls");
         let loads = rows.iter().filter(|row| row.name.starts_with("ours-load-"));
-        let seconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-6, of: () }))?;
+        let milliseconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-3, of: () }))?;
         let host = rows.iter().find(|row| row.name == "ours-host-cost")?;
         Some(format!(
             "A call from Rust takes {} µs of the host's time. Without the driver's cache, loading one of {} \
-             kernels took {:.1} to {:.1} s.\n",
+             kernels took {:.1} to {:.1} ms.\n",
             rounded(host.microseconds),
-            seconds.count(),
-            seconds.least().value,
-            seconds.greatest().value,
+            milliseconds.count(),
+            milliseconds.least().value,
+            milliseconds.greatest().value,
         ))
     }
 }

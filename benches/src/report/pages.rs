@@ -1,10 +1,12 @@
-//! The tables of GPU times in the documentation, written from the CSV files in `benches/results`.
+//! The tables of GPU times in the documentation, written from the CSV files in `benches/results` and from
+//! that of Python's `topk`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
 //! [`Figures::table`] lists the names, but for `tested`. With `<!-- table: NAME; HEADING -->` the table gets
 //! that heading, and both are left out as long as nothing was measured.
 
 use super::figures::Figures;
+use super::python::AgainstTorch;
 use super::tested;
 use crate::results::Run;
 use std::error::Error;
@@ -14,6 +16,7 @@ use std::path::Path;
 /// The pages with tables, from the root of the workspace.
 const PAGES: [&str; 2] = ["README.md", "docs/gpu-performance.md"];
 const RESULTS: &str = "benches/results";
+const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";
 
 /// The pages whose tables differ from the measurements, each with the text that it should have. `root` is the
@@ -34,7 +37,9 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
         }
     }
     runs.sort_by(|a, b| a.0.cmp(&b.0));
-    let (figures, tested) = (Figures::of(&runs)?, tested::sentence(root)?);
+    let python =
+        AgainstTorch::parse(&read(AGAINST_TORCH)?).map_err(|error| format!("{AGAINST_TORCH}: {error}"))?;
+    let (figures, tested) = (Figures::of(&runs)?.with_python(&python), tested::sentences(root)?);
     let table = |name: &str| if name == "tested" { Ok(tested.clone()) } else { figures.table(name) };
 
     let mut stale = Vec::new();

@@ -1,5 +1,6 @@
 //! Who is faster in each kind of call: the summary of the manual, and README's choice of its rows.
 
+use super::python::AgainstTorch;
 use super::{Line, Pair, Summary, Table};
 use crate::options::{Extra, Options};
 use crate::results::{
@@ -139,23 +140,22 @@ impl<'a> Standing<'a> {
         let rivals = Vec::from_iter(kind.rivals.iter().copied().filter(is_timed)).join(", ");
         Some(Self { kind, rivals, speedups })
     }
+}
 
-    /// The geometric mean, and the least and the greatest ratio.
-    fn speed(&self) -> String {
-        let Self { speedups, .. } = self;
-        format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.least().value, speedups.greatest().value)
-    }
+/// The geometric mean, and the least and the greatest ratio.
+fn speed<T>(speedups: &Summary<T>) -> String {
+    format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.least().value, speedups.greatest().value)
 }
 
 /// All kinds, each with its worst case if a rival is faster in it.
 pub(super) fn summary(standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "against", "our speed", "cases lost", "worst: segments × keys, k"]);
-    for standing @ Standing { kind, rivals, speedups } in standings {
+    for Standing { kind, rivals, speedups } in standings {
         let worst = speedups.least();
         table.push(vec![
             kind.words.into(),
             rivals.clone(),
-            standing.speed(),
+            speed(speedups),
             format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
             if worst.value < 1.0 { worst.of.ours.case_in_words() } else { String::new() },
         ]);
@@ -163,12 +163,19 @@ pub(super) fn summary(standings: &[Standing<'_>]) -> String {
     table.markdown()
 }
 
-/// README's kinds.
-pub(super) fn headlines(standings: &[Standing<'_>]) -> String {
+/// README's kinds, behind the call that most of its readers will make.
+pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "against", "our speed"]);
+    if let Some(AgainstTorch { speedups, .. }) = python {
+        table.push(vec![
+            "`topk` from Python, with its defaults".into(),
+            "`torch.topk`".into(),
+            speed(speedups),
+        ]);
+    }
     for standing in standings {
         let Some(words) = standing.kind.headline else { continue };
-        table.push(vec![words.into(), standing.rivals.clone(), standing.speed()]);
+        table.push(vec![words.into(), standing.rivals.clone(), speed(&standing.speedups)]);
     }
     table.markdown()
 }

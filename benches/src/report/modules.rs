@@ -1,0 +1,56 @@
+//! Which of a user's calls run the kernels of a module, in the words of README.
+
+/// Calls that share their modules. README names them in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Calls {
+    Serving,
+    Prefill,
+    ShortRows,
+    LongRows,
+    LargeSorts,
+    OptionsInOtherLaunches,
+    Sampling,
+    Routing,
+    Merging,
+    Placing,
+    Sharded,
+}
+
+impl Calls {
+    pub(super) const fn words(self) -> &'static str {
+        match self {
+            Self::Serving => "`topk` and `select` of floats, or with lengths or options",
+            Self::Prefill => "`topk` and `select` in a prefill",
+            Self::ShortRows => "`topk` and `select` of short rows",
+            Self::LongRows => "`topk` and `select` of long rows outside the fast path",
+            Self::LargeSorts => "sorted results for a large `k`",
+            Self::OptionsInOtherLaunches => "masks and other options where they take extra launches",
+            Self::Sampling => "`sample` and `filter_logits`",
+            Self::Routing => "`route`",
+            Self::Merging => "`merge` and `Accumulator`",
+            Self::Placing => "`sparsify` and `topk_packed`",
+            Self::Sharded => "calls that are sharded among GPUs",
+        }
+    }
+}
+
+/// Those of a module such as `serving_cluster_32`. Whole names are matched, so that a new module does not get
+/// the description of another by its first word.
+pub(super) fn calls_of(module: &str) -> Result<Calls, String> {
+    let without_bits = module.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    Ok(match without_bits.trim_end_matches('_') {
+        "serving" | "serving_ascending" | "serving_cluster" | "serving_cluster_ascending" => Calls::Serving,
+        "prefill" => Calls::Prefill,
+        "subwarp" | "warp" | "warp_options" | "block" => Calls::ShortRows,
+        "sampled_cluster" | "sampled_cooperative" | "sampled_cooperative_options" => Calls::LongRows,
+        "radix_resident" | "radix_ring" | "radix_large_k" => Calls::LongRows,
+        "sort_block" | "sort_grid" => Calls::LargeSorts,
+        "compact" | "map_indices" => Calls::OptionsInOtherLaunches,
+        "draw" | "draw_cluster" => Calls::Sampling,
+        "route" => Calls::Routing,
+        "join_lists" => Calls::Merging,
+        "place" => Calls::Placing,
+        "shard_candidates" => Calls::Sharded,
+        _ => return Err(format!("the module `{module}` has no description: add it in {}", file!())),
+    })
+}
