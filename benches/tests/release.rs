@@ -127,7 +127,10 @@ fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     assert!(!release(&folder, "release", "--results out --only tests --seconds warm=0,tests=4").0);
     let left = |name| fs::read_to_string(folder.join("work/release").join(name)).unwrap();
     assert_eq!(left("tested.txt"), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n89ab  sm_90/a.zst\n");
-    assert_eq!(left("verdicts.txt"), "open hangs c\nended limits a b\nopen one \nfailed limits::a b\n");
+    assert_eq!(
+        left("verdicts.txt"),
+        "open hangs c\nended limits a b\nopen one \nfailed limits::a b\nfailed part\n"
+    );
 }
 
 /// The rows of a part.
@@ -171,7 +174,7 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
-    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 4]].concat());
+    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 3], &[(Kind::Sorted, "full")]].concat());
     // It serves lengths, but options go to another kernel, whose time is not its own.
     let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
     assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);
