@@ -13,7 +13,7 @@ pub struct LaunchParams {
     /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
     /// if it does neither.
     pub listed: u32,
-    /// No kernel reads it. Without it the fields behind it would move, and every kernel would change.
+    /// Reserved: zero.
     pub padding: u32,
     /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
     /// [lists](crate::policy::ClusterLists) of a cluster.

@@ -17,12 +17,6 @@ impl<W: OrderedKey> Cutoff<W> {
     /// A cutoff that all items are within.
     pub const ALL: Self = Self { ordered: W::WORST, preference: u32::MAX };
 
-    /// Whether all items within `other` are within this.
-    #[inline(always)]
-    pub fn includes(self, other: Self) -> bool {
-        self.admits(other.ordered, other.preference)
-    }
-
     /// Whether an item is within the cutoff.
     #[inline(always)]
     pub fn admits(self, ordered: W, preference: u32) -> bool {

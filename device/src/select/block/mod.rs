@@ -150,7 +150,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                     return;
                 }
             }
-            tile.best(&bound, staged, k, params.flags).items
+            tile.best(&bound, staged, k, params.flags)
         } else {
             Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
         };

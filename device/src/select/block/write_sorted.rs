@@ -13,7 +13,7 @@ use crate::primitives::segment::Segment;
 use crate::primitives::sort::sort;
 use crate::primitives::strided;
 use crate::source::{Candidates, Source};
-use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use crate::stages::select::{BucketSelect, Outcome};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
@@ -69,9 +69,8 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
     }
     // All items are selected, so the tie-break does not matter.
     // SAFETY: the branches are the same in all threads.
-    let outcome = unsafe {
-        stage.write_ties_apart(segment, Flags::SORTED, key_order, &items, Coverage::Best, least, greatest)
-    };
+    let outcome =
+        unsafe { stage.write_ties_apart(segment, Flags::SORTED, key_order, &items, least, greatest) };
     if !matches!(outcome, Outcome::Written) {
         write_by_network(segment, key_order, items);
     }

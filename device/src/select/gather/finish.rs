@@ -3,14 +3,14 @@
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::Block;
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Remaining, Source};
 use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
 use crate::stages::scatter::scatter;
-use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use crate::stages::select::{BucketSelect, Outcome};
 use crate::stages::sort::{ITEMS as SORTED, SortBuffer};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{ClusterFilter, GridMemory, GridPolicy};
@@ -18,31 +18,19 @@ use cluster_topk_abi::policy::{ClusterFilter, GridMemory, GridPolicy};
 /// Buckets of the histograms.
 pub(super) const BUCKETS: u32 = ClusterFilter::BUCKETS;
 
-/// What a first attempt has learnt whose candidates leave out some of the k best.
-#[derive(Clone, Copy)]
-#[allow(dead_code, reason = "see `Coverage`")]
-pub(super) struct Missing<W> {
-    /// No key is better.
-    pub(super) least: W,
-    /// At least k items are within this.
-    pub(super) bound: Cutoff<W>,
-}
-
-/// Selects from the candidates, of which there are at least k, and writes the items. If there are none, it
-/// selects from all keys instead if it `FALLS_BACK`. Otherwise, or if their `coverage` leaves out some of the
-/// k best, it writes no item, and returns what it knows.
+/// Selects from the candidates, which include the k best, and writes the items. If there are none, it selects
+/// from all keys instead.
 ///
 /// # Safety
 ///
 /// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or
-/// none of them have, and with the same kind of coverage. The launch provides the shared memory of
-/// [`ClusterFilter::selection_memory`] at the front, which nobody else uses.
+/// none of them have. The launch provides the shared memory of [`ClusterFilter::selection_memory`] at the
+/// front, which nobody else uses.
 #[inline(always)]
-pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
+pub(super) unsafe fn finish<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     candidates: Option<impl Source<K::Ordered>>,
-    coverage: Coverage<K::Ordered>,
-) -> Option<Missing<K::Ordered>> {
+) {
     let call = segment.params;
     let key_order = KeyOrder::of(call);
     // Opaque, so that the compiler does not keep what follows from it in registers from the start.
@@ -52,46 +40,35 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     if let Some(source) = &candidates {
         // SAFETY: what is branched on is the same in the whole block.
         let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
-        match select.write_best(segment, key_order, source, coverage) {
-            Outcome::Written => return None,
-            Outcome::Incomplete { least, bound } => return Some(Missing { least, bound }),
-            Outcome::Declined { least, greatest } => search = Search { least, greatest, ..search },
-        }
-    } else if !FALLS_BACK {
-        return Some(Missing {
-            least: K::Ordered::BEST,
-            bound: Cutoff { ordered: search.greatest, preference: u32::MAX },
-        });
+        let Outcome::Declined { least, greatest } = select.write_best(segment, key_order, source) else {
+            return;
+        };
+        search = Search { least, greatest, ..search };
     }
 
     let keys = Keys::<K, THREADS>::of(segment, key_order, 0, 1);
     let source = Remaining { candidates, keys: &keys };
     let mut group = Block::<THREADS, BUCKETS>::new(&memory);
     let bound = refine(&mut group, &source, Preference::of(call.flags, segment.len()), search);
-    if !coverage.has_best(|last| last.includes(bound)) {
-        return Some(Missing { least: search.least, bound });
-    }
-    write_within::<K, THREADS>(segment, &source, bound, 0);
-    None
+    write_within::<K, THREADS>(segment, &source, bound);
 }
 
 /// Writes the items within `cutoff`, which are the k best, to the output row.
 ///
 /// # Safety
 ///
-/// As for [`finish`], but the memory has room for `kept` candidates, too.
+/// As for [`finish`].
 #[inline(always)]
-pub(super) unsafe fn write_within<K: Key, const THREADS: u32>(
+unsafe fn write_within<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     source: &impl Source<K::Ordered>,
     cutoff: Cutoff<K::Ordered>,
-    kept: u32,
 ) {
     let (key_order, listed) = (KeyOrder::of(segment.params), opaque(segment.params.launch.listed));
     let memory = GridMemory::of(
         GridPolicy { threads: THREADS, buckets: BUCKETS },
         <K::Ordered as Scalar>::BYTES,
-        kept,
+        0,
         listed,
     );
     let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };

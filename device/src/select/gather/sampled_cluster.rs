@@ -12,7 +12,6 @@ use crate::primitives::strided;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
 use crate::stages::bound::sample::sample;
-use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::ClusterFilter;
 
@@ -56,7 +55,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let candidates = are_complete(&segment, member, lists).then(|| lists.source::<THREADS>(member.size));
     // The filter leaves no item out that is better than one that it keeps.
     // SAFETY: as above, and all lists are complete.
-    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Best) };
+    unsafe { finish::<K, THREADS>(&segment, candidates) };
 }
 
 /// Whether the lists hold all items within the bound, and these are enough.

@@ -6,7 +6,6 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, Vec16, block, thread};
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::{block_scan_scratch, block_sum_before, strided};
-use crate::stages::cutoff::Cutoff;
 
 /// The bucket that holds the k-th item, and the part of the list that it takes.
 #[derive(Clone, Copy)]
@@ -105,12 +104,5 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             }
         }
         (start, end)
-    }
-
-    /// The number of candidates of the boundary that are within a cutoff.
-    #[inline(always)]
-    pub(super) fn count_within(&self, boundary: Boundary, cutoff: Cutoff<W>) -> u32 {
-        let admits = |at| u32::from(cutoff.admits(self.list.ordered(at), self.list.index(at)));
-        strided(boundary.start, boundary.end, 1).map(admits).sum()
     }
 }

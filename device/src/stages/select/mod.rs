@@ -16,7 +16,6 @@
 mod buckets;
 mod ties;
 
-use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::output::writer::PairsRow;
@@ -34,60 +33,11 @@ use cluster_topk_abi::policy::SelectMemory;
 /// The most candidates of a bucket that are ranked by counting.
 const COUNTED: u32 = SelectMemory::COUNTED;
 
-/// Which items of a segment are known to be candidates.
-///
-/// Every kernel passes [`Best`](Self::Best). Without the other variants LLVM makes other code than has passed
-/// on a GPU, so remove them when these kernels change anyway.
-#[derive(Clone, Copy, Debug)]
-pub enum Coverage<W> {
-    /// The k best.
-    Best,
-    /// Those within the cutoffs of all threads of the block, each of which names one.
-    Within(Cutoff<W>),
-    /// The same for the leader of a cluster, whose other blocks wait at its barrier. If the k best are
-    /// candidates, it lets them go at once.
-    #[cfg(feature = "cluster")]
-    OfCluster(Cutoff<W>),
-}
-
-impl<W: OrderedKey> Coverage<W> {
-    /// Whether the k best items of the segment are candidates. `has_k` says whether k candidates are within a
-    /// cutoff.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, with the same variant.
-    #[inline(always)]
-    pub unsafe fn has_best(self, has_k: impl FnOnce(Cutoff<W>) -> bool) -> bool {
-        match self {
-            Self::Best => true,
-            Self::Within(cutoff) => block::sync_all(has_k(cutoff)),
-            #[cfg(feature = "cluster")]
-            Self::OfCluster(cutoff) => {
-                let has_best = block::sync_all(has_k(cutoff));
-                if has_best {
-                    crate::arch::cluster::arrive_relaxed();
-                    // SAFETY: the others have arrived long since.
-                    unsafe { crate::arch::cluster::wait() };
-                }
-                has_best
-            }
-        }
-    }
-}
-
 /// What [`BucketSelect::write_best`] has done.
 #[derive(Clone, Copy, Debug)]
 pub enum Outcome<W> {
     /// It has written the k best items.
     Written,
-    /// It has written nothing, since some of the k best items may not be candidates.
-    Incomplete {
-        /// The best ordered key.
-        least: W,
-        /// At least k candidates are within this.
-        bound: Cutoff<W>,
-    },
     /// It has written nothing. The ordered keys of the candidates lie within these limits.
     Declined {
         /// The best one.
@@ -149,7 +99,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        coverage: Coverage<W>,
     ) -> Outcome<W>
     where
         S: Source<W>,
@@ -169,20 +118,18 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
         let limits = Limits { least, greatest, last };
         let flags = segment.flags();
-        let outcome = self.write(
+        match self.write(
             segment,
             flags,
             || segment.pairs_row(),
             key_order,
             candidates,
-            coverage,
             (limits, distribution),
-        );
-        match outcome {
+        ) {
             Outcome::Declined { .. } => {
-                self.write_ties_apart(segment, flags, key_order, candidates, coverage, least, greatest)
+                self.write_ties_apart(segment, flags, key_order, candidates, least, greatest)
             }
-            Outcome::Written | Outcome::Incomplete { .. } => outcome,
+            Outcome::Written => Outcome::Written,
         }
     }
 
@@ -193,9 +140,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         clear::<THREADS, BUCKETS>(self.histogram);
     }
 
-    /// [`write_best`](Self::write_best) for sorted output, where the candidates are known to include the k
-    /// best items, and the caller has their `distribution`. Returns whether it has written the items.
-    /// Ties are in the order of their indices, and the smaller ones are selected.
+    /// [`write_best`](Self::write_best) for sorted output, where the caller has the `distribution` of the
+    /// candidates. Returns whether it has written the items. Ties are in the order of their indices, and the
+    /// smaller ones are selected.
     ///
     /// # Safety
     ///
@@ -212,18 +159,11 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     where
         S: Source<W>,
     {
-        // The widest limits. With these flags and this coverage they only go into the outcome.
+        // The widest limits. With these flags they only go into the outcome.
         let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
         // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
-        let outcome = self.write(
-            segment,
-            Flags::SORTED,
-            || None,
-            key_order,
-            candidates,
-            Coverage::Best,
-            (limits, distribution),
-        );
+        let outcome =
+            self.write(segment, Flags::SORTED, || None, key_order, candidates, (limits, distribution));
         matches!(outcome, Outcome::Written)
     }
 
@@ -241,7 +181,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         row: impl FnOnce() -> Option<PairsRow<K>>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        coverage: Coverage<W>,
         (Limits { least, greatest, last }, distribution): (Limits<W>, impl BucketMap<W>),
     ) -> Outcome<W>
     where
@@ -265,20 +204,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             }
         });
         block::sync();
-        // Whether k candidates are within a cutoff. Counting is needed only if it lies in the boundary.
-        let has_k = |cutoff: Cutoff<W>| {
-            if cutoff.ordered > greatest || cutoff.ordered < least {
-                return cutoff.ordered > greatest;
-            }
-            let bucket = distribution.bucket(cutoff.ordered, cutoff.preference.min(last));
-            bucket > boundary.bucket || boundary.start + self.count_within(boundary, cutoff) >= k
-        };
-        if !coverage.has_best(has_k) {
-            let of_boundary = strided(boundary.start, boundary.end, 1)
-                .map(|at| (self.list.ordered(at), self.list.index(at)));
-            let (ordered, preference) = of_boundary.fold((least, 0), Ord::max);
-            return Outcome::Incomplete { least, bound: Cutoff { ordered, preference } };
-        }
 
         begin_stage!("write");
         let (row, first_ranked) = (row(), if is_sorted { 0 } else { boundary.start });

@@ -1,6 +1,6 @@
 //! The second attempt of a [`BucketSelect`], for candidates of which many have the worst key.
 
-use super::{BucketSelect, Coverage, Limits, Outcome};
+use super::{BucketSelect, Limits, Outcome};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, opaque};
 use crate::primitives::distribution::TiesApart;
@@ -25,7 +25,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         flags: Flags,
         key_order: KeyOrder<K>,
         candidates: &S,
-        coverage: Coverage<W>,
         least: W,
         greatest: W,
     ) -> Outcome<W>
@@ -56,6 +55,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let map = TiesApart::<W, BUCKETS>::of((least, last_better), key_order, last.bit_length(), ties);
         let limits = Limits { least, greatest, last };
         // SAFETY: the reduction's barrier has followed the clearing.
-        unsafe { self.write(segment, flags, || None, key_order, candidates, coverage, (limits, map)) }
+        unsafe { self.write(segment, flags, || None, key_order, candidates, (limits, map)) }
     }
 }

@@ -26,17 +26,6 @@ pub(in crate::select) struct Partitioned {
     pub(in crate::select) first_within: u32,
 }
 
-/// A thread's items among the best of the block, and where these end.
-#[allow(dead_code, reason = "without `last` and `last_tie` LLVM makes other code than has passed on a GPU")]
-pub(in crate::select) struct Best<W> {
-    pub(in crate::select) items: Partitioned,
-    /// No selected key is worse.
-    pub(in crate::select) last: W,
-    /// The index of the last selected tie, or `u32::MAX` if all ties are selected or the call may select
-    /// any.
-    pub(in crate::select) last_tie: u32,
-}
-
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
     Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
@@ -52,15 +41,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         staged: Option<Staged<W, ITEMS, THREADS>>,
         k: u32,
         flags: Flags,
-    ) -> Best<W> {
+    ) -> Partitioned {
         let Search { interval, is_exact, staged } = self.search(bound, staged);
         let mut items = self.partition(interval, k, staged);
-        let mut last_tie = u32::MAX;
         if !is_exact {
             // SAFETY: the branch is the same in all threads.
-            (items.within, last_tie) = unsafe { Self::choose_ties(items.within, interval.k, flags) };
+            items.within = unsafe { Self::choose_ties(items.within, interval.k, flags) };
         }
-        Best { items, last: interval.greatest, last_tie }
+        items
     }
 
     /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read,
@@ -97,18 +85,18 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this
-    /// thread, and the index of the last selected tie, or `u32::MAX` if the call may select any.
+    /// thread.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each
     /// has passed the barrier that ends the search.
     #[inline(always)]
-    unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
+    unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> Set {
         if Preference::matters(flags) {
             Self::preferred_ties(tied, k, Preference::of(flags, const { ITEMS as u32 * THREADS }))
         } else {
-            (Self::spread_ties(tied, k), u32::MAX)
+            Self::spread_ties(tied, k)
         }
     }
 
@@ -127,14 +115,13 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         if block::sync_all(of_warp * const { warps(THREADS) } >= k) { tied.take(kept) } else { tied }
     }
 
-    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the
-    /// index of the last of these `k`.
+    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first.
     ///
     /// # Safety
     ///
     /// As for [`choose_ties`](Self::choose_ties).
     #[inline(always)]
-    unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> (Set, u32) {
+    unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> Set {
         const { assert!(ITEMS as u32 * warps(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
         // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket
@@ -175,9 +162,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let last = histogram.load(0);
         let items_before =
             |end: u32| Set::first::<ITEMS>(end.saturating_sub(thread::index()).div_ceil(THREADS));
-        let selected =
-            if prefers_larger { tied.without(items_before(last)) } else { tied.and(items_before(last + 1)) };
-        (selected, last)
+        if prefers_larger { tied.without(items_before(last)) } else { tied.and(items_before(last + 1)) }
     }
 
     /// Lists the `selected` keys by their indices, each at its output offset: those better than the interval

@@ -27,7 +27,7 @@ use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Remaining};
 use crate::stages::refine::{Search, refine};
-use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use crate::stages::select::{BucketSelect, Outcome};
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use steps::Gathered;
@@ -160,7 +160,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
             // SAFETY: the launch provides the memory.
             let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
             // SAFETY: each thread reads the candidates that it has written.
-            let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
+            let outcome = unsafe { select.write_best(segment, key_order, candidates) };
             let Outcome::Declined { least, greatest } = outcome else { return true };
             search = Search { least, greatest, has_better: false, ..search };
         }
