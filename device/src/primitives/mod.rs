@@ -6,6 +6,7 @@
 //! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
 //! | its length and its indices, on a GPU only | `numbers`, `translation` |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
+//! | the k-th of the values in a warp's registers | `warp_bound`, `warp_tile` |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
 //!
@@ -36,7 +37,9 @@ pub mod ties;
 #[cfg(target_arch = "nvptx64")]
 pub mod translation;
 pub mod vectors;
+pub(crate) mod warp_bound;
 pub mod warp_sort;
+pub(crate) mod warp_tile;
 
 pub use bucket::{Bucket, clear_result, find_bucket, find_bucket_scratch};
 pub use clear::clear;

@@ -11,8 +11,11 @@
 //! | [`sort`] | sorts the selected items |
 //!
 //! They pass their results on as a [`cutoff`]: the worst item that is still selected, or kept as a candidate.
+//!
+//! [`warp`](crate::select::warp) and [`block`](crate::select::block) share their last stage, `candidates`.
 
 pub mod bound;
+pub(crate) mod candidates;
 pub mod cutoff;
 pub mod filter;
 pub mod refine;

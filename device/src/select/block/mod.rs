@@ -37,7 +37,7 @@ use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
-use crate::select::warp::candidates::Candidates;
+use crate::stages::candidates::Candidates;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
 use tile::{Partitioned, Tile};

@@ -1,4 +1,4 @@
-//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all
+//! Writes the k best of up to 512 [candidates](crate::stages::candidates) to the output row, by all
 //! threads of a block. It serves a k so large that one warp would take longer.
 //!
 //! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. The candidates of
@@ -20,7 +20,7 @@ use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;
-use crate::select::warp::candidates::Candidates;
+use crate::stages::candidates::Candidates;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 

@@ -1,10 +1,10 @@
 //! The shared memory of a warp.
 
-use super::candidates::Candidates;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
+use crate::stages::candidates::Candidates;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The staged keys, and after their last use the selected indices or the items to be sorted, have the same

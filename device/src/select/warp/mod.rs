@@ -6,7 +6,7 @@
 //!    least k delegates are within a bound, so are at least k keys. Such a bound is found by removing the
 //!    best delegate k times, or by bisection. For larger k there is no bound.
 //! 2. *Few candidates*: up to 96, or 256 if k is more than 64. Keys within the bound, usually few more than
-//!    k, are copied to shared memory, and the best of them are written: see the module `candidates`. If at
+//!    k, are copied to shared memory, and the best of them are written: see the stage `candidates`. If at
 //!    least k keys equal the best one, k of those equal keys are taken instead, in the order of their
 //!    indices.
 //! 3. *More candidates.* Bisection finds the k-th key exactly, and ballots assign the offsets.
@@ -17,11 +17,8 @@
 //! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no
 //! access is out of bounds.
 
-pub(crate) mod bound;
-pub(super) mod candidates;
 mod memory;
 mod tile;
-mod write_best;
 
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
@@ -32,11 +29,12 @@ use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
 use crate::primitives::ties::Preference;
-use candidates::{FEW, Staged};
+use crate::primitives::warp_tile::Tile;
+use crate::stages::candidates::{FEW, Staged};
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::WarpMemory;
 use memory::Memory;
-use tile::{Tile, select_equal};
+use tile::select_equal;
 
 /// Selects segment `block index × WARPS + warp index`.
 ///

@@ -1,14 +1,14 @@
-//! Keys in the registers of a warp, and the steps of [`warp`](crate::select::warp) on them: bounding the k-th
-//! key, finding it, and assigning output offsets.
+//! The steps of [`warp`](crate::select::warp) on the keys in its registers: bounding the k-th key, thinning
+//! out the candidates, and selecting without them.
 
-use super::bound::{bisect_within, kth_distinct};
-use super::candidates::MAX_K;
-use super::candidates::{Candidates, Staged};
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
 use crate::primitives::ties::Preference;
+use crate::primitives::warp_bound::{bisect_within, kth_distinct};
+use crate::primitives::warp_tile::Tile;
+use crate::stages::candidates::{Candidates, MAX_K, Staged};
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The most delegates of a lane.
@@ -22,21 +22,9 @@ const K_OF_ALL: u32 = 128;
 // The warp selects from candidates if it has a bound, or if the segment has few keys.
 const _: () = assert!(K_OF_ALL <= MAX_K && WarpMemory::FEW <= MAX_K);
 
-/// The ordered keys of a segment: item `i` of lane `l` is key `32 i + l`.
-pub(super) struct Tile<W, const ITEMS: usize> {
-    pub(super) held: [W; ITEMS],
-    /// The number of keys of the segment from this lane's first key to the end.
-    pub(super) left: u32,
-}
-
 impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     #[inline(always)]
-    pub(super) fn is_key(&self, item: usize) -> bool {
-        item as u32 * WARP < self.left
-    }
-
-    #[inline(always)]
-    pub(super) fn index(&self, item: usize) -> u32 {
+    fn index(&self, item: usize) -> u32 {
         item as u32 * WARP + thread::lane()
     }
 
@@ -175,80 +163,6 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             }
         };
         self.assign_offsets(bound, k, preference, assign);
-    }
-
-    /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better
-    /// than the k-th first, then as many of those that equal it as are selected, both in the order of
-    /// their indices. Returns the k-th key if some that equal it are not selected.
-    ///
-    /// # Safety
-    ///
-    /// All 32 lanes call it together; at least `k` keys are within `bound`.
-    #[inline(always)]
-    pub(super) unsafe fn assign_offsets(
-        &self,
-        bound: W,
-        k: u32,
-        preference: Preference,
-        mut assign: impl FnMut(usize, u32),
-    ) -> Option<W> {
-        let mut better_count = self.count_better(bound);
-        let mut kth = bound;
-        // If no more than k keys are better than the bound, it is the k-th key: the case of many equal keys.
-        if better_count > k {
-            let mut least = bound;
-            for &ordered in &self.held {
-                least = least.min(ordered);
-            }
-            // SAFETY: the branch is the same in all lanes.
-            let least = unsafe { least.warp_min() };
-            kth = bisect_within(&self.held, least, bound, k, 0);
-            better_count = self.count_better(kth);
-        }
-        let selected_ties = k.wrapping_sub(better_count);
-        // The number of the next tie, counted from the first that is selected. Where larger indices are
-        // preferred that is not the first tie of all: those before it have negative numbers, which
-        // wrap beyond any limit.
-        let mut next_tie = 0;
-        if preference.is_reversed() {
-            let mut equal = 0;
-            for (item, &ordered) in self.held.iter().enumerate() {
-                equal += u32::from(self.is_key(item) && ordered == kth);
-            }
-            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::ALL, equal));
-        }
-        let mut next_better = 0;
-        for (item, &ordered) in self.held.iter().enumerate() {
-            let valid = self.is_key(item);
-            // SAFETY: the loop's trip count is a constant.
-            let better = unsafe { warp::ballot(warp::ALL, valid && ordered < kth) };
-            let equal = warp::ballot(warp::ALL, valid && ordered == kth);
-            let below = warp::lanes_below();
-            if valid && ordered < kth {
-                assign(item, next_better + (better & below).count_ones());
-            }
-            let tie = next_tie.wrapping_add((equal & below).count_ones());
-            if valid && ordered == kth && tie < selected_ties {
-                assign(item, better_count.wrapping_add(tie));
-            }
-            next_better += better.count_ones();
-            next_tie = next_tie.wrapping_add(equal.count_ones());
-        }
-        (next_tie != selected_ties).then_some(kth)
-    }
-
-    /// The number of the warp's keys that are better than `ordered`.
-    ///
-    /// # Safety
-    ///
-    /// All 32 lanes call it together.
-    #[inline(always)]
-    unsafe fn count_better(&self, ordered: W) -> u32 {
-        let mut better = 0;
-        for &held in &self.held {
-            better += u32::from(held < ordered);
-        }
-        warp::reduce_add(warp::ALL, better)
     }
 }
 

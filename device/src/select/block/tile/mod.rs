@@ -17,8 +17,7 @@ use crate::primitives::extremes::extremes_words;
 use crate::primitives::find_bucket_scratch;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
-use crate::select::warp::candidates::MAX_K;
-use crate::select::warp::candidates::{Candidates, FEW, MANY, Staged};
+use crate::stages::candidates::{Candidates, FEW, MANY, MAX_K, Staged};
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
 /// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the

@@ -12,7 +12,7 @@ use crate::primitives::set::Set;
 use crate::primitives::ties::Preference;
 use crate::primitives::{block_sum_before, find_bucket, strided, warps};
 use crate::select::block::pass::{BUCKETS, Pass};
-use crate::select::warp::candidates::Staged;
+use crate::stages::candidates::Staged;
 use cluster_topk_abi::params::Flags;
 
 /// A thread's items, partitioned by the interval that holds the k-th key.

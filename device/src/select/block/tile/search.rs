@@ -6,7 +6,7 @@ use crate::primitives::extremes::block_extremes;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::select::block::pass::BUCKETS;
-use crate::select::warp::candidates::Staged;
+use crate::stages::candidates::Staged;
 
 /// The result of a search for the k-th key.
 pub(super) struct Search<W, const ITEMS: usize, const THREADS: u32> {

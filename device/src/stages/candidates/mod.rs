@@ -4,8 +4,9 @@
 //! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since
 //!    registers cannot be addressed by a number.
 //! 2. *Gather.* It adds them to the candidates of all threads, with their indices.
-//! 3. *Write.* One warp selects the k best: see [`write_best`](super::write_best). For larger k all threads
-//!    of a block do.
+//! 3. *Write.* One warp selects the k best: see [`write_best`]. For larger k all threads of a block do.
+
+mod write_best;
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
@@ -16,20 +17,20 @@ use crate::primitives::strided;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The most candidates of which the worst may be dropped one after another.
-pub(in crate::select) const FEW: u32 = WarpMemory::FEW;
+pub(crate) const FEW: u32 = WarpMemory::FEW;
 /// The most candidates that are selected from.
-pub(in crate::select) const MANY: u32 = WarpMemory::MANY;
+pub(crate) const MANY: u32 = WarpMemory::MANY;
 /// The largest k that one warp selects from them.
-pub(in crate::select) const MAX_K: u32 = 128;
+pub(crate) const MAX_K: u32 = 128;
 
 /// A thread's keys within a bound, copied to shared memory.
-pub(in crate::select) struct Staged<W, const ITEMS: usize, const THREADS: u32> {
+pub(crate) struct Staged<W, const ITEMS: usize, const THREADS: u32> {
     /// The block's columns, from this thread's on: a row has a place for each thread.
     column: Shared<W>,
     /// The rows.
     rows: u32,
     /// Which of the thread's items they are.
-    pub(in crate::select) items: Set,
+    pub(crate) items: Set,
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THREADS> {
@@ -37,13 +38,7 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THR
     /// than `ITEMS` some keys may be missing: see [`Self::fits`]. Any thread; nobody else uses its
     /// column.
     #[inline(always)]
-    pub(in crate::select) fn new(
-        held: &[W; ITEMS],
-        greatest: W,
-        columns: Shared<W>,
-        rows: u32,
-        thread: u32,
-    ) -> Self {
+    pub(crate) fn new(held: &[W; ITEMS], greatest: W, columns: Shared<W>, rows: u32, thread: u32) -> Self {
         let column = columns.slice(thread, columns.len().wrapping_sub(thread));
         let unchecked = Self::unchecked(rows);
         // From here on there is room for as many keys as are copied before the place is checked again.
@@ -72,13 +67,13 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THR
 
     /// Whether no key is missing.
     #[inline(always)]
-    pub(in crate::select) fn fits(&self) -> bool {
+    pub(crate) fn fits(&self) -> bool {
         self.rows >= ITEMS as u32 || self.items.count() + Self::unchecked(self.rows) - 1 <= self.rows
     }
 
     /// Calls `each` with the number and the ordered key of every staged item.
     #[inline(always)]
-    pub(in crate::select) fn each(&self, mut each: impl FnMut(u32, W)) {
+    pub(crate) fn each(&self, mut each: impl FnMut(u32, W)) {
         let mut next = 0;
         self.items.each(|item| {
             each(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
@@ -89,12 +84,12 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THR
 
 /// The candidates of a warp or a block, in no particular order.
 #[derive(Clone, Copy)]
-pub(in crate::select) struct Candidates<W> {
-    pub(in crate::select) items: Items<W>,
+pub(crate) struct Candidates<W> {
+    pub(crate) items: Items<W>,
     /// Their number, including those beyond the capacity, which are not there.
     count: Shared<u32>,
     /// How many of them have room.
-    pub(in crate::select) capacity: u32,
+    pub(crate) capacity: u32,
 }
 
 impl<W: OrderedKey> Candidates<W> {
@@ -102,7 +97,7 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// As for [`Items::carve`]; the word at `count` is there, too.
     #[inline(always)]
-    pub(in crate::select) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
+    pub(crate) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
         let items = Items::carve(front, indices, capacity);
         let count = Shared::carve(count, 1);
         Self { items, count, capacity }
@@ -110,7 +105,7 @@ impl<W: OrderedKey> Candidates<W> {
 
     /// Removes all. One thread; a barrier is to follow.
     #[inline(always)]
-    pub(in crate::select) fn clear(self) {
+    pub(crate) fn clear(self) {
         self.count.store(0, 0);
     }
 
@@ -120,7 +115,7 @@ impl<W: OrderedKey> Candidates<W> {
     /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key
     /// `THREADS × i + t`.
     #[inline(always)]
-    pub(in crate::select) fn add<const ITEMS: usize, const THREADS: u32>(
+    pub(crate) fn add<const ITEMS: usize, const THREADS: u32>(
         self,
         staged: &Staged<W, ITEMS, THREADS>,
         thread: u32,
@@ -164,11 +159,7 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// All threads of the block call it together, with the same count.
     #[inline(always)]
-    pub(in crate::select) unsafe fn complete<const THREADS: u32>(
-        self,
-        count: u32,
-        ordered: impl Fn(u32) -> W,
-    ) -> u32 {
+    pub(crate) unsafe fn complete<const THREADS: u32>(self, count: u32, ordered: impl Fn(u32) -> W) -> u32 {
         let own = count % Self::KEYLESS;
         if own > self.capacity {
             return count;
@@ -183,7 +174,7 @@ impl<W: OrderedKey> Candidates<W> {
 
     /// Their number. Any thread, after the barrier.
     #[inline(always)]
-    pub(in crate::select) fn count(self) -> u32 {
+    pub(crate) fn count(self) -> u32 {
         self.count.load(0)
     }
 }

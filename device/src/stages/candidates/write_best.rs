@@ -1,13 +1,11 @@
-//! Writes the k best of up to 256 [candidates](super::candidates) to the output row, by one warp.
+//! Writes the k best of up to 256 [candidates](super) to the output row, by one warp.
 //!
 //! If the candidates are few, the worst are dropped, one value after another, until k are left. If they are
 //! many, or too many must go, bisection finds the k-th. Where it matters which ties are selected, a second
 //! bisection finds the index of the last one. If the call asks for sorted output, the warp sorts the k items
 //! in its registers.
 
-use super::bound::{bisect_within, repeat};
-use super::candidates::{Candidates, FEW, MANY, MAX_K};
-use super::tile::Tile;
+use super::{Candidates, FEW, MANY, MAX_K};
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
 use crate::primitives::items::Items;
@@ -15,7 +13,9 @@ use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;
+use crate::primitives::warp_bound::{bisect_within, repeat};
 use crate::primitives::warp_sort::sort;
+use crate::primitives::warp_tile::Tile;
 use cluster_topk_abi::params::Flags;
 
 /// The most items that a lane sorts.
@@ -40,7 +40,7 @@ impl<W: OrderedKey> Candidates<W> {
     /// All lanes of a warp call it together. `k` is at most [`MAX_K`]. There are `k` to `capacity`
     /// candidates, all within `bound`, and a barrier has followed the last [`add`](Self::add).
     #[inline(always)]
-    pub(in crate::select) unsafe fn write_best<K: Key<Ordered = W>>(
+    pub(crate) unsafe fn write_best<K: Key<Ordered = W>>(
         self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
