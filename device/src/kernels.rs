@@ -184,12 +184,12 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "compact" "_write", 256: write_items::run::<K, 256>[WriteParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "shard_candidates" "", 256: shard_candidates::run::<K, 256>[CandidateParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // The experts of a lane. Each kernel serves logits of any width.
-    any "route" "x4", 128: route::run::<4>[RouteParams], 32 => 10;
-    any "route" "x8", 128: route::run::<8>[RouteParams], 32 => 8;
-    any "route" "x12", 128: route::run::<12>[RouteParams], 32 => 6;
-    any "route" "x16", 128: route::run::<16>[RouteParams], 32 => 5;
-    any "route" "x32", 128: route::run::<32>[RouteParams], 32 => 3;
-    any "route" "x64", 128: route::run::<64>[RouteParams], 32 => 2;
+    any "route" "x4", 128: route::by_warp::run::<4>[RouteParams], 32 => 10;
+    any "route" "x8", 128: route::by_warp::run::<8>[RouteParams], 32 => 8;
+    any "route" "x12", 128: route::by_warp::run::<12>[RouteParams], 32 => 6;
+    any "route" "x16", 128: route::by_warp::run::<16>[RouteParams], 32 => 5;
+    any "route" "x32", 128: route::by_warp::run::<32>[RouteParams], 32 => 3;
+    any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
     any "draw" "_sorted", 1024: draw::sorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;

@@ -1,0 +1,89 @@
+//! One warp routes a token.
+//!
+//! Each lane holds neighbouring experts of one group in registers, so lanes ascend as experts do. The lanes
+//! of a group join their two best keys by shuffles. The k-th best of the lanes' best keys is a bound, as in
+//! [`warp`](crate::select::warp). At most 32 *candidates* within it are listed, and each counts the better
+//! ones.
+
+mod load;
+mod memory;
+mod select;
+
+use super::scores::{Span, activated};
+use super::token::{Selected, Token};
+use crate::arch::opaque;
+use crate::arch::thread::{self, WARP};
+use crate::arch::warp::{self, ALL};
+use cluster_topk_abi::logits::descending;
+use cluster_topk_abi::params::{RouteParams, RouterShape};
+use core::array::from_fn;
+use memory::Memory;
+
+/// The key of no expert. Any other is [`descending`] of a biased score.
+const NONE: u32 = u32::MAX;
+
+/// Routes a token by each warp.
+///
+/// # Safety
+///
+/// Launched with blocks of [`RouteParams::THREADS`] threads, a warp and its [`RouteParams::warp_bytes`] of
+/// dynamic shared memory for each token; `params` describes live device memory. The lanes of a group hold it
+/// with `ITEMS` experts each, a multiple of 4.
+#[inline(always)]
+pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
+    let (shape, rule) = (params.shape, params.rule);
+    let number = thread::block_index() * (RouteParams::THREADS / WARP) + thread::warp_index();
+    if number >= params.tokens {
+        return;
+    }
+    let token = Token::of(params, number);
+    // The vote keeps the warp together, and all later branches around collectives are uniform.
+    if warp::all(ALL, token.is_padding()) {
+        return token.write_padding();
+    }
+    let (group, span) = load::experts_of_lane::<ITEMS>(params);
+    let biases = load::biases::<ITEMS>(params, span);
+    let logits = load::logits::<ITEMS>(token, span);
+    let memory = Memory::<ITEMS>::empty();
+
+    let (scores, takes_all) = if rule.is_by_logits {
+        (logits, false)
+    } else {
+        let has_no_bias = || warp::all(ALL, biases.iter().fold(0, |all, bits| all | bits) << 1 == 0);
+        activated(rule.scoring, logits, span, memory.scratch(), has_no_bias)
+    };
+    let keys = keys_of(&scores, &biases, span.count);
+    memory.fill(&keys, &scores);
+
+    let is_eligible = shape.groups == 1 || select::is_of_best_groups(params, group, &keys);
+    memory.list(select::candidates(&keys, is_eligible, shape.k));
+    memory.rank();
+    token.write(selected(memory, span, shape.k), takes_all, memory.scratch());
+}
+
+/// The keys of a lane that has `count` experts.
+#[inline(always)]
+fn keys_of<const ITEMS: usize>(scores: &[f32; ITEMS], biases: &[u32; ITEMS], count: u32) -> [u32; ITEMS] {
+    let keys: [u32; ITEMS] =
+        from_fn(|item| descending(RouterShape::sum(scores[item], f32::from_bits(biases[item]))));
+    // The routers of most models fill all lanes.
+    if count >= ITEMS as u32 {
+        return keys;
+    }
+    let count = opaque(count);
+    from_fn(|item| if (item as u32) < count { keys[item] } else { NONE })
+}
+
+/// The expert whose rank is this lane's number, or the `k`-th.
+///
+/// # Safety
+///
+/// All 32 lanes call it together, each with its own `span`, once the candidates are ranked.
+#[inline(always)]
+unsafe fn selected<const ITEMS: usize>(memory: Memory<ITEMS>, span: Span, k: u32) -> Selected {
+    let (slot, items) = (memory.slot_of(thread::lane().min(k - 1)), ITEMS as u32);
+    Selected {
+        expert: warp::shuffle(ALL, span.first, slot / items) + slot % items,
+        score: memory.score(slot),
+    }
+}

@@ -1,0 +1,101 @@
+//! From the logits in the registers of a warp to scores.
+
+use crate::arch::opaque;
+use crate::arch::shared::Shared;
+use crate::arch::thread::{self, WARP};
+use crate::arch::warp::{self, ALL};
+use crate::primitives::warp_reduce;
+use cluster_topk_abi::logits::{TAIL, descending, number_of, sigmoid, softmax_term, sqrt_softplus};
+use cluster_topk_abi::params::{RouterRule, Scoring};
+use core::array::from_fn;
+
+/// What a lane holds: `count` logits from `first` on, of `all` that the warp has.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub(super) first: u32,
+    pub(super) count: u32,
+    pub(super) all: u32,
+}
+
+/// The scores for the logits of a lane's `span`. Its other logits repeat some of the warp's.
+///
+/// If it `may_lift`, they may be a multiple of the scores. Also returns whether a logit of +∞ takes all of a
+/// softmax.
+///
+/// # Safety
+///
+/// All 32 lanes call it together. `may_lift` gives all the same answer. Nobody uses the first 33 × `ITEMS`
+/// words of `scratch`, which are free again afterwards.
+#[inline(always)]
+pub(super) unsafe fn activated<const ITEMS: usize>(
+    scoring: Scoring,
+    logits: [f32; ITEMS],
+    Span { first, count, all }: Span,
+    scratch: Shared<u32>,
+    may_lift: impl Fn() -> bool,
+) -> ([f32; ITEMS], bool) {
+    // A NaN is never the larger.
+    let larger = |best, &logit| if logit > best { logit } else { best };
+    let largest =
+        || number_of(warp::reduce_min(ALL, descending(logits.iter().fold(f32::NEG_INFINITY, larger))));
+    let lifted = || {
+        // One logit of each lane rules it out for the usual token.
+        let is_above = logits[0] >= TAIL;
+        if warp::all(ALL, !is_above) {
+            let best = largest();
+            if RouterRule::can_lift(best) && may_lift() {
+                return logits.map(|logit| RouterRule::lifted(logit, best));
+            }
+        }
+        logits
+    };
+    match scoring {
+        Scoring::Given => return (logits, false),
+        Scoring::Sigmoid => return (mapped(lifted(), scratch, sigmoid), false),
+        Scoring::SqrtSoftplus => return (mapped(lifted(), scratch, sqrt_softplus), false),
+        Scoring::Softmax => {}
+    }
+    let best = largest();
+    let terms = mapped(logits, scratch, |logit| softmax_term(logit, best));
+    // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms
+    // spreads the stores over the banks.
+    for (item, term) in (0..).zip(&terms) {
+        if item < count {
+            scratch.store(first + item + (first + item) / WARP, term.to_bits());
+        }
+    }
+    warp::sync(ALL);
+    let term =
+        |nth: u32| scratch.load_below(thread::lane() + (WARP + 1) * nth, thread::lane() + WARP * nth, all, 0);
+    let own = (0..ITEMS as u32).fold(0.0, |sum, nth| sum + f32::from_bits(term(nth)));
+    let sum = f32::from_bits(warp_reduce(own.to_bits(), |one, other| {
+        (f32::from_bits(one) + f32::from_bits(other)).to_bits()
+    }));
+    warp::sync(ALL);
+    (mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum }), best == f32::INFINITY)
+}
+
+/// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it
+/// takes twice as long to compile.
+///
+/// # Safety
+///
+/// As for [`activated`].
+#[inline(always)]
+unsafe fn mapped<const ITEMS: usize>(
+    numbers: [f32; ITEMS],
+    scratch: Shared<u32>,
+    function: impl Fn(f32) -> f32,
+) -> [f32; ITEMS] {
+    if ITEMS <= 32 {
+        return numbers.map(function);
+    }
+    let at = |item: u32| item * WARP + thread::lane();
+    (0..).zip(&numbers).for_each(|(item, number)| scratch.store(at(item), number.to_bits()));
+    for item in 0..opaque(ITEMS as u32) {
+        scratch.store(at(item), function(f32::from_bits(scratch.load(at(item)))).to_bits());
+    }
+    let results = from_fn(|item| f32::from_bits(scratch.load(at(item as u32))));
+    warp::sync(ALL);
+    results
+}
