@@ -17,19 +17,24 @@ pub struct NumberArray {
 }
 
 impl NumberArray {
-    /// A number for each row. None if they have another form, or fewer bits.
-    pub(super) fn of(numbers: &ScalarSource) -> Option<Self> {
+    /// Whether an array may have numbers of this type.
+    #[must_use]
+    pub const fn takes(scalar: ScalarType) -> bool {
+        scalar.bytes() >= 4
+    }
+
+    /// Numbers that the host knows, or of a type that it [takes](Self::takes).
+    pub(super) fn of(numbers: &ScalarSource) -> Self {
         match numbers.form {
-            ScalarForm::Immediate => Some(Self { known: numbers.immediate as u64, ..Self::default() }),
-            ScalarForm::DeferredSequence => Self::at(numbers.address, numbers.scalar),
-            ScalarForm::Deferred => None,
+            ScalarForm::Immediate => Self { known: numbers.immediate as u64, ..Self::default() },
+            ScalarForm::Deferred | ScalarForm::DeferredSequence => Self::at(numbers.address, numbers.scalar),
         }
     }
 
-    /// None if the numbers have fewer bits.
-    pub(super) fn at(address: u64, scalar: ScalarType) -> Option<Self> {
-        let sign = u32::from(scalar.is_signed()) << 31;
-        (scalar.bytes() >= 4).then_some(Self { address, known: 0, word_shift: scalar.bytes() / 8, sign })
+    /// An array of a type that it [takes](Self::takes).
+    pub(super) fn at(address: u64, scalar: ScalarType) -> Self {
+        debug_assert!(Self::takes(scalar));
+        Self { address, known: 0, word_shift: scalar.bytes() / 8, sign: u32::from(scalar.is_signed()) << 31 }
     }
 
     /// Whether the numbers in the array have 64 bits.

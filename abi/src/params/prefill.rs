@@ -4,7 +4,7 @@
 //! call's numbers have. So the kernel takes lengths and starts only with 32 or 64 bits, and the
 //! host recognises the usual maps of indices.
 
-use super::{Flags, KernelParams, NumberArray, Options, ScalarForm, SegmentForm, WordOrder};
+use super::{Flags, KernelParams, NumberArray, Options, ScalarForm, ScalarSource, WordOrder};
 use crate::key_order::KeyType;
 use crate::policy::PrefillMemory;
 use crate::sanitize;
@@ -32,17 +32,17 @@ pub struct PrefillParams {
 }
 
 impl PrefillParams {
-    /// Those of a call. Unless the kernel `has_options`, other launches serve them. None if its rows are
-    /// no [`PrefillRows`].
+    /// Those of a call. Unless the kernel `has_options`, other launches serve them. The planner offers
+    /// the kernel only to calls that [have its rows](crate::plan::Demand::has_prefill_rows).
     #[must_use]
-    pub fn of(mut call: KernelParams, memory: PrefillMemory, has_options: bool) -> Option<Self> {
+    pub fn of(mut call: KernelParams, memory: PrefillMemory, has_options: bool) -> Self {
         if !has_options {
             call.options = Options::NONE;
         }
         // Whatever the lengths on the device say, a row fits the shared memory.
         call.size.max = call.size.max.min(memory.longest.into());
-        let rows = PrefillRows::of(&call)?;
-        Some(Self {
+        let rows = PrefillRows::of(&call);
+        Self {
             rows,
             map: PrefillMap::of(&call),
             memory,
@@ -56,7 +56,7 @@ impl PrefillParams {
                 0
             },
             call,
-        })
+        }
     }
 }
 
@@ -77,24 +77,15 @@ pub struct PrefillRows {
 }
 
 impl PrefillRows {
-    fn of(call: &KernelParams) -> Option<Self> {
-        let last_row = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
-        let divides_exactly = u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31;
-        let are_such_rows = call.segment_form == SegmentForm::Strided
-            && call.k.form == ScalarForm::Immediate
-            && last_row <= call.keys_len
-            && divides_exactly;
-        if !are_such_rows {
-            return None;
-        }
-        let (lengths, starts) = (NumberArray::of(&call.size)?, NumberArray::of(&call.offsets)?);
-        Some(Self {
+    fn of(call: &KernelParams) -> Self {
+        let (lengths, starts) = (NumberArray::of(&call.size), NumberArray::of(&call.offsets));
+        Self {
             lengths,
             starts,
             are_wide: (lengths.is_wide() || starts.is_wide()).into(),
             k: sanitize::row_len(call, call.k.immediate),
             reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
-        })
+        }
     }
 
     /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
@@ -138,20 +129,28 @@ impl PrefillMap {
         let none = NumberArray::default();
         let any = Self { of_rows: none, entries: none, form: MapForm::Any, reciprocal: 0 };
         if pages.page_size == 0 {
-            return NumberArray::of(offset).map_or(any, |of_rows| Self {
-                of_rows,
-                form: MapForm::Offset,
-                ..any
-            });
+            return of_each_row(offset).map_or(any, |of_rows| Self { of_rows, form: MapForm::Offset, ..any });
         }
         let is_simple = (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
+            && NumberArray::takes(pages.scalar)
             && (1..=u32::MAX.into()).contains(&pages.rows.count)
             && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64;
-        match (NumberArray::of(&pages.rows.map), NumberArray::at(pages.address, pages.scalar)) {
-            (Some(of_rows), Some(entries)) if is_simple => {
+        match of_each_row(&pages.rows.map) {
+            Some(of_rows) if is_simple => {
+                let entries = NumberArray::at(pages.address, pages.scalar);
                 Self { of_rows, entries, form: MapForm::Pages, reciprocal: u32::MAX / pages.page_size }
             }
             _ => any,
         }
     }
+}
+
+/// None unless the host knows the number, or each row has its own, of 32 or 64 bits.
+fn of_each_row(numbers: &ScalarSource) -> Option<NumberArray> {
+    let is_taken = match numbers.form {
+        ScalarForm::Immediate => true,
+        ScalarForm::DeferredSequence => NumberArray::takes(numbers.scalar),
+        ScalarForm::Deferred => false,
+    };
+    is_taken.then(|| NumberArray::of(numbers))
 }

@@ -1,10 +1,9 @@
-//! Which calls the usual paths of the serving kernel take, and all that the host can compute for them.
+//! All that the host can compute for the usual paths of the serving kernel.
 
 use super::{
-    Assignment, Eligibility, Flags, IndexMap, KernelParams, NumberArray, ScalarForm, SegmentForm,
-    ServingPlan, Start, ValueKind,
+    Assignment, Flags, IndexMap, KernelParams, NumberArray, ScalarForm, ServingPlan, Start, ValueKind,
 };
-use crate::key_order::{KeyKind, KeyType};
+use crate::key_order::KeyType;
 use crate::sanitize;
 
 /// Rows of adjacent floats at any alignment, with one `k` and without a mask. Their items come in any order,
@@ -186,15 +185,16 @@ impl UsualRows {
     /// The most keys of the splitter. To rank more would take longer than another pass.
     pub const RANKED: u32 = 256;
 
-    /// Those of a call.
+    /// Those of a call. It checks nothing: a plan starts on the general path unless the host has found that
+    /// the call [has such rows](crate::plan::Demand::has_usual_rows).
     #[must_use]
     pub fn of(call: &KernelParams, plan: &ServingPlan) -> Self {
         let mut has = UsualFlags::empty();
         has.set(UsualFlags::ASSIGNED, plan.assignment != Assignment::Own);
-        let Some(arrays) = Arrays::of(call).filter(|_| plan.start != Start::General && is_usual(call)) else {
+        if plan.start == Start::General {
             return Self { has, ..Self::default() };
-        };
-        let Arrays { lengths, starts, row_map, entries } = arrays;
+        }
+        let arrays @ Arrays { lengths, starts, row_map, entries } = Arrays::of(call);
         let k = sanitize::row_len(call, call.k.immediate);
         let options = &call.options;
         let IndexMap { offset, pages } = options.map;
@@ -323,20 +323,17 @@ struct Arrays {
 }
 
 impl Arrays {
-    /// None if some have fewer than 32 bits, or if all rows share one length there.
-    fn of(call: &KernelParams) -> Option<Self> {
+    fn of(call: &KernelParams) -> Self {
         let IndexMap { offset, pages } = &call.options.map;
-        let entries = match (pages.page_size, offset.form) {
-            (0, ScalarForm::Deferred) => NumberArray::at(offset.address, offset.scalar),
-            (0, _) => NumberArray::of(offset),
-            _ => NumberArray::at(pages.address, pages.scalar),
-        };
-        Some(Self {
-            lengths: NumberArray::of(&call.size)?,
-            starts: NumberArray::of(&call.offsets)?,
-            row_map: NumberArray::of(&pages.rows.map)?,
-            entries: entries?,
-        })
+        Self {
+            lengths: NumberArray::of(&call.size),
+            starts: NumberArray::of(&call.offsets),
+            row_map: NumberArray::of(&pages.rows.map),
+            entries: match pages.page_size {
+                0 => NumberArray::of(offset),
+                _ => NumberArray::at(pages.address, pages.scalar),
+            },
+        }
     }
 
     fn flags(self) -> UsualFlags {
@@ -383,49 +380,14 @@ fn flags_of_outputs(call: &KernelParams) -> UsualFlags {
     has
 }
 
-/// The conditions besides those of [`Arrays::of`].
-fn is_usual(call: &KernelParams) -> bool {
-    let options = &call.options;
-    let reached = if has_starts(call) { last_row(call) } else { end_of_last_row(call) };
-    call.key_type.kind() == KeyKind::Float
-        && !call.flags.contains(Flags::BY_MAGNITUDE)
-        && options.eligible == Eligibility::ALL
-        && (options.rewrite.skipped == 0 || call.flags.contains(Flags::LARGEST))
-        && call.value_kind != ValueKind::Payload
-        && options.kth_keys | options.better_counts == 0
-        && call.segment_form == SegmentForm::Strided
-        && call.key_element_stride == 1
-        && call.k.form == ScalarForm::Immediate
-        && reached <= call.keys_len
-        // The reciprocal of `next_n` then divides exactly.
-        && u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31
-        && (options.map.pages.page_size == 0 || has_simple_pages(call))
-}
-
-/// Whether pages have a power of two of keys, the table has an entry for every key, and there is no offset.
-fn has_simple_pages(call: &KernelParams) -> bool {
-    let IndexMap { offset, pages } = call.options.map;
-    let needed_rows = if pages.rows.map.form == ScalarForm::Immediate { call.num_segments } else { 1 };
-    pages.page_size.is_power_of_two()
-        && pages.address != 0
-        && (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
-        && pages.rows.count >= needed_rows.into()
-        && pages.rows.pitch < 1 << 31
-        && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64
-}
-
 fn has_starts(call: &KernelParams) -> bool {
     call.offsets.form != ScalarForm::Immediate
 }
 
-/// The element at which the last row begins, without its start.
-fn last_row(call: &KernelParams) -> u64 {
-    call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into())
-}
-
-/// The element behind it, if it is full.
+/// The element behind the last row, if that is full and has no start.
 fn end_of_last_row(call: &KernelParams) -> u64 {
-    last_row(call).saturating_add(call.size.max as u64)
+    let last_row = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
+    last_row.saturating_add(call.size.max as u64)
 }
 
 fn keys_of_vector(call: &KernelParams) -> u64 {

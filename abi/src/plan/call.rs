@@ -2,7 +2,7 @@
 
 use super::family::sorts_by_network;
 use super::{Demand, Family, Planner, RowLengths};
-use crate::policy::{ClusterPolicy, ClusterSizing};
+use crate::policy::ClusterSizing;
 use crate::selector::{Backend, BackendOverride, Unsupported, select};
 
 /// The kinds of call that estimates were made for. The table of families says for which of them a family is
@@ -67,15 +67,13 @@ impl<'a> Call<'a> {
 }
 
 fn kind_of(planner: &Planner, demand: &Demand, wanted: BackendOverride, lengths: RowLengths) -> CallKind {
-    // A caller who chooses a backend or shapes its clusters asks for the plain kernels of that backend.
-    let is_left_to_planner = wanted == BackendOverride::Automatic && planner.policy == ClusterPolicy::DEFAULT;
     if !demand.can_be_listed() {
         CallKind::Plain
     } else if lengths == RowLengths::MayBeShort {
         CallKind::Lengths
     } else if demand.has_options {
         CallKind::Options
-    } else if demand.has_usual_rows && demand.is_known && is_left_to_planner {
+    } else if demand.has_usual_rows && demand.is_known && planner.exclusion(wanted).is_none() {
         CallKind::UsualRows
     } else {
         CallKind::Plain

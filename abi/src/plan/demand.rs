@@ -4,7 +4,7 @@ use crate::arith;
 use crate::key_order::KeyWidth;
 use crate::layout::TileGeometry;
 use crate::partition::SegmentSplit;
-use crate::policy::{ClusterPolicy, GridPolicy, OrderMemory, word_bytes};
+use crate::policy::{ClusterPolicy, OrderMemory, word_bytes};
 
 /// How the keys of a segment get into shared memory, which decides how many chunks they make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,7 +65,7 @@ pub struct Demand {
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
     /// Whether the call has [`UsualRows`](crate::params::UsualRows): among other things, float keys, one `k`
-    /// and no mask.
+    /// and no mask. No later step checks this or the next again, and the kernels' bounds rest on them.
     pub has_usual_rows: bool,
     /// Whether the prefill kernel can take its rows, options and outputs: among other things, floats at any
     /// alignment, all of which may be selected.
@@ -130,10 +130,9 @@ impl Demand {
         OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
     }
 
-    /// Whether the serving kernel and the forms with options take it: they list their items. Keys of 8 and 64
-    /// bits are rare, and have no such kernels.
+    /// Whether the serving kernel and the forms with options take it: they list their items.
     pub(super) const fn can_be_listed(&self) -> bool {
-        matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32) && self.items() <= GridPolicy::MAX_LISTED
+        self.exclusion().is_none()
     }
 
     /// The length that launches are sized and estimated for, if they serve longer segments, too.

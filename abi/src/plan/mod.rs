@@ -113,6 +113,7 @@ mod choose;
 mod cost;
 mod demand;
 mod device;
+mod exclusion;
 mod family;
 mod offer;
 mod planner;
@@ -128,6 +129,7 @@ use cost::GUESSED;
 pub use cost::{CostModel, PathCosts, PrefillCosts, ReadCosts, ServingCosts, Time};
 pub use demand::{Around, Demand, Loads};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
+pub use exclusion::Exclusion;
 pub use family::{
     BlockSize, CLUSTER_WIDTHS, ClusterPlan, Family, FamilyWords, PrefillSize, ServingMode, TILES, Tile,
     plan_cluster,

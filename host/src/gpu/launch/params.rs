@@ -66,11 +66,11 @@ impl<'p> LoweredCall<'p> {
         Some(match job {
             Job::Select(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, &choice.launch, address)?
+                self.select(call, choice, &choice.launch, address)
             }
             Job::SelectShort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, choice.warps.as_ref()?, address)?
+                self.select(call, choice, choice.warps.as_ref()?, address)
             }
             Job::Sort(part) => {
                 let (Selection { choice, shape }, call) = self.selection(part)?;
@@ -89,13 +89,7 @@ impl<'p> LoweredCall<'p> {
     }
 
     /// Those of a `launch` of the choice: its selecting kernel, or the warps in front of that.
-    fn select(
-        &self,
-        mut call: KernelParams,
-        choice: &Choice,
-        launch: &Launch,
-        workspace: u64,
-    ) -> Option<Params> {
+    fn select(&self, mut call: KernelParams, choice: &Choice, launch: &Launch, workspace: u64) -> Params {
         if let Some(sort) = choice.sort {
             // The selection leaves its items to the sort, at the front of their common workspace.
             let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
@@ -104,17 +98,16 @@ impl<'p> LoweredCall<'p> {
         let has_options = choice.demand.has_options;
         if let Some(plan) = launch.serving {
             let handover = self.handover(launch, workspace);
-            return Some(Params::Serving(ServingParams::of(call, plan, has_options, handover)));
+            return Params::Serving(ServingParams::of(call, plan, has_options, handover));
         }
         if let Some(memory) = launch.prefill {
-            // The planner offers this kernel only for the rows that it takes.
-            return PrefillParams::of(call, memory, has_options).map(Params::Prefill);
+            return Params::Prefill(PrefillParams::of(call, memory, has_options));
         }
         if has_options {
             call = call.with_options();
         }
         call.launch = LaunchParams { workspace, ..launch.params };
-        Some(Params::Select(call))
+        Params::Select(call)
     }
 
     /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.

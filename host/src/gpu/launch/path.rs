@@ -2,11 +2,9 @@
 
 use super::planned::Planned;
 use crate::gpu::Gpu;
-use crate::gpu::lower::compact::writes_twice;
 use crate::plan::{KernelPath, Obstacle};
-use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Start;
-use cluster_topk_abi::policy::{ClusterPolicy, GridPolicy};
+use cluster_topk_abi::plan::Exclusion;
 use cluster_topk_abi::selector::BackendOverride;
 
 impl Gpu {
@@ -22,25 +20,22 @@ impl Gpu {
             let no_prefill = numbers.obstacle_to_prefill(shape).filter(|_| is_for_prefill);
             return KernelPath::Usual { no_prefill };
         }
-        let before_rows = Obstacle::first([
-            (
-                matches!(demand.key_width, KeyWidth::W16 | KeyWidth::W32),
-                "the type of the keys",
-                "floats of 16 or 32 bits",
-            ),
-            (demand.items() <= GridPolicy::MAX_LISTED, "`k`", "at most 4,096 items of a row"),
-            (shape.axis.inner <= 1, "the axis", "the last one"),
-            (!writes_twice(numbers, shape), "the pitch of the keys' output", "one pitch for all outputs"),
-        ]);
-        let of_engine = Obstacle::first([
-            (backend == BackendOverride::Automatic, "the forced backend", "the planner's choice"),
-            (self.planner.policy == ClusterPolicy::DEFAULT, "the cluster caps", "an engine without caps"),
-        ]);
         // The serving kernel takes the general path if a block has no room for the keys of its sorted items.
         let sorts_on_general_path = demand.sorts && launch.is_some_and(|launch| launch.serving.is_some());
         let of_device = Obstacle::first([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
-        let of_rows = || numbers.obstacle_to_usual_paths(shape);
-        let obstacle = before_rows.or_else(of_rows).or(of_engine).or(of_device);
-        obstacle.map_or(KernelPath::Other, KernelPath::RuledOut)
+        let of_size = demand.exclusion().map(in_words);
+        let of_rows = numbers.obstacle_to_usual_paths(shape);
+        let of_engine = self.planner.exclusion(backend).map(in_words);
+        of_size.or(of_rows).or(of_engine).or(of_device).map_or(KernelPath::Other, KernelPath::RuledOut)
     }
+}
+
+const fn in_words(exclusion: Exclusion) -> Obstacle {
+    let (argument, needed) = match exclusion {
+        Exclusion::KeyWidth => ("the type of the keys", "floats of 16 or 32 bits"),
+        Exclusion::Items => ("`k`", "at most 4,096 items of a row"),
+        Exclusion::ForcedBackend => ("the forced backend", "the planner's choice"),
+        Exclusion::ClusterCaps => ("the cluster caps", "an engine without caps"),
+    };
+    Obstacle { argument, needed }
 }

@@ -350,7 +350,8 @@ pub struct DeviceCall {
     pub kth: KthRegions,
     /// Which keys may be selected, and in which order.
     pub eligible: EligibleKeys,
-    /// What is added to the indices of each segment; its bounds do not matter.
+    /// What is added to the indices of each segment; its bounds do not matter. A request has this, or a page
+    /// table, only if it writes indices.
     pub index_offset: Option<Number>,
     /// Whether the sum must not be negative, although it is written as an `i64`.
     pub has_unsigned_indices: bool,

@@ -9,7 +9,6 @@ use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
 use cluster_topk_abi::plan::{BlockSize, Demand, Family, Planner};
-use cluster_topk_abi::policy::PrefillMemory;
 
 /// Addresses far apart, aligned to 256 bytes.
 const fn region(nth: u64, len: usize) -> Region {
@@ -374,54 +373,72 @@ fn filled_items_count_as_written() {
     assert_eq!([None, Some(Fill { key: 0, value: [0; 16], index: -1 })].map(written), [5, 1000]);
 }
 
-/// The planner is told that a call has usual rows before any address is known, and the kernel is told by its
-/// parameters. If they disagreed, a call would be planned for a path that it does not take.
-#[test]
-fn planner_and_kernel_agree_on_usual_rows() {
-    let demand = Demand { has_usual_rows: true, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
-    let launch = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap();
-    let plan = launch.serving.unwrap();
-    for_each_pair_of_changes(|call, params, names| {
-        let for_planner = call.obstacle_to_usual_paths(&DeviceShape::of(call).unwrap()).is_none();
-        assert_eq!(for_planner, abi::UsualRows::of(params, &plan).k > 0, "{names}");
-        for_planner
-    });
-}
+/// The changes that rule out both kernels of the fast path, each with the argument that a plan names.
+const RULE_OUT_BOTH: &[(&str, &str)] = &[
+    ("integer keys", "the type of the keys"),
+    ("k-th keys", "the k-th keys or their counts"),
+    ("better counts", "the k-th keys or their counts"),
+    ("mask", "`mask`"),
+    ("first keys", "`always_first`"),
+    ("magnitudes", "`by_magnitude`"),
+    ("a k for each row", "`k`"),
+    ("stride", "the stride of the keys"),
+    ("narrow lengths", "`lengths` or `ends`"),
+    ("ragged", "the offsets of the segments"),
+    ("narrow starts", "`starts`"),
+    ("axis", "the axis"),
+    ("keys with a pitch of their own", "the pitch of the keys' output"),
+];
+/// Those that rule out only the usual paths.
+const RULE_OUT_USUAL: &[(&str, &str)] = &[
+    ("lengths beyond the buffer", "the buffer of the keys"),
+    ("narrow offsets", "`index_offsets`"),
+    ("narrow row map", "the row map of the page table"),
+    ("narrow entries", "the page table"),
+    ("pages of 24", "the page size"),
+    ("too few pages", "the page table"),
+    ("skipped keys of the smallest", "`skip_negative_infinity`"),
+    ("offset and pages", "`index_offsets`"),
+];
+/// Those that rule out only the prefill kernel.
+const RULE_OUT_PREFILL: &[(&str, &str)] = &[
+    ("sorted", "the order"),
+    ("skipped keys", "`skip_negative_infinity`"),
+    ("skipped keys of the smallest", "`skip_negative_infinity`"),
+];
 
-/// If the planner offered the prefill kernel for other rows, the call would have no parameters for it.
 #[test]
-fn the_prefill_kernel_takes_the_rows_that_the_planner_gives_it() {
-    for_each_pair_of_changes(|call, params, names| {
-        let for_planner = call.obstacle_to_prefill(&DeviceShape::of(call).unwrap()).is_none();
-        let for_kernel = abi::PrefillParams::of(*params, PrefillMemory::of(32, 64, 2), true).is_some();
-        assert!(for_kernel || !for_planner, "{names}");
-        for_planner
-    });
-}
-
-/// Calls `judge` for each valid call with two changes. Many must get either verdict.
-fn for_each_pair_of_changes(judge: impl Fn(&DeviceCall, &abi::KernelParams, &str) -> bool) {
-    let usual = DeviceCall {
-        keys: region(1, 3 * 64),
-        segments: SegmentsForm::Rows { count: 3, size: known(64), pitch: None },
-        ..CALL
-    };
-    let changes = changes_of_usual_rows();
-    let mut verdicts = [0; 2];
-    for (first_name, first) in &changes {
-        for (second_name, second) in &changes {
-            let mut call = usual;
-            first(&mut call);
-            second(&mut call);
-            // Some pairs make no valid call.
-            let Ok(params) = lowered(&call) else {
-                assert_ne!(first_name, second_name, "each change alone is valid");
-                continue;
-            };
-            verdicts[usize::from(judge(&call, &params, &format!("{first_name}, then {second_name}")))] += 1;
-        }
+fn each_change_meets_its_obstacle_or_none() {
+    for (name, call) in changed_calls() {
+        let shape = DeviceShape::of(&call).unwrap();
+        let expected = |own: &[(&str, &'static str)]| {
+            RULE_OUT_BOTH.iter().chain(own).find(|(change, _)| *change == name).map(|&(_, argument)| argument)
+        };
+        let found = [call.obstacle_to_usual_paths(&shape), call.obstacle_to_prefill(&shape)];
+        let found = found.map(|obstacle| obstacle.map(|obstacle| obstacle.argument));
+        assert_eq!(found, [expected(RULE_OUT_USUAL), expected(RULE_OUT_PREFILL)], "{name}");
     }
-    assert!(verdicts.iter().all(|&calls| calls > 100), "{verdicts:?}");
+}
+
+/// The kernel would read other rows out of bounds, and only the planner stands between the rule and it.
+#[test]
+fn the_kernel_hears_of_usual_rows_only_without_an_obstacle() {
+    for (name, call) in changed_calls() {
+        let has_usual_rows = call.obstacle_to_usual_paths(&DeviceShape::of(&call).unwrap()).is_none();
+        let demand = Demand { has_usual_rows, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
+        let plan = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap().serving.unwrap();
+        assert_eq!(abi::UsualRows::of(&lowered(&call).unwrap(), &plan).k > 0, has_usual_rows, "{name}");
+    }
+}
+
+/// Three rows of 64 floats, after each change.
+fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
+    changes_of_usual_rows().into_iter().map(|(name, change)| {
+        let segments = SegmentsForm::Rows { count: 3, size: known(64), pitch: None };
+        let mut call = DeviceCall { keys: region(1, 3 * 64), segments, ..CALL };
+        change(&mut call);
+        (name, call)
+    })
 }
 
 type Change = (&'static str, fn(&mut DeviceCall));
@@ -511,6 +528,25 @@ fn changes_of_usual_rows() -> Vec<Change> {
             call.page_table =
                 Some(PageTable { rows: TableRows::Mapped(5), ..pages(15, 16, ScalarType::I32) });
             call.indexer.page_rows = Some(integers(12, 3, ScalarType::U32));
+        }),
+        ("axis", |call| {
+            call.segments = SegmentsForm::Axis { shape: [1, 64, 3], element_stride: 1, max_length: 64 };
+            call.element_stride = 3;
+        }),
+        ("keys with a pitch of their own", |call| {
+            (call.keys_out, call.keys_pitch) = (Some(region(2, 9)), Some(3))
+        }),
+        ("skipped keys of the smallest", |call| {
+            call.eligible.skipped = f32::NEG_INFINITY.to_bits().into();
+            call.direction = Direction::Smallest;
+        }),
+        ("offset and pages", |call| {
+            call.index_offset = Some(known(16));
+            call.page_table = Some(pages(15, 16, ScalarType::I32));
+        }),
+        ("starts and lengths beyond the buffer", |call| {
+            call.segments = rows(3, lengths(ScalarType::I64), 65);
+            call.indexer.starts = Some(integers(11, 3, ScalarType::I32));
         }),
     ]
 }

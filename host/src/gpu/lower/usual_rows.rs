@@ -1,23 +1,24 @@
-//! Whether the serving kernel's usual paths will take the rows of a call. The planner must know before any
-//! address is.
+//! The rule for the rows that the fast path takes. It needs no address, since the planner must know before
+//! any is.
+//!
+//! Nothing else checks it. The planner hears the verdict, and starts a launch on a usual path only if there
+//! is no obstacle. The lowering follows that start, and `plan` prints the obstacle.
 
+use super::compact::writes_twice;
 use super::{DeviceCall, DeviceShape, Integers, KthRegions, NumberSource, PayloadRegions, SegmentsForm};
 use crate::key::Direction;
 use crate::plan::Obstacle;
 use cluster_topk_abi::key_order::KeyKind;
+use cluster_topk_abi::params::NumberArray;
 
 const WORDS: &str = "integers of 32 or 64 bits";
 
 impl DeviceCall {
     /// What keeps it from having [`UsualRows`](cluster_topk_abi::params::UsualRows).
     pub(in crate::gpu) fn obstacle_to_usual_paths(&self, shape: &DeviceShape) -> Option<Obstacle> {
-        // A call without indices translates none, so its kernel hears of no offsets and no table.
-        let has_indices = matches!(self.payload, PayloadRegions::Index { .. });
-        let offset = self.index_offset.filter(|_| has_indices);
-        let offset = offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
+        let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
         let is_one_word = matches!(offset, NumberSource::Deferred(one) if are_words(one));
-        let table = self.page_table.filter(|_| has_indices);
-        let page_rows = self.indexer.page_rows.filter(|_| has_indices);
+        let table = self.page_table;
         // With starts the kernel checks where each row ends.
         let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_size };
 
@@ -35,9 +36,9 @@ impl DeviceCall {
             ),
             (table.is_none_or(|table| table.page_size.is_power_of_two()), "the page size", "a power of two"),
             (table.is_none_or(|table| are_words(table.entries)), "the page table", WORDS),
-            (page_rows.is_none_or(are_words), "the row map of the page table", WORDS),
+            (self.indexer.page_rows.is_none_or(are_words), "the row map of the page table", WORDS),
             (
-                table.is_none() || self.has_a_page_for_every_key(shape),
+                self.has_a_page_for_every_key(shape),
                 "the page table",
                 "a page for every key of the longest row",
             ),
@@ -59,6 +60,8 @@ impl DeviceCall {
         let shares_exactly = shape.num_segments.saturating_mul(self.indexer.sizes.next_n as u64) <= 1 << 31;
 
         Obstacle::first([
+            (shape.axis.inner <= 1, "the axis", "the last one"),
+            (!writes_twice(self, shape), "the pitch of the keys' output", "one pitch for all outputs"),
             (self.key_type.kind() == KeyKind::Float, "the type of the keys", "floats of 16 or 32 bits"),
             (size.is_some(), "the offsets of the segments", "rows of one pitch, which may have lengths"),
             (!eligible.by_magnitude, "`by_magnitude`", "the order of the keys themselves"),
@@ -94,7 +97,9 @@ impl DeviceCall {
         let (entries, segments) = (table.entries.region.len, shape.num_segments as usize);
         let needed_rows = if self.indexer.page_rows.is_none() { segments } else { 1 };
         let pitch = table.rows.pitch(entries, segments) as u64;
-        table.rows.count(entries, segments) >= needed_rows
+        // An empty table may lie at address 0, which tells the kernel that there is none.
+        entries > 0
+            && table.rows.count(entries, segments) >= needed_rows
             && pitch < 1 << 31
             && pitch.saturating_mul(table.page_size as u64) >= shape.max_size
     }
@@ -102,7 +107,7 @@ impl DeviceCall {
 
 /// Whether they have 32 or 64 bits.
 const fn are_words(integers: Integers) -> bool {
-    integers.scalar.bytes() >= 4
+    NumberArray::takes(integers.scalar)
 }
 
 /// Whether the host knows the number, or each row has its own, of 32 or 64 bits.
