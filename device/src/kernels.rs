@@ -190,6 +190,7 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "route" "x16", 128: route::by_warp::run::<16>[RouteParams], 32 => 5;
     any "route" "x32", 128: route::by_warp::run::<32>[RouteParams], 32 => 3;
     any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
+    any "route" "_by_block", 512: route::by_block::run[RouteParams], 32 => 2;
     any "draw" "_sorted", 1024: draw::sorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;

@@ -138,7 +138,7 @@ impl RouterRule {
     }
 }
 
-/// Parameters of the kernel `route`. 136 bytes, aligned to 8.
+/// Parameters of the router's kernels. 136 bytes, aligned to 8.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouteParams {
@@ -178,7 +178,7 @@ pub struct RouteParams {
 impl RouteParams {
     /// The expert of a token that is padding: the bits of −1.
     pub const NO_EXPERT: u32 = u32::MAX;
-    /// Threads of a block, a warp for each token.
+    /// Threads of a block that has a warp for each token.
     pub const THREADS: u32 = 128;
 
     /// Dynamic shared memory of a warp whose lanes hold `items` experts each, in bytes: two words for each of

@@ -9,6 +9,7 @@ mod cluster_radix;
 mod compact;
 mod gather;
 mod prefill;
+mod route;
 mod select;
 mod serving;
 mod sort;
@@ -20,6 +21,7 @@ pub use cluster_radix::{ClusterPolicy, ClusterShape, ClusterSizing, PolicyError,
 pub use compact::CollectMemory;
 pub use gather::*;
 pub use prefill::PrefillMemory;
+pub use route::RouterBlock;
 pub use select::SelectMemory;
 pub use serving::{ServingMemory, ServingOrder};
 pub use sort::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};

@@ -4,6 +4,7 @@ use crate::generators::{pick, rng};
 use cluster_topk::memory::Memory;
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
 use cluster_topk::{Env, Logit};
+use cluster_topk_abi::policy::RouterBlock;
 use rand::RngExt;
 
 /// A router, and the logits of some tokens.
@@ -22,6 +23,7 @@ pub struct Case {
     pub is_by_logits: bool,
 }
 
+const MOST_GROUPS: usize = RouterBlock::MAX_WARPS as usize;
 const SCALE: f32 = 2.5;
 /// All of them.
 pub const ACTIVATIONS: [Activation; 4] =
@@ -39,6 +41,37 @@ impl Case {
         let k = random.random_range(1..=32.min(best_groups * size));
         let router = GroupedRouter { experts: groups * size, groups, best_groups, k };
         Self::of(router, pick(random, &ACTIVATIONS), random.random())
+    }
+
+    /// One or two tokens of a router that gives few tokens a block each. Some have only faint scores, or
+    /// only a few distinct ones.
+    #[must_use]
+    pub fn of_common_router(seed: u64) -> Self {
+        let random = &mut rng(seed);
+        let (groups, size) = match seed % 4 {
+            0 => pick(random, &[(1, 64), (1, 128), (1, 384), (8, 32), (8, 20)]),
+            1 => (1, random.random_range(33..=MOST_GROUPS * 32)),
+            _ => {
+                let groups = random.random_range(2..=MOST_GROUPS);
+                (groups, random.random_range(32 / groups + 1..=32))
+            }
+        };
+        let best_groups = random.random_range(1..=groups);
+        let k = random.random_range(1..=12).min(8).min(best_groups * size);
+        let router = GroupedRouter { experts: groups * size, groups, best_groups, k };
+        let mut case = Self::of(router, pick(random, &ACTIVATIONS), random.random());
+        case.tokens = case.tokens.min(2);
+        case.logits.truncate(case.tokens * router.experts);
+        case.unpadded = pick(random, &[1, 2, 2]);
+        match random.random_range(0..4) {
+            0 => case.logits.iter_mut().for_each(|logit| *logit = (*logit / 4.0).round()),
+            1 => {
+                let low = pick(random, &[-30.0, -100.0, -240.0]);
+                case.logits.iter_mut().for_each(|logit| *logit = logit.round() + low);
+            }
+            _ => {}
+        }
+        case
     }
 
     /// Such logits for one router.

@@ -14,6 +14,13 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("routing::vanishing_sums", |device| check(device.runner.gpu(), &Case::of_vanishing_sums().0));
     tests.add("routing::many_routers", |_| random(60..3000));
     tests.add("routing::captured_and_refused", |_| captured_and_refused());
+    // In a process of its own, where no other test has loaded a kernel.
+    let one_multiprocessor = [("EMULATED_MULTIPROCESSORS", "1")];
+    tests.add_on_emulated(
+        "routing::a_run_prepares_every_batch",
+        &one_multiprocessor,
+        a_run_prepares_every_batch,
+    );
 }
 
 fn random(seeds: core::ops::Range<u64>) {
@@ -41,6 +48,23 @@ fn check(gpu: &Gpu, case: &Case) {
     }
     routing.run(&env).unwrap();
     case.check(&stream.clone_dtoh(&experts).unwrap(), &stream.clone_dtoh(&weights).unwrap());
+}
+
+fn a_run_prepares_every_batch() {
+    let gpu = Gpu::on(untracked(&CudaContext::new(0).unwrap())).unwrap();
+    let (env, stream) = (Env::gpu(gpu.clone()), gpu.stream());
+    let router = GroupedRouter { experts: 256, groups: 1, best_groups: 1, k: 1 };
+    let scores = stream.alloc_zeros::<f32>(9 * 256).unwrap();
+    let (mut experts, mut weights) = (stream.alloc_zeros::<u32>(9).unwrap(), stream.alloc_zeros(9).unwrap());
+    let few = router.route(&scores, 1, &mut experts, &mut weights);
+    assert!(few.plan(&env).unwrap().to_string().contains("route_32_by_block"));
+    few.run(&env).unwrap();
+    let many = router.route(&scores, 9, &mut experts, &mut weights);
+    assert!(many.plan(&env).unwrap().to_string().contains("route_32x8"));
+    stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
+    // SAFETY: the graph is never launched.
+    assert_eq!(unsafe { many.capture(&env) }, Ok(()));
+    stream.end_capture(CUgraphInstantiate_flags(0)).unwrap().expect("it holds a call");
 }
 
 fn captured_and_refused() {

@@ -34,10 +34,7 @@ pub(super) unsafe fn activated<const ITEMS: usize>(
     scratch: Shared<u32>,
     may_lift: impl Fn() -> bool,
 ) -> ([f32; ITEMS], bool) {
-    // A NaN is never the larger.
-    let larger = |best, &logit| if logit > best { logit } else { best };
-    let largest =
-        || number_of(warp::reduce_min(ALL, descending(logits.iter().fold(f32::NEG_INFINITY, larger))));
+    let largest = || number_of(warp::reduce_min(ALL, key_of_largest(&logits)));
     let lifted = || {
         // One logit of each lane rules it out for the usual token.
         let is_above = logits[0] >= TAIL;
@@ -68,11 +65,27 @@ pub(super) unsafe fn activated<const ITEMS: usize>(
     let term =
         |nth: u32| scratch.load_below(thread::lane() + (WARP + 1) * nth, thread::lane() + WARP * nth, all, 0);
     let own = (0..ITEMS as u32).fold(0.0, |sum, nth| sum + f32::from_bits(term(nth)));
-    let sum = f32::from_bits(warp_reduce(own.to_bits(), |one, other| {
-        (f32::from_bits(one) + f32::from_bits(other)).to_bits()
-    }));
+    let divisor = softmax_divisor(own);
     warp::sync(ALL);
-    (mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum }), best == f32::INFINITY)
+    (mapped(terms, scratch, |term| term / divisor), best == f32::INFINITY)
+}
+
+/// [`descending`] of the largest logit. A NaN counts as −∞.
+#[inline(always)]
+pub(super) fn key_of_largest(logits: &[f32]) -> u32 {
+    descending(logits.iter().fold(f32::NEG_INFINITY, |best, &logit| if logit > best { logit } else { best }))
+}
+
+/// What the terms of a softmax are divided by. `own` is the sum of every 32nd, from this lane's number on.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub(super) unsafe fn softmax_divisor(own: f32) -> f32 {
+    let add = |one, other| (f32::from_bits(one) + f32::from_bits(other)).to_bits();
+    let sum = f32::from_bits(warp_reduce(own.to_bits(), add));
+    if sum == 0.0 { 1.0 } else { sum }
 }
 
 /// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it

@@ -7,7 +7,7 @@ use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
 use crate::primitives::segment::read;
 use cluster_topk_abi::logits::widened;
-use cluster_topk_abi::params::{RouteParams, RouterRule, Scaling};
+use cluster_topk_abi::params::{RouteParams, RouterRule, ScalarForm, Scaling};
 
 /// One of the call's tokens.
 #[derive(Clone, Copy)]
@@ -31,6 +31,12 @@ impl<'p> Token<'p> {
     #[inline(always)]
     pub(super) const unsafe fn of(params: &'p RouteParams, number: u32) -> Self {
         Self { params, number }
+    }
+
+    /// Whether the call says of any token that it may be padding.
+    #[inline(always)]
+    pub(super) fn may_be_padding(self) -> bool {
+        self.params.padding != 0 || self.params.unpadded.form != ScalarForm::Immediate
     }
 
     /// Whether it only pads the batch. Threads may disagree if the numbers change while they read them, so

@@ -1,4 +1,4 @@
-//! Group-limited expert routing on the GPU: one kernel.
+//! Group-limited expert routing on the GPU: one launch.
 #![allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
 
 use super::beside::Scratch;
@@ -10,15 +10,28 @@ use crate::key::KeyType;
 use crate::plan::GpuPlan;
 use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
+use cluster_topk_abi::policy::RouterBlock;
 
-/// The kernel for a router, and how a warp holds the experts of a token.
-struct Router {
+/// The kernel that gives each token a block.
+const BY_BLOCK: KernelName = KernelName { module: "route_32", entry: "route_32_by_block" };
+
+/// The threads of that kernel that a multiprocessor runs at once on every GPU: one wave. Beyond it a warp for
+/// each token is faster, since that takes fewer instructions in all.
+const THREADS_OF_WAVE: u64 = 1024;
+
+/// Whether few tokens of a router get a block each. It takes several warps to gain from one.
+const fn suits_blocks(shape: RouterShape) -> bool {
+    RouterBlock::takes(shape) && shape.experts > 32
+}
+
+/// The kernel that gives each token a warp, and how that holds the experts.
+struct ByWarp {
     kernel: KernelName,
     experts_of_lane: u32,
     lanes_of_group: u32,
 }
 
-impl Router {
+impl ByWarp {
     fn of(shape: RouterShape) -> Self {
         let lanes_of_group = 32 / shape.groups.next_power_of_two();
         let (entry, experts_of_lane) = match shape.group_size().div_ceil(lanes_of_group) {
@@ -42,16 +55,31 @@ impl Router {
 }
 
 impl Gpu {
-    pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
-        let router = Router::of(shape);
-        let words = ["a warp per token", "a warp holds the experts of a token"];
-        let experts_of_warp = 32 * router.experts_of_lane;
-        self.describe_alone(router.kernel, router.launch_shape(tokens), words, experts_of_warp.into())
+    /// The launch with a block for each token, if that is the faster.
+    fn launch_by_blocks(&self, shape: RouterShape, tokens: u32) -> Option<LaunchShape> {
+        let threads = 32 * RouterBlock::warps(shape);
+        let at_once = u64::from(self.planner.limits.multiprocessors) * (THREADS_OF_WAVE / u64::from(threads));
+        (suits_blocks(shape) && u64::from(tokens) <= at_once)
+            .then(|| LaunchShape::of(tokens, threads, RouterBlock::BYTES))
     }
 
-    /// Loads the kernel, so that calls can be captured.
+    pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
+        if let Some(launch) = self.launch_by_blocks(shape, tokens) {
+            let words = ["a thread block per token", "few tokens leave a thread for each expert"];
+            return self.describe_alone(BY_BLOCK, launch, words, launch.threads.into());
+        }
+        let by_warp = ByWarp::of(shape);
+        let words = ["a warp per token", "a warp holds the experts of a token"];
+        let experts_of_warp = 32 * by_warp.experts_of_lane;
+        self.describe_alone(by_warp.kernel, by_warp.launch_shape(tokens), words, experts_of_warp.into())
+    }
+
+    /// Loads the kernels of a router, so that calls with any number of tokens can be captured.
     pub(crate) fn prepare_routing(&self, shape: RouterShape) -> Result<(), Error> {
-        self.prepare_kernel(Router::of(shape).kernel)
+        if suits_blocks(shape) {
+            self.prepare_kernel(BY_BLOCK)?;
+        }
+        self.prepare_kernel(ByWarp::of(shape).kernel)
     }
 
     /// Enqueues the kernel.
@@ -70,8 +98,17 @@ impl Gpu {
         }
         let read = tokens as usize * shape.experts as usize;
         let written = (tokens as usize - 1) * pitch + shape.k as usize;
-        let router = Router::of(shape);
-        let mut launch = self.beside(router.kernel, lifetimes)?;
+        let by_warp = ByWarp::of(shape);
+        let (kernel, LaunchShape { blocks, threads, shared_bytes, .. }) =
+            match self.launch_by_blocks(shape, tokens) {
+                Some(launch) => (BY_BLOCK, launch),
+                None => (by_warp.kernel, by_warp.launch_shape(tokens)),
+            };
+        let mut launch = self.beside(kernel, lifetimes)?;
+        if matches!(lifetimes, Lifetimes::Ordered) {
+            // A server warms up with one batch, and captures batches of other sizes.
+            self.prepare_routing(shape)?;
+        }
         let width = score_type.width().bytes() as usize;
         let mut params = RouteParams {
             scores: launch.read_as(BufferName::Scores, &call.scores, [read, width])?,
@@ -98,7 +135,7 @@ impl Gpu {
             rule,
             tokens,
             group_size: shape.group_size(),
-            lanes_log2: router.lanes_of_group.ilog2(),
+            lanes_log2: by_warp.lanes_of_group.ilog2(),
             bytes: width as u32,
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
@@ -110,9 +147,8 @@ impl Gpu {
             && params.group_size.is_multiple_of(4);
         params.is_aligned = is_aligned.into();
         launch.begin(&Scratch::NONE)?;
-        let LaunchShape { blocks, threads, shared_bytes, .. } = router.launch_shape(tokens);
-        // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers
-        // that are long enough.
+        // SAFETY: a warp or a block for each token, with the memory that the kernel asks for. A `RouteCall`
+        // has buffers that are long enough.
         unsafe { launch.launch(blocks, [threads, shared_bytes], &params) }
     }
 }

@@ -7,11 +7,18 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::{BufferName, Error, Gpu, Logit};
+use cluster_topk_abi::policy::RouterBlock;
 use cluster_topk_tests::logit_routing;
+use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
+
+/// With so many experts a token gets a warp, however few tokens there are.
+const BEYOND_BLOCKS: usize = RouterBlock::MAX_K as usize + 1;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
+    tests.add("small::routers_by_blocks", |device| by_blocks(device.runner.gpu(), 0..96));
+    tests.add("routing::many_routers_by_blocks", |device| by_blocks(device.runner.gpu(), 96..6000));
     tests.add("small::faint_scores", |device| faint_scores(device.runner.gpu()));
     tests.add("small::routes_with_flags_and_a_pitch", |device| {
         routes_with_flags_and_a_pitch(device.runner.gpu())
@@ -53,14 +60,27 @@ pub(crate) fn route(gpu: &Gpu, seed: u64) {
     check_route(gpu, &logit_routing::Case::random(3 * seed), |logit| logit);
     check_route(gpu, &logit_routing::Case::random(3 * seed + 1), f16::from_f32);
     check_route(gpu, &logit_routing::Case::random(3 * seed + 2), bf16::from_f32);
+    check_route(gpu, &logit_routing::Case::of_common_router(seed), |logit| logit);
 }
 
-/// For each kernel groups that are read as whole words, and others.
+fn by_blocks(gpu: &Gpu, seeds: core::ops::Range<u64>) {
+    for seed in seeds {
+        let case = logit_routing::Case::of_common_router(seed);
+        let kernel = match seed % 3 {
+            0 => check_route(gpu, &case, |logit| logit),
+            1 => check_route(gpu, &case, f16::from_f32),
+            _ => check_route(gpu, &case, bf16::from_f32),
+        };
+        assert_eq!(kernel, "route_32_by_block", "{:?}", case.router);
+    }
+}
+
+/// For each kernel that gives a token a warp, groups that are read as whole words, and others.
 fn routers_of_every_size(gpu: &Gpu) {
     let whole = [(128, 1), (256, 8), (384, 1), (512, 4), (1024, 32), (1020, 17)];
     let others = [(61, 1), (168, 8), (370, 2), (507, 3), (999, 1), (1023, 3)];
     for (seed, (experts, groups)) in (0..).step_by(4).zip(whole.into_iter().chain(others)) {
-        let router = GroupedRouter { experts, groups, best_groups: groups.div_ceil(2), k: 8 };
+        let router = GroupedRouter { experts, groups, best_groups: groups.div_ceil(2), k: BEYOND_BLOCKS };
         for (seed, activation) in (seed..).zip(logit_routing::ACTIVATIONS) {
             let case = logit_routing::Case::of(router, activation, seed);
             let case = logit_routing::Case { unpadded: 9, is_by_logits: false, ..case };
@@ -79,8 +99,12 @@ fn faint_scores(gpu: &Gpu) {
     }
     // In each kernel, with lanes that are not full, and with a bias in the last lane alone.
     for (seed, experts) in (0..).zip([61, 168, 370, 507, 999, 1023]) {
-        let router =
-            GroupedRouter { experts, groups: 1 + 2 * usize::from(experts == 1023), best_groups: 1, k: 8 };
+        let router = GroupedRouter {
+            experts,
+            groups: 1 + 2 * usize::from(experts == 1023),
+            best_groups: 1,
+            k: BEYOND_BLOCKS,
+        };
         let mut case =
             logit_routing::Case::of(router, logit_routing::ACTIVATIONS[1 + seed as usize % 2], seed);
         (case.unpadded, case.renormalises, case.is_by_logits) = (9, true, false);
@@ -92,18 +116,25 @@ fn faint_scores(gpu: &Gpu) {
     }
 }
 
+/// Returns the kernel.
 fn check_route<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &logit_routing::Case,
     convert: fn(f32) -> K,
-) {
+) -> &'static str {
     let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
     let (bias, unpadded, items) =
         (upload(gpu, &case.bias), upload(gpu, &[case.unpadded]), case.tokens * case.router.k);
     let (mut experts, mut weights) = (upload(gpu, &vec![-7; items]), upload(gpu, &vec![-7.0; items]));
     let routing = case.router.route_logits(&logits, case.tokens, case.activation, &mut experts, &mut weights);
-    case.options(routing).bias(&bias).unpadded_tokens(&unpadded).run(&env(gpu)).unwrap();
+    let routing = case.options(routing).bias(&bias).unpadded_tokens(&unpadded);
+    let kernel = of_gpu(&routing.plan(&env(gpu)).unwrap()).kernel;
+    routing.run(&env(gpu)).unwrap();
     let routed = (download(gpu, &experts), download(gpu, &weights));
     case.check(&routed);
-    assert_eq!(routed, case.on_cpu(convert));
+    let bits = |(experts, weights): (Vec<i32>, Vec<f32>)| {
+        (experts, Vec::from_iter(weights.into_iter().map(f32::to_bits)))
+    };
+    assert_eq!(bits(routed), bits(case.on_cpu(convert)), "{:?}", case.router);
+    kernel
 }

@@ -7,16 +7,24 @@ use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::sampling::{Among, Draw, filter_logits, sample, sample_all};
 
-/// The router of DeepSeek-V3, for the four tokens of one block.
+/// The router of DeepSeek-V3 on one multiprocessor: a block for each of few tokens, and for four of many.
 pub(super) fn a_router_reads_once() {
     let stream = &stream();
     let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
-    let (logits, bias) = (logits(stream, 4 * 256), stream.alloc_zeros::<f32>(256).unwrap());
-    let (mut experts, mut weights) = (stream.alloc_zeros(32).unwrap(), stream.alloc_zeros(32).unwrap());
+    let (logits, bias) = (logits(stream, 8 * 256), stream.alloc_zeros::<f32>(256).unwrap());
+    let (mut experts, mut weights) = (stream.alloc_zeros(64).unwrap(), stream.alloc_zeros(64).unwrap());
     let router = GroupedRouter { experts: 256, groups: 8, best_groups: 4, k: 8 };
-    let routing = router.route_logits(&logits, 4, Activation::Sigmoid, &mut experts, &mut weights);
-    let work = counted(stream, &logits, || routing.bias(&bias).weight_sum(2.5).run(&env).unwrap());
-    assert!(work.read == 4 * 256 * 4 && work.busiest <= 4.0 * 810.0 && work.path[2] == 1, "{work:?}");
+    for (tokens, kernel, instructions) in
+        [(2, "route_32_by_block", 8.0 * 400.0), (8, "route_32x8", 4.0 * 810.0)]
+    {
+        let routing = router.route_logits(&logits, tokens, Activation::Sigmoid, &mut experts, &mut weights);
+        let work = counted(stream, &logits, || routing.bias(&bias).weight_sum(2.5).run(&env).unwrap());
+        assert_eq!(work.steps, [kernel]);
+        assert!(
+            work.read == tokens * 256 * 4 && work.busiest <= instructions && work.path[2] == 1,
+            "{work:?}"
+        );
+    }
 }
 
 pub(super) fn a_draw_without_top_k_sorts_nothing() {

@@ -1,0 +1,73 @@
+//! One block routes a token, with a thread for each expert, and a warp for each group if there are several.
+//!
+//! With few tokens the GPU is mostly idle, and the time is that of the longest chain of instructions. Here no
+//! thread computes more than one score, and experts are ranked by counting, which has no chain:
+//!
+//! 1. Each thread counts the better experts of its warp. The best of each warp go to its *list*, in order.
+//! 2. A thread for each listed expert adds the better ones in the lists of the other groups that serve.
+//! 3. The first warp writes the k best.
+
+mod memory;
+mod rank;
+mod scores;
+
+use super::token::{Selected, Token};
+use crate::arch::block;
+use crate::arch::global::Global;
+use crate::arch::thread::{self, WARP};
+use cluster_topk_abi::logits::descending;
+use cluster_topk_abi::params::{RouteParams, RouterShape};
+use memory::Memory;
+
+/// The key of no expert and of no group. It is worse than [`descending`] of any number, and 1 can be added.
+const ABSENT: u32 = u32::MAX - 1;
+
+/// Routes a token by each block.
+///
+/// # Safety
+///
+/// Launched with a block for each token, which has the warps and the dynamic shared memory that
+/// [`RouterBlock`](cluster_topk_abi::policy::RouterBlock) gives the router; `params` describes live device
+/// memory.
+#[inline(always)]
+pub unsafe fn run(params: &RouteParams) {
+    let (token, shape) = (Token::of(params, thread::block_index()), params.shape);
+    let is_first_warp = thread::warp_index() == 0;
+    // The vote keeps the block together, and all later branches around barriers are uniform.
+    if token.may_be_padding() && block::sync_all(token.is_padding()) {
+        if is_first_warp {
+            token.write_padding();
+        }
+        return;
+    }
+    let own = expert_of_thread(params);
+    // A thread without an expert loads the first, which changes no maximum and no vote.
+    let expert = own.unwrap_or(0);
+    let bias = match params.bias {
+        0 => 0.0,
+        biases => f32::from_bits(Global::new(biases, shape.experts.into()).load(expert.into())),
+    };
+    let (logit, memory) = (token.logit(expert), Memory::carve());
+
+    let (score, takes_all) = if params.rule.is_by_logits {
+        (logit, false)
+    } else {
+        scores::activated(params, memory, own, logit, bias)
+    };
+    let key = if own.is_some() { descending(RouterShape::sum(score, bias)) } else { ABSENT };
+    rank::list_best_of_warp(params, memory, key, Selected { expert, score });
+    block::sync();
+    rank::merge_lists(shape, memory);
+    block::sync();
+    if is_first_warp {
+        token.write(memory.ranked.load(thread::lane().min(shape.k - 1)), takes_all, memory.keys);
+    }
+}
+
+/// The expert of this thread, if it has one. Threads ascend as experts do.
+#[inline(always)]
+fn expert_of_thread(params: &RouteParams) -> Option<u32> {
+    let of_warp = params.group_size.min(WARP);
+    let expert = thread::warp_index() * of_warp + thread::lane();
+    (thread::lane() < of_warp && expert < params.shape.experts).then_some(expert)
+}
