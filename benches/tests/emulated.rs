@@ -37,6 +37,8 @@ fn the_gpu_benchmark_checks_its_results() {
     }
     let text = benchmark(&["--lengths", "mixed", "--outputs", "index", "bf16,12,300,7"]);
     assert!(text.contains("# checked ours-index-nondet bf16,12,300,7"), "{text}");
+    let text = benchmark(&["--inner", "3", "f16,6,50,7"]);
+    assert!(text.contains("# checked ours-pairs-nondet-i3 f16,6,50,7"), "{text}");
 }
 
 #[test]

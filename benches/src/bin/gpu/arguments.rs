@@ -80,6 +80,10 @@ pub(crate) struct Arguments {
     /// Elements from a key to the next; appended to a row's name as `-eN` if not 1.
     #[arg(long, default_value = "1")]
     pub(crate) element_stride: NonZeroUsize,
+    /// The inner size of the keys' shape, `[segments / N, length, N]`, along whose middle axis the call
+    /// selects; appended to a row's name as `-iN` if not 1.
+    #[arg(long, value_name = "N", default_value = "1", conflicts_with_all = ["job", "lengths", "fit", "peers"])]
+    inner: NonZeroUsize,
     /// The device.
     #[arg(long, default_value_t = 0)]
     pub(crate) device: usize,
@@ -240,6 +244,7 @@ impl Arguments {
                     options,
                     lengths,
                     element_stride: self.element_stride.get(),
+                    inner: self.inner.get(),
                     dependent_launches: self.dependent_launches,
                     is_clocked: self.stage_clock,
                     checks_only: self.check,

@@ -24,7 +24,7 @@ use std::error::Error;
 use std::iter;
 use std::time::Duration;
 
-/// The buffers of one shape. They serve all settings with the same lengths and element stride.
+/// The buffers of one shape. They serve all settings with the same lengths, element stride and inner size.
 pub(crate) struct Input<K> {
     pub(crate) shape: Shape,
     pub(crate) distribution: Distribution,
@@ -49,7 +49,8 @@ macro_rules! with_rows {
         let (keys, shape, stride) = (&$input.copies[$rotation], $input.shape, $setting.element_stride);
         match $input.lengths.get($rotation) {
             None => {
-                let $rows = rows(keys, shape, shape.length, stride);
+                let array = [shape.segments / $setting.inner, shape.length, $setting.inner];
+                let $rows = Segments::axis(keys, array).element_stride(stride);
                 $body
             }
             Some(lengths) => {
@@ -156,7 +157,8 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let mut host = vec![K::zeroed(); shape.segments * shape.length];
         let segments = host.par_chunks_mut(shape.length.max(1)).enumerate();
         segments.for_each(|(i, keys)| keys.copy_from_slice(&distribution.segment(i as u64, shape.length)));
-        let laid_out = apart(&host, setting.element_stride);
+        let side_by_side = transposed(&host, [setting.inner, shape.length]);
+        let laid_out = apart(&side_by_side, setting.element_stride);
         let keys_read: usize = lengths_of(0, shape, setting).iter().map(|&length| length as usize).sum();
         let read = keys_read * setting.element_stride * size_of::<K>();
         // A check does not depend on what the cache holds.
@@ -186,6 +188,9 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
 
     /// Allocates the workspace for a setting, and plans its call.
     pub(crate) fn plan(&mut self, gpu: &Gpu, setting: Setting) -> Result<Plan, Box<dyn Error>> {
+        if !self.shape.segments.is_multiple_of(setting.inner) {
+            return Err("the inner size must divide the number of segments".into());
+        }
         let env = &setting.env(gpu)?;
         self.workspace = None;
         let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
@@ -246,13 +251,15 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
             stream.synchronize()?;
             narrow.into_iter().map(i64::from).collect()
         };
-        let found = Written {
+        let mut found = Written {
             keys: stream.clone_dtoh(&self.keys)?,
             indices,
             kth: stream.clone_dtoh(&self.extras.kth)?,
             better: stream.clone_dtoh(&self.extras.better)?,
         };
         stream.synchronize()?;
+        found.keys = transposed(&found.keys, [self.shape.k, setting.inner]).into_owned();
+        found.indices = transposed(&found.indices, [self.shape.k, setting.inner]).into_owned();
         let reference = match self.reference.take().filter(|reference| reference.serves(setting)) {
             Some(reference) => reference,
             None => Reference::new(&self.host, self.shape, lengths_of(0, self.shape, setting), setting)?,
@@ -305,4 +312,17 @@ fn apart<K: Key>(keys: &[K], stride: usize) -> Cow<'_, [K]> {
     let mut apart = vec![K::zeroed(); keys.len() * stride];
     apart.par_chunks_exact_mut(stride).zip(keys).for_each(|(to, &key)| to[0] = key);
     apart.into()
+}
+
+/// Matrices of so many rows and columns, one behind the other, each of them transposed.
+fn transposed<T: Copy + Send + Sync>(matrices: &[T], [rows, columns]: [usize; 2]) -> Cow<'_, [T]> {
+    if rows <= 1 || columns <= 1 {
+        return matrices.into();
+    }
+    let mut transposed = matrices.to_vec();
+    transposed.par_chunks_mut(rows).enumerate().for_each(|(column, to)| {
+        let from = &matrices[column / columns * rows * columns + column % columns..];
+        to.iter_mut().zip(from.iter().step_by(columns)).for_each(|(to, &from)| *to = from);
+    });
+    transposed.into()
 }

@@ -67,6 +67,8 @@ pub(crate) struct Setting {
     pub(crate) lengths: Lengths,
     /// Elements from a key to the next.
     pub(crate) element_stride: usize,
+    /// The segments that lie side by side.
+    pub(crate) inner: usize,
     pub(crate) dependent_launches: bool,
     /// Whether the kernels have the stage clock, which slows them down.
     pub(crate) is_clocked: bool,
@@ -123,6 +125,9 @@ impl fmt::Display for Setting {
         }
         if self.element_stride > 1 {
             write!(f, "-e{}", self.element_stride)?;
+        }
+        if self.inner > 1 {
+            write!(f, "-i{}", self.inner)?;
         }
         if self.dependent_launches {
             f.write_str("-dependent")?;
