@@ -3,7 +3,7 @@
 
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
-use crate::apps::compact::{collect, kth, write_items};
+use crate::apps::compact::{collect, kth, transpose, write_items};
 use crate::apps::{draw, join_lists, map_indices, place, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
@@ -177,6 +177,7 @@ cluster_topk_abi::with_tiles!(tiles_and! {
 
     any "compact" "_collect", 256: collect::run::<K, 256>[CollectParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_collect_t32", 32: collect::run::<K, 32>[CollectParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
+    any "compact" "_transpose", 256: transpose::run::<K>[TransposeParams], 8 => 6, 16 => 6, 32 => 6, 64 => 4;
     any "compact" "_find_kth", 256: kth::find::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_find_kth_t32", 32: kth::find::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
     any "compact" "_count_kth", 256: kth::count::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;

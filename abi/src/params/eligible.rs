@@ -64,9 +64,10 @@ pub struct Collected {
     /// Device address of their indices, a `u32` beside each key; 0 if each key lies at its index.
     pub indices: u64,
     /// Device address of a `u64` for each segment, the place of its first key; behind these one for each
-    /// segment, the place behind its last.
+    /// segment, the place behind its last. 0 if all keys are there.
     pub spans: u64,
-    /// Device address of a `u32` for each segment: how many of the collected keys are to be selected.
+    /// Device address of a `u32` for each segment: how many of the collected keys are to be selected. 0
+    /// without spans.
     pub ks: u64,
     /// Keys from the first place of a segment to that of the next. 0 if each segment begins at the place
     /// where it does in the key buffer, which is for segments that lie one behind the other. If their
@@ -116,8 +117,9 @@ pub struct WriteParams {
     pub selected_pitch: u64,
     /// The threads that share a segment: two to this power.
     pub threads_log2: u32,
-    /// Zero.
-    pub reserved: u32,
+    /// Neighbouring threads take so many neighbouring segments: two to this power. Along an axis the items
+    /// of these lie side by side.
+    pub side_by_side_log2: u32,
 }
 
 #[cfg(test)]

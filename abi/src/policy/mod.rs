@@ -14,6 +14,7 @@ mod select;
 mod serving;
 mod sort;
 mod subwarp;
+mod transpose;
 pub mod tunables;
 
 pub use block_memory::{BlockMemory, WarpMemory, word_bytes};
@@ -26,3 +27,4 @@ pub use select::SelectMemory;
 pub use serving::{ServingMemory, ServingOrder};
 pub use sort::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use subwarp::Subwarps;
+pub use transpose::TransposeTile;

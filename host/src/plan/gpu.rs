@@ -49,6 +49,10 @@ pub struct GpuPlan {
     /// Whether the call takes the fast path, or which argument rules that out. A serialized plan leaves this
     /// out, too.
     pub path: KernelPath,
+    /// Whether the keys are copied to the workspace before the selection.
+    pub(crate) copies_keys: bool,
+    /// Whether the wanted workspace is for such a copy.
+    pub(crate) wants_copy: bool,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -145,6 +149,9 @@ impl fmt::Display for GpuPlan {
             }
         }
         writeln!(f, "path      {}", self.path)?;
+        if self.copies_keys {
+            writeln!(f, "copy      the keys are copied to the workspace, and selected from there")?;
+        }
         writeln!(f, "code      {}", self.code)?;
         write!(
             f,
@@ -178,6 +185,9 @@ impl fmt::Display for GpuPlan {
         }
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
+                _ if self.wants_copy => {
+                    "the interleaved rows could be copied, and then read by whole sectors"
+                }
                 Backend::Baseline if !self.kernel.starts_with("serving") => {
                     "other kernels could select or sort the items"
                 }
@@ -272,6 +282,8 @@ mod tests {
             wanted_workspace: None,
             code: KernelCode::Cubin { arch: "sm_90" },
             path: KernelPath::Prefill,
+            copies_keys: false,
+            wants_copy: false,
         }
     }
 

@@ -3,7 +3,8 @@
 use core::fmt;
 
 /// How the GPU engine selects. The *fast path* is that of the kernels for servers: the usual paths of the
-/// serving kernel, and the prefill kernel for thousands of rows.
+/// serving kernel, and the prefill kernel for thousands of rows. If segments that lie side by side are copied
+/// to rows first, it is the path of the selection from these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KernelPath {

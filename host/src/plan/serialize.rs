@@ -57,7 +57,7 @@ structures! {
         reason,
     }
     CpuPlan { threads, splits_segments, strategy, scratch_bytes_per_worker, }
-    GpuPlan without code, path {
+    GpuPlan without code, path, copies_keys, wants_copy {
         compute_capability => Text(compute_capability),
         backend => Text(backend),
         why,
@@ -175,6 +175,8 @@ mod tests {
             wanted_workspace: None,
             code: KernelCode::Cubin { arch: "sm_90" },
             path: KernelPath::Prefill,
+            copies_keys: false,
+            wants_copy: false,
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

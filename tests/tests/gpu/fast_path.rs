@@ -19,6 +19,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("fast_path::the_calls_of_the_guide_take_it", &h200, calls_of_the_guide);
     tests.add_on_emulated("fast_path::a_plan_names_the_obstacle", &h200, obstacles);
     tests.add_on_emulated("fast_path::a_plan_names_what_a_prefill_misses", &h200, prefills);
+    tests.add_on_emulated("fast_path::columns_take_it_from_a_copy", &h200, columns);
 }
 
 fn env() -> Env<cluster_topk::Gpu> {
@@ -110,4 +111,26 @@ fn prefills() {
     assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&env())), "the order");
     let skipping = max_indices(rows(), 1024, &mut out).skip_negative_infinity();
     assert_eq!(missed(skipping.plan(&ascending)), "`skip_negative_infinity`");
+}
+
+fn columns() {
+    let (env, keys, mut out) = (env(), zeros::<f32>(16 * LENGTH), zeros::<u32>(16 * K));
+    let is_copied = |plan: &Plan| plan.to_string().contains("\ncopy      the keys are copied");
+    let along_axis = max_indices(Segments::axis(&keys, [2, LENGTH, 8]), K, &mut out).plan(&env).unwrap();
+    assert!(is_copied(&along_axis) && of_gpu(&along_axis).path.is_fast(), "{along_axis}");
+    assert_eq!(of_gpu(&along_axis).further_kernels, ["compact_32_transpose", "compact_32_write"]);
+    let bytes = 4 * 16 * (LENGTH + K);
+    assert_eq!(of_gpu(&along_axis).workspace_bytes, bytes as u64);
+
+    // Interleaved rows need no workspace, and are copied only if they have enough.
+    let interleaved = |length| Segments::rows(&keys, 16, length).pitch(1).element_stride(16);
+    assert!(max_indices(interleaved(LENGTH), K, &mut out).workspace_bytes(&env).unwrap() >= bytes);
+    assert_eq!(max_indices(interleaved(1000), K, &mut out).workspace_bytes(&env), Ok(0));
+    for (given, copies) in [(bytes - 1, false), (bytes, true)] {
+        let mut workspace = zeros::<u8>(given);
+        let plan =
+            max_indices(interleaved(LENGTH), K, &mut out).workspace(&mut workspace).plan(&env).unwrap();
+        assert_eq!([is_copied(&plan), of_gpu(&plan).path.is_fast()], [copies; 2], "{plan}");
+        assert_eq!(plan.to_string().contains("rows could be copied"), !copies, "{plan}");
+    }
 }

@@ -18,6 +18,7 @@
 mod ascending;
 mod beyond;
 mod clusters;
+mod columns;
 mod contracts;
 mod dependent;
 mod derived_lengths;
@@ -101,6 +102,7 @@ fn main() -> ExitCode {
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);
+    columns::add(&mut tests);
     options::add(&mut tests);
     derived_lengths::add(&mut tests);
     serving::add(&mut tests);

@@ -1,8 +1,9 @@
 //! Options that the selecting kernel does not serve itself. A launch [`collect`]s the eligible keys in the
-//! workspace, an ordinary call selects from the collected keys, and further launches find the [`kth`] key and
-//! [`write_items`].
+//! workspace, or [`transpose`]s all keys to rows there. An ordinary call selects from these, and further
+//! launches find the [`kth`] key and [`write_items`].
 
 pub mod collect;
 pub mod kth;
 mod selected;
+pub mod transpose;
 pub mod write_items;

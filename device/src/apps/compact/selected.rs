@@ -36,7 +36,8 @@ impl SelectedRow {
     ) -> Self {
         let segments = u64::from(segment.num_segments());
         let (start, end) = if from.spans == 0 {
-            (0, segment.len().into())
+            let start = number.wrapping_mul(from.pitch);
+            (start, start.wrapping_add(segment.len().into()))
         } else {
             // SAFETY: the collecting kernel has written two numbers for each segment.
             let spans = unsafe { Global::<u64>::new(from.spans, 2 * segments) };

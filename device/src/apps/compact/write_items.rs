@@ -12,13 +12,13 @@ use cluster_topk_abi::params::WriteParams;
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together;
+/// Launched with blocks of `THREADS` threads, at least as many as the segments take together in whole
+/// groups of [those side by side](WriteParams::side_by_side_log2);
 /// `params` describes live device memory, and the kernels that compact and select have run.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     let call = &params.call;
-    let own = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
-    let number = own.wrapping_shr(params.threads_log2);
+    let (number, own) = segment_and_share::<THREADS>(params);
     if number >= call.num_segments.into() {
         return;
     }
@@ -30,7 +30,18 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     // Whatever the workspace holds, no access leaves it.
     let index_of =
         |nth: u32| items.index_of(items.by_key.load(nth.into()).min(items.collected.wrapping_sub(1)));
-    let (own, count) = (own as u32 & threads.wrapping_sub(1), items.by_key.len() as u32);
+    let count = items.by_key.len() as u32;
     segment.write_row::<1>(row, own, threads, Part::whole(count), index_of);
     segment.finish_row(row, own, threads, count);
+}
+
+/// The segment of this thread, and which of that segment's threads it is.
+#[inline(always)]
+fn segment_and_share<const THREADS: u32>(params: &WriteParams) -> (u64, u32) {
+    let WriteParams { threads_log2, side_by_side_log2, .. } = *params;
+    let low_bits = |of: u64, bits: u32| of as u32 & (1u32.wrapping_shl(bits) - 1);
+    let own = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
+    let above = own.wrapping_shr(side_by_side_log2);
+    let first_of_group = above.wrapping_shr(threads_log2).wrapping_shl(side_by_side_log2);
+    (first_of_group + u64::from(low_bits(own, side_by_side_log2)), low_bits(above, threads_log2))
 }

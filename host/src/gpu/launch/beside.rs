@@ -62,6 +62,8 @@ impl Gpu {
             further_kernels: Vec::new(),
             workspace_bytes: 0,
             wanted_workspace: None,
+            copies_keys: false,
+            wants_copy: false,
             code: self.modules.code(kernel.module),
             path: KernelPath::OfJob,
         }

@@ -1,17 +1,18 @@
-//! The launches around the selection of a call whose items go through the workspace: they collect keys, find
+//! The launches around the selection of a call whose items go through the workspace: they copy keys, find
 //! the k-th ones and write items.
 
 use super::map_indices;
 use super::params::Params;
-use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
+use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadRegions};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::Magnitude;
 use cluster_topk_abi::params::{
-    CollectParams, Collected, Flags, KernelParams, KthParams, Options, ValueKind, WriteParams,
+    Axis, CollectParams, Collected, Flags, KernelParams, KthParams, Options, TransposeParams, ValueKind,
+    WriteParams,
 };
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
-use cluster_topk_abi::policy::CollectMemory;
+use cluster_topk_abi::policy::{CollectMemory, TransposeTile};
 
 /// What such a launch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub(super) enum Job {
     /// Counts the eligible keys of each part of a long segment.
     CountEligible,
     Collect,
+    /// Copies segments that lie side by side to rows.
+    Transpose,
     /// Finds the worst of each part of many items.
     FindWorst,
     FindKth,
@@ -30,7 +33,7 @@ pub(super) enum Job {
 }
 
 impl Job {
-    pub(super) const BEFORE: [Self; 2] = [Self::CountEligible, Self::Collect];
+    pub(super) const BEFORE: [Self; 3] = [Self::CountEligible, Self::Collect, Self::Transpose];
     pub(super) const AFTER: [Self; 5] =
         [Self::FindWorst, Self::FindKth, Self::CountKth, Self::Write, Self::WriteKeys];
 
@@ -52,11 +55,23 @@ impl Job {
             Self::CountEligible | Self::Collect => {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::of(threads).bytes)
             }
+            Self::Transpose => {
+                let (tile, width) = (tile_of(layout, shape), call.key_type.width());
+                let blocks = shape.num_segments.div_ceil(tile.width().into())
+                    * shape.max_size.div_ceil(tile.height.into());
+                // No device has the memory for more tiles than a grid has blocks.
+                LaunchShape::of(
+                    blocks.try_into().unwrap_or(u32::MAX),
+                    TransposeTile::THREADS,
+                    tile.bytes(width),
+                )
+            }
             Self::FindWorst => for_each_segment(layout.find_kth_blocks, CollectMemory::of_kth(threads)),
             Self::FindKth => for_each_segment(1, CollectMemory::of_kth(threads)),
             Self::CountKth => for_each_segment(layout.blocks_per_segment, CollectMemory::of_kth(threads)),
             Self::Write | Self::WriteKeys => {
-                map_indices::of_items(shape.num_segments, shape.output_len).shape
+                let in_whole_groups = shape.num_segments.next_multiple_of(1 << side_by_side_log2(shape));
+                map_indices::of_items(in_whole_groups, shape.output_len).shape
             }
         };
         Some((self.kernel(call.key_type.width(), threads), launch))
@@ -65,7 +80,8 @@ impl Job {
     fn is_needed(self, layout: &WorkspaceLayout, call: &DeviceCall, shape: &DeviceShape) -> bool {
         match self {
             Self::CountEligible => layout.counts_offset.is_some(),
-            Self::Collect => layout.collects,
+            Self::Collect => layout.copy == KeyCopy::Collected,
+            Self::Transpose => layout.transposes() && shape.max_size > 0,
             Self::FindWorst => layout.find_kth_blocks > 1,
             Self::FindKth => call.kth != KthRegions::NONE,
             Self::CountKth => call.kth.counts(),
@@ -81,6 +97,7 @@ impl Job {
         match (self, threads) {
             (Self::CountEligible | Self::Collect, 32) => kernel_for!(width, "compact", "_collect_t32"),
             (Self::CountEligible | Self::Collect, _) => kernel_for!(width, "compact", "_collect"),
+            (Self::Transpose, _) => kernel_for!(width, "compact", "_transpose"),
             (Self::FindWorst | Self::FindKth, 32) => kernel_for!(width, "compact", "_find_kth_t32"),
             (Self::FindWorst | Self::FindKth, _) => kernel_for!(width, "compact", "_find_kth"),
             (Self::CountKth, 32) => kernel_for!(width, "compact", "_count_kth_t32"),
@@ -100,6 +117,7 @@ impl Job {
         match self {
             Self::CountEligible => Params::Collect(CollectParams { only_counts: 1, ..compaction.collect() }),
             Self::Collect => Params::Collect(compaction.collect()),
+            Self::Transpose => Params::Transpose(compaction.transpose()),
             Self::FindWorst => Params::Kth(compaction.find_worst()),
             Self::FindKth => Params::Kth(compaction.find_kth()),
             Self::CountKth => Params::Kth(compaction.among_all_items()),
@@ -107,6 +125,20 @@ impl Job {
             Self::WriteKeys => Params::Write(compaction.write_keys()),
         }
     }
+}
+
+/// How the segments lie that are transposed.
+const fn axis_of_keys(layout: &WorkspaceLayout) -> Axis {
+    if let KeyCopy::Transposed(axis) = layout.copy { axis } else { Axis::NONE }
+}
+
+fn tile_of(layout: &WorkspaceLayout, shape: &DeviceShape) -> TransposeTile {
+    TransposeTile::of(shape.max_size as u32, axis_of_keys(layout).inner)
+}
+
+/// See [`WriteParams::side_by_side_log2`]. The items of a warp fill whole sectors even if they have one byte.
+fn side_by_side_log2(shape: &DeviceShape) -> u32 {
+    shape.axis.inner.clamp(1, 32).next_power_of_two().ilog2()
 }
 
 /// What the parameters of all jobs are made of.
@@ -126,30 +158,56 @@ impl Compaction<'_> {
     /// Where the eligible keys are collected, if they are.
     const fn collected(&self) -> Collected {
         let layout = self.layout;
-        if !layout.collects {
-            return Collected::NOTHING;
-        }
-        let keeps_indices = self.numbers.eligible.keeps_indices();
-        Collected {
+        let all = Collected {
             keys: self.address(layout.keys_offset),
-            indices: if keeps_indices { 0 } else { self.address(layout.indices_offset) },
-            spans: self.address(0),
-            ks: self.address(layout.ks_offset),
             pitch: layout.collected_pitch,
+            ..Collected::NOTHING
+        };
+        let keeps_indices = self.numbers.eligible.keeps_indices();
+        match layout.copy {
+            KeyCopy::None => Collected::NOTHING,
+            KeyCopy::Transposed(_) => all,
+            KeyCopy::Collected => Collected {
+                indices: if keeps_indices { 0 } else { self.address(layout.indices_offset) },
+                spans: self.address(0),
+                ks: self.address(layout.ks_offset),
+                ..all
+            },
+        }
+    }
+
+    /// What becomes of the keys that are copied.
+    const fn magnitude(&self) -> Magnitude {
+        if self.numbers.eligible.by_magnitude {
+            Magnitude::of(self.numbers.key_type)
+        } else {
+            Magnitude::NONE
         }
     }
 
     fn collect(&self) -> CollectParams {
-        let call = self.lowered.params;
-        let by_magnitude = self.numbers.eligible.by_magnitude;
         CollectParams {
-            call,
+            call: self.lowered.params,
             axis: self.shape.axis,
             to: self.collected(),
-            magnitude: if by_magnitude { Magnitude::of(call.key_type) } else { Magnitude::NONE },
+            magnitude: self.magnitude(),
             counts: self.layout.counts_offset.map_or(0, |offset| self.address(offset)),
             blocks_per_segment: self.layout.blocks_per_segment as u32,
             only_counts: 0,
+        }
+    }
+
+    fn transpose(&self) -> TransposeParams {
+        let (Self { layout, shape, .. }, call) = (self, &self.lowered.params);
+        TransposeParams {
+            keys: call.keys_in,
+            key_stride: call.key_element_stride,
+            axis: axis_of_keys(layout),
+            magnitude: self.magnitude(),
+            rows: self.address(layout.keys_offset),
+            segments: call.num_segments,
+            length: shape.max_size as u32,
+            tile: tile_of(layout, shape),
         }
     }
 
@@ -211,15 +269,38 @@ impl Compaction<'_> {
         let Self { layout, numbers, shape, .. } = self;
         let places =
             if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
+        let (call, axis) = if self.has_keys_in_rows() { self.of_rows(call) } else { (call, shape.axis) };
         WriteParams {
             call,
-            axis: shape.axis,
+            axis,
             from: self.collected(),
             selected: self.address(places),
             selected_pitch: layout.selected_pitch,
             threads_log2: map_indices::of_items(shape.num_segments, shape.output_len).threads_log2,
-            reserved: 0,
+            side_by_side_log2: side_by_side_log2(shape),
         }
+    }
+
+    /// Whether the transposed rows have all that the items need. Magnitudes have lost their signs, and the
+    /// value of a pair lies where its key did.
+    const fn has_keys_in_rows(&self) -> bool {
+        let has_pairs = matches!(self.numbers.payload, PayloadRegions::Values { .. });
+        self.layout.transposes() && !self.numbers.eligible.by_magnitude && !has_pairs
+    }
+
+    /// The same call and outputs, with the transposed rows as its keys. These are what was selected from, and
+    /// may still be in the cache.
+    fn of_rows(&self, call: KernelParams) -> (KernelParams, Axis) {
+        let Self { layout, shape, .. } = self;
+        let pitch = layout.collected_pitch;
+        let call = KernelParams {
+            keys_in: self.address(layout.keys_offset),
+            keys_len: layout.max_collected_keys,
+            segment_stride: pitch,
+            key_element_stride: 1,
+            ..call
+        };
+        (call, Axis { outer_stride: pitch * u64::from(shape.axis.inner), inner_stride: pitch, ..shape.axis })
     }
 }
 
@@ -237,7 +318,8 @@ mod tests {
         {
             for job in Job::BEFORE.into_iter().chain(Job::AFTER) {
                 let kernel = built(job.kernel(width, threads));
-                let expected = if matches!(job, Job::Write | Job::WriteKeys) { 256 } else { threads };
+                let expected =
+                    if matches!(job, Job::Transpose | Job::Write | Job::WriteKeys) { 256 } else { threads };
                 assert_eq!((kernel.max_threads, kernel.needs_cluster), (expected, false), "{job:?}");
             }
         }

@@ -5,6 +5,7 @@ use super::steps::{Job, Part, Steps};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
+use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout};
 use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
@@ -36,6 +37,7 @@ impl Gpu {
         // Warps take most rows, if there are any.
         let launch = choice.warps.unwrap_or(choice.launch);
         let FamilyWords { backend, worker, .. } = launch.family.words();
+        let for_copy = self.workspace_for_copy(planned, spec);
         let engine = GpuPlan {
             compute_capability: self.planner.capability,
             backend,
@@ -56,7 +58,9 @@ impl Gpu {
             order: choice.sort.map(describe_sort),
             further_kernels: further_kernels(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
-            wanted_workspace: wanted_workspace(planned, &steps),
+            wanted_workspace: for_copy.or_else(|| wanted_workspace(planned, &steps)),
+            copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
+            wants_copy: for_copy.is_some(),
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
         };
@@ -75,6 +79,16 @@ impl Gpu {
                 Some(advice) => format!("{reason}; {}", advice.verdict()),
             },
         }
+    }
+
+    /// Bytes of a workspace with which interleaved rows would be copied, if they are read in place for want
+    /// of it.
+    fn workspace_for_copy(&self, planned: &Planned, spec: &Spec) -> Option<u64> {
+        let layout = WorkspaceLayout::of_interleaved_rows(&planned.numbers, &planned.shape)?;
+        if planned.compact == Some(layout) {
+            return None;
+        }
+        Some(self.plan_kernels(planned.numbers, spec, u64::MAX).ok()?.steps().workspace_bytes())
     }
 
     fn describe_grid(&self, choice: &Choice) -> GridPlan {

@@ -8,7 +8,7 @@ use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
 use cluster_topk_abi::params::{
     CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
-    PrefillParams, ServingParams, WriteParams,
+    PrefillParams, ServingParams, TransposeParams, WriteParams,
 };
 use cluster_topk_abi::plan::{Choice, Launch};
 
@@ -20,6 +20,7 @@ pub(super) enum Params {
     Prefill(PrefillParams),
     Sort(GroupOrderParams),
     Collect(CollectParams),
+    Transpose(TransposeParams),
     Kth(KthParams),
     Write(WriteParams),
     MapIndices(MapParams),

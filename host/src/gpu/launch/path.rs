@@ -10,8 +10,18 @@ use cluster_topk_abi::selector::BackendOverride;
 impl Gpu {
     pub(super) fn path_of(&self, planned: &Planned, backend: BackendOverride) -> KernelPath {
         let Planned { numbers, shape, demand, items, compact, .. } = planned;
-        // The selection within a compaction may be fast, but the call is not.
-        let launch = compact.is_none().then_some(&items.choice.launch);
+        // Transposed keys are plain rows, so their selection has the path. That within any other compaction
+        // may be fast, but the call is not.
+        let (numbers, shape, demand, launch) = match compact {
+            None => (*numbers, shape, demand, Some(&items.choice.launch)),
+            Some(layout) if layout.transposes() => (
+                layout.selection(numbers, shape, None),
+                &items.shape,
+                &items.choice.demand,
+                Some(&items.choice.launch),
+            ),
+            Some(_) => (*numbers, shape, demand, None),
+        };
         if launch.is_some_and(|launch| launch.prefill.is_some()) {
             return KernelPath::Prefill;
         }

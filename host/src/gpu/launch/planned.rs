@@ -30,6 +30,13 @@ pub(crate) struct Planned {
     pub(super) counters: Option<u64>,
 }
 
+impl Planned {
+    /// Whether its segments lie side by side, and are copied to rows.
+    pub(in crate::gpu) fn transposes(&self) -> bool {
+        self.compact.is_some_and(|layout| layout.transposes())
+    }
+}
+
 /// An ordinary call: the whole one, or a part of one whose items go through the workspace.
 pub(super) struct Selection {
     pub(super) shape: DeviceShape,
@@ -46,13 +53,27 @@ impl Gpu {
         workspace: u64,
     ) -> Result<Planned, Error> {
         let shape = DeviceShape::of(&numbers)?;
-        let layout = WorkspaceLayout::of(&numbers, &shape);
-        let around = match layout {
-            Some(layout) => Around::Compaction(layout.rest_offset),
-            None if numbers.maps_indices() => Around::MapIndices,
-            None => Around::Nothing,
-        };
-        let demand = demand_of(&numbers, &shape, around);
+        if let Some(layout) = WorkspaceLayout::of_interleaved_rows(&numbers, &shape)
+            && layout.rest_offset <= workspace
+        {
+            let copying = self.plan_with_layout(numbers, shape, Some(layout), spec, workspace)?;
+            if copying.steps().workspace_bytes() <= workspace {
+                return Ok(copying);
+            }
+        }
+        self.plan_with_layout(numbers, shape, WorkspaceLayout::of(&numbers, &shape), spec, workspace)
+    }
+
+    /// The same, with the `layout` that the call has if its selecting kernel does not serve its options.
+    fn plan_with_layout(
+        &self,
+        numbers: DeviceCall,
+        shape: DeviceShape,
+        layout: Option<WorkspaceLayout>,
+        spec: &Spec,
+        workspace: u64,
+    ) -> Result<Planned, Error> {
+        let demand = demand_of(&numbers, &shape, layout.as_ref());
         let preference = Preference { pinned: self.pinned, table: self.tuned.as_deref() };
         let chosen =
             choices::choose(&self.planner, preference, &demand, spec.backend, workspace).map_err(refused)?;
@@ -68,7 +89,7 @@ impl Gpu {
         };
         // A kernel that serves the options itself needs no compaction.
         if let Some(layout) = layout
-            && chosen.choice.demand.around == around
+            && chosen.choice.demand.around == demand.around
         {
             self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
         }
@@ -109,7 +130,7 @@ impl Gpu {
         workspace: u64,
     ) -> Result<Selection, Error> {
         let shape = DeviceShape::of(call)?;
-        let demand = demand_of(call, &shape, Around::Nothing);
+        let demand = demand_of(call, &shape, None);
         let preference = Preference { pinned, table: None };
         let chosen =
             choices::choose(&self.planner, preference, &demand, backend, workspace).map_err(refused)?;
@@ -157,11 +178,17 @@ impl Gpu {
     }
 }
 
-fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
-    // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
+fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Demand {
+    let around = match layout {
+        Some(layout) => Around::Compaction(layout.rest_offset),
+        None if call.maps_indices() => Around::MapIndices,
+        None => Around::Nothing,
+    };
+    // Ties are counted among all keys, and a selecting kernel copies no keys and writes rows of one pitch.
     let has_options = around != Around::Nothing
         && call.kth.ties.is_none()
         && shape.axis.inner <= 1
+        && !layout.is_some_and(WorkspaceLayout::transposes)
         && !writes_twice(call, shape);
     Demand {
         loads: Loads::of_stride(call.element_stride as u64),

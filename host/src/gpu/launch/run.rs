@@ -190,6 +190,8 @@ impl Params {
             // SAFETY: as above.
             Self::Collect(params) => unsafe { function.launch(stream, how, params) },
             // SAFETY: as above.
+            Self::Transpose(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
             Self::Kth(params) => unsafe { function.launch(stream, how, params) },
             // SAFETY: as above.
             Self::Write(params) => unsafe { function.launch(stream, how, params) },

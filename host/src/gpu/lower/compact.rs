@@ -1,7 +1,8 @@
 //! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate
 //! results in the workspace: pure functions over plain numbers.
 //!
-//! 1. For masks, magnitudes, k-th keys and segments along an axis, a kernel compacts the eligible keys.
+//! 1. For masks, magnitudes, k-th keys and segments along an axis, a kernel compacts the eligible keys. If
+//!    all are eligible and the segments lie side by side, another copies them to rows, tile by tile.
 //! 2. An ordinary call selects among the compacted keys, or among all keys, and writes their places.
 //! 3. For `SortedByIndex` another ordinary call sorts the places: it selects all of them, the smallest first.
 //! 4. If they are asked for, kernels write the k-th keys and count better and equal ones.
@@ -14,7 +15,7 @@ use super::{
 use crate::key::{Direction, KeyType};
 use crate::requirement::{Contract, OutputOrdering};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{ScalarType, ValueKind};
+use cluster_topk_abi::params::{Axis, ScalarType, ValueKind};
 use cluster_topk_abi::policy::{CollectMemory, Workspace};
 
 /// The requirement of the call that sorts places: no two are equal.
@@ -25,6 +26,9 @@ const COUNTED_FIRST: u64 = 16 * CollectMemory::keys(256) as u64;
 
 /// Items among which one block looks for the k-th.
 const ITEMS_PER_FIND_BLOCK: u64 = 4096;
+
+/// Interleaved rows with fewer keys in all are read in place: two more launches would take longer.
+const LEAST_COPIED_KEYS: u64 = 1 << 18;
 
 /// Blocks for a segment, at most: more than run at once.
 const MAX_BLOCKS: u64 = 1024;
@@ -66,12 +70,22 @@ impl Parts {
     }
 }
 
+/// How the keys come to the workspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::gpu) enum KeyCopy {
+    /// They do not.
+    None,
+    /// The eligible ones are collected. Only the device knows their number.
+    Collected,
+    /// All become plain rows. So the segments lie in the key buffer.
+    Transposed(Axis),
+}
+
 /// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The
 /// spans of the collected keys are at its front.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) struct WorkspaceLayout {
-    /// Whether the eligible keys are collected.
-    pub(in crate::gpu) collects: bool,
+    pub(in crate::gpu) copy: KeyCopy,
     /// Blocks that collect the keys of a segment.
     pub(in crate::gpu) blocks_per_segment: u64,
     /// Collected keys from the first of a segment to that of the next; 0 if segments lie one behind the
@@ -106,20 +120,42 @@ pub(in crate::gpu) struct WorkspaceLayout {
 impl WorkspaceLayout {
     /// The layout for a call of that shape; `None` if a plain selecting kernel writes its items.
     pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
-        let tells_kth = call.kth != KthRegions::NONE;
-        let collects = tells_kth
+        let is_along_axis = shape.axis.inner > 1;
+        let collects = call.kth != KthRegions::NONE
             || !call.eligible.keeps_indices()
             || call.eligible.by_magnitude
-            || shape.axis.inner > 1
             || call.indexer.derives_lengths();
-        let by_index = call.contract.is_by_index();
-        let is_indirect = collects || by_index || call.indexer.writes() || writes_twice(call, shape);
-        if shape.output_elements == 0 || !is_indirect {
-            return None;
-        }
-        let segments = shape.num_segments;
+        let copy = if is_along_axis && call.eligible.keeps_indices() {
+            KeyCopy::Transposed(shape.axis)
+        } else if collects {
+            KeyCopy::Collected
+        } else {
+            KeyCopy::None
+        };
+        let is_indirect = copy != KeyCopy::None
+            || call.contract.is_by_index()
+            || call.indexer.writes()
+            || writes_twice(call, shape);
+        (is_indirect && shape.output_elements > 0).then(|| Self::with(copy, call, shape))
+    }
+
+    /// The layout that copies interleaved rows, such as those of a transposed matrix; `None` for other calls.
+    /// In place each key of these costs a sector, but the call can do without the copy.
+    pub(in crate::gpu) fn of_interleaved_rows(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
+        let are_interleaved = shape.row_pitch == 1 && shape.num_segments > 1 && call.element_stride > 1;
+        let are_whole =
+            !call.lengths_vary() && call.indexer.starts.is_none() && call.eligible.keeps_indices();
+        let pays = shape.num_segments.saturating_mul(shape.max_size) >= LEAST_COPIED_KEYS
+            && shape.output_elements > 0;
+        let axis = Axis { inner_stride: 1, inner: shape.num_segments as u32, ..Axis::NONE };
+        (are_interleaved && are_whole && pays).then(|| Self::with(KeyCopy::Transposed(axis), call, shape))
+    }
+
+    fn with(copy: KeyCopy, call: &DeviceCall, shape: &DeviceShape) -> Self {
+        let (tells_kth, by_index) = (call.kth != KthRegions::NONE, call.contract.is_by_index());
+        let (collects, segments) = (copy == KeyCopy::Collected, shape.num_segments);
         let (collected_pitch, max_collected_keys) = match call.segments {
-            _ if !collects => (0, 0),
+            _ if copy == KeyCopy::None => (0, 0),
             SegmentsForm::Ragged { .. } => (0, call.keys.len.div_ceil(call.element_stride) as u64),
             SegmentsForm::Axis { .. } | SegmentsForm::Rows { .. } | SegmentsForm::Windows { .. } => {
                 // Where lengths are not known, no segment is longer than the key buffer.
@@ -150,8 +186,8 @@ impl WorkspaceLayout {
         let counts_offset = parts.add_if(counts_first, segments.saturating_mul(blocks_per_segment), 4);
         let worst_items_offset =
             parts.add_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks), 4);
-        Some(Self {
-            collects,
+        Self {
+            copy,
             blocks_per_segment,
             collected_pitch,
             max_collected_keys,
@@ -166,7 +202,12 @@ impl WorkspaceLayout {
             find_kth_blocks,
             worst_items_offset,
             rest_offset: parts.end,
-        })
+        }
+    }
+
+    /// Whether the keys become plain rows.
+    pub(in crate::gpu) const fn transposes(&self) -> bool {
+        matches!(self.copy, KeyCopy::Transposed(_))
     }
 
     /// The ordinary call: it writes the places of the selected keys among those that were collected, or among
@@ -198,22 +239,31 @@ impl WorkspaceLayout {
             workspace: self.rest_of(workspace),
             ..*call
         };
-        if !self.collects {
+        if self.copy == KeyCopy::None {
             return selection;
         }
-        let integers =
-            |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
         let (key_type, direction) = match call.eligible {
             EligibleKeys { skipped: 1.., .. } => (unsigned(call.key_type.width()), Direction::Smallest),
             EligibleKeys { by_magnitude: true, .. } => (call.key_type.of_magnitudes(), call.direction),
             _ => (call.key_type, call.direction),
         };
-        DeviceCall {
+        let of_copy = DeviceCall {
             key_type,
             direction,
             indexer: Indexer::NONE,
             keys: self.region(workspace, self.keys_offset, self.max_collected_keys),
             element_stride: 1,
+            ..selection
+        };
+        if self.transposes() {
+            let hi = shape.max_size.into();
+            let size = Number { source: NumberSource::Immediate(hi), lo: 0, hi };
+            let segments = SegmentsForm::Rows { count: shape.num_segments.into(), size, pitch: None };
+            return DeviceCall { segments, ..of_copy };
+        }
+        let integers =
+            |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
+        DeviceCall {
             segments: SegmentsForm::Windows {
                 begins: integers(0, ScalarType::U64),
                 ends: integers(8 * shape.num_segments, ScalarType::U64),
@@ -224,7 +274,7 @@ impl WorkspaceLayout {
                 lo: 0,
                 hi: self.selected_pitch.into(),
             },
-            ..selection
+            ..of_copy
         }
     }
 

@@ -4,7 +4,8 @@ use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::{TestKey, negative_infinity};
 use crate::layout::Layout;
 use crate::request::{
-    Bound, Direction, Form, IndexMap, Int, Mask, Number, Options, Order, Pages, Pair, Request, Requirement,
+    Bound, Direction, Form, IndexMap, Int, Mask, Number, Options, Order, Pages, Pair, Part, Request,
+    Requirement, Written,
 };
 use cluster_topk::NanOrder;
 use core::ops::RangeInclusive;
@@ -87,6 +88,27 @@ impl<K: TestKey> Case<K> {
         let row = lengths.start() + log_uniform(rng, lengths.end() - lengths.start());
         let k = log_uniform(rng, row + 2).max(1);
         Self::with_any_options(seed, rng, kind, Shape { segments, row, k })
+    }
+
+    /// The case of a seed along the middle axis of an array. Most have no keys that are left out or always
+    /// selected, and a third have no options at all, but any outputs.
+    #[must_use]
+    pub fn along_axis(seed: u64, [outer, length, inner]: [usize; 3]) -> Self {
+        let rng = &mut rng(seed);
+        let shape =
+            Shape { segments: outer * inner, row: length, k: log_uniform(rng, length.min(40) + 2).max(1) };
+        let mut case = Self::with_any_options(seed, rng, FormKind::Axis { inner }, shape);
+        let request = &mut case.request;
+        if rng.random_bool(0.8) {
+            request.remove(&[Part::Mask, Part::Always, Part::SkipNegativeInfinity]);
+        }
+        request.options.by_magnitude = rng.random_bool(0.2);
+        if rng.random_bool(0.33) {
+            request.remove(&[Part::SortedByIndex]);
+            (request.options, request.index_map) = (Options::NONE, IndexMap::NONE);
+            request.written = pick(rng, &Written::ALL);
+        }
+        case
     }
 
     /// A case of that form and shape, of which all else is random.

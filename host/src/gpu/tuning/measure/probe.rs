@@ -74,6 +74,7 @@ impl Builder<'_> {
     /// Also says how long the buffer of keys is. Returns the number of keys in all segments.
     fn replace_segments(&mut self) -> Result<u64, Error> {
         match self.call.segments {
+            SegmentsForm::Rows { .. } if self.own.transposes() => Ok(self.replace_interleaved_rows()),
             SegmentsForm::Rows { size, .. } => self.replace_rows(size),
             SegmentsForm::Axis { element_stride, .. } => Ok(self.replace_axis(element_stride)),
             SegmentsForm::Ragged { .. } => self.replace_ragged(),
@@ -97,6 +98,15 @@ impl Builder<'_> {
         let size = self.number_like(size, self.bound, &lengths)?;
         self.call.segments = SegmentsForm::Rows { count: self.rows as i128, size, pitch: Some(pitch) };
         Ok(lengths.iter().sum())
+    }
+
+    fn replace_interleaved_rows(&mut self) -> u64 {
+        let hi = self.bound as i128;
+        let size = Number { source: NumberSource::Immediate(hi), lo: 0, hi };
+        self.call.segments = SegmentsForm::Rows { count: self.rows as i128, size, pitch: Some(1) };
+        self.call.element_stride = self.rows;
+        self.call.keys.len = self.rows.saturating_mul(self.bound);
+        self.call.keys.len as u64
     }
 
     fn replace_axis(&mut self, element_stride: usize) -> u64 {

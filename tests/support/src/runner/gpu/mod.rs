@@ -222,8 +222,12 @@ impl GpuRunner {
         let of_split_rows = if may_split { gpu.workspace_bytes } else { 0 };
         let of_order = gpu.order.as_ref().map_or(of_split_rows, |order| order.workspace_bytes);
         let planned = gpu.grid.as_ref().map_or(of_order, |grid| grid.workspace_bytes);
-        // Options may take further room, which no part of the plan states.
-        assert!(planned == workspace_bytes || request.options != Options::NONE, "{workspace_bytes}: {plan}");
+        // Options and a copy of the keys take further room, which no part of the plan states.
+        let is_copied = gpu.further_kernels.iter().any(|kernel| kernel.ends_with("_transpose"));
+        assert!(
+            planned == workspace_bytes || request.options != Options::NONE || is_copied,
+            "{workspace_bytes}: {plan}"
+        );
         let last_call = Planned { kernel: gpu.kernel, workspace_bytes };
         *self.last_call.lock().unwrap_or_else(PoisonError::into_inner) = Some(last_call);
         if called.is_ok() && plan.num_segments > 0 && plan.max_k > 0 && plan.max_segment_size > 0 {

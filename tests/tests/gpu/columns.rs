@@ -1,0 +1,51 @@
+//! Segments that lie side by side: along an axis, and as interleaved rows.
+
+use super::eligible::run_case;
+use super::harness::Tests;
+use cluster_topk::Gpu;
+use cluster_topk_tests::generators::{Case, Distribution, keys, log_uniform, rng};
+use cluster_topk_tests::request::{Form, Number, Request};
+use core::ops::Range;
+use half::f16;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("small::columns_at_the_edges_of_tiles", |device| at_the_edges(device.runner.gpu()));
+    tests.add("small::columns_of_any_size", |device| of_any_size(device.runner.gpu(), 0..8, 40));
+    tests.add("columns::of_any_size", |device| of_any_size(device.runner.gpu(), 8..300, 700));
+    tests.add("small::columns_as_interleaved_rows", |device| interleaved_rows(device.runner.gpu()));
+}
+
+/// A case for each width of keys.
+pub(crate) fn of_shape(gpu: &Gpu, seed: u64, shape: [usize; 3]) {
+    run_case(gpu, &Case::<f32>::along_axis(4 * seed, shape));
+    run_case(gpu, &Case::<f16>::along_axis(4 * seed + 1, shape));
+    run_case(gpu, &Case::<i8>::along_axis(4 * seed + 2, shape));
+    run_case(gpu, &Case::<f64>::along_axis(4 * seed + 3, shape));
+}
+
+/// Square tiles, flat ones and tall ones, which end within the array in both directions; and tiles that span
+/// several indices of the first axis.
+fn at_the_edges(gpu: &Gpu) {
+    let shapes = [[1, 131, 67], [1, 19, 131], [1, 515, 9], [2, 1030, 3], [9, 128, 5], [3, 1, 87], [2, 0, 3]];
+    (1000..).zip(shapes).for_each(|(seed, shape)| of_shape(gpu, seed, shape));
+}
+
+fn of_any_size(gpu: &Gpu, seeds: Range<u64>, most: usize) {
+    for seed in seeds {
+        let rng = &mut rng(seed);
+        of_shape(
+            gpu,
+            seed,
+            [1 + log_uniform(rng, 2), log_uniform(rng, 8 * most), 2 + log_uniform(rng, most)],
+        );
+    }
+}
+
+/// The rows of a transposed part of a wider matrix. They have just enough keys to be copied.
+fn interleaved_rows(gpu: &Gpu) {
+    let (count, length, stride) = (67, 3913, 70);
+    let form = Form::Rows { count, size: Number::plain(length), pitch: Some(1) };
+    let keys = keys::<f16>(&mut rng(0), Distribution::random(&mut rng(1)), (length - 1) * stride + count);
+    let kernel = run_case(gpu, &Case { request: Request { form, stride, ..Request::single(40) }, keys });
+    assert!(kernel.starts_with("serving"), "{kernel}");
+}
