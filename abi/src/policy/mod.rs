@@ -9,10 +9,12 @@ mod cluster_radix;
 mod compact;
 mod gather;
 mod prefill;
+mod route;
 mod select;
 mod serving;
 mod sort;
 mod subwarp;
+mod transpose;
 pub mod tunables;
 
 pub use block_memory::{BlockMemory, WarpMemory, word_bytes};
@@ -20,7 +22,9 @@ pub use cluster_radix::{ClusterPolicy, ClusterShape, ClusterSizing, PolicyError,
 pub use compact::CollectMemory;
 pub use gather::*;
 pub use prefill::PrefillMemory;
+pub use route::RouterBlock;
 pub use select::SelectMemory;
 pub use serving::{ServingMemory, ServingOrder};
 pub use sort::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use subwarp::Subwarps;
+pub use transpose::TransposeTile;
