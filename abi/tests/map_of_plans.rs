@@ -67,14 +67,14 @@ fn map_of_plans() {
             {
                 let rows = Demand::rows(key_width, num_segments, max_segment_size, max_k);
                 let with = |sorts: bool, is_known: bool, has_options: bool| {
-                    let has_usual_rows = has_options || !is_known;
+                    let has_fast_rows = has_options || !is_known;
                     let demand = Demand {
                         sorts,
                         is_known,
                         lengths_vary: !is_known,
                         has_options,
-                        has_usual_rows,
-                        has_prefill_rows: has_usual_rows && !sorts,
+                        has_fast_rows,
+                        has_prefill_rows: has_fast_rows && !sorts,
                         ..rows
                     };
                     launch(&planner, &demand)
@@ -98,13 +98,13 @@ fn map_of_plans() {
                 let others = [
                     (
                         "floats",
-                        launch(&planner, &Demand { has_usual_rows: true, has_prefill_rows: true, ..rows }),
+                        launch(&planner, &Demand { has_fast_rows: true, has_prefill_rows: true, ..rows }),
                         &plain,
                     ),
                     ("sorted", sorted.clone(), &plain),
                     (
                         "sorted floats",
-                        launch(&planner, &Demand { has_usual_rows: true, sorts: true, ..rows }),
+                        launch(&planner, &Demand { has_fast_rows: true, sorts: true, ..rows }),
                         &sorted,
                     ),
                     ("lengths", of(false, false), &plain),

@@ -120,9 +120,9 @@ fn sorted_calls_get_a_fast_launch() {
 
 /// The other families take as long for any keys of a width, so these timings stand for them.
 #[test]
-fn keys_that_the_usual_paths_do_not_take_get_a_fast_launch() {
+fn keys_that_the_fast_path_does_not_take_get_a_fast_launch() {
     let mut cases = Vec::from_iter(cases().iter().filter_map(Case::without_serving));
-    // No usual path takes these anyway, so they are judged as plain calls.
+    // The fast path does not take these anyway, so they are judged as plain calls.
     cases.retain(|case| case.demand.key_width != KeyWidth::W64);
     let slowdowns = Vec::from_iter(cases.iter().filter_map(|case| case.slowdown(CostModel::H200)));
     assert!(slowdowns.len() >= 130, "{slowdowns:?}");

@@ -117,8 +117,8 @@ class Launch(NamedTuple):
         return cls(fields[0].split("_")[0], int(fields[7]), path)
 
 
-# Rows for each usual path. The last one ends within a vector, as the scores of a prefill do.
-USUAL_PATHS = pytest.mark.parametrize(("path", "width"), [("short", 8190), ("long", 270_002)])
+# Short and long rows for the fast path. The last one ends within a vector, as the scores of a prefill do.
+FAST_ROWS = pytest.mark.parametrize(("path", "width"), [("short", 8190), ("long", 270_002)])
 
 
 def assert_path(monkeypatch, path, call, expected):

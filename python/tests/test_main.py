@@ -103,7 +103,7 @@ for check in {checks}:
 
 @pytest.mark.only("emulated")
 @pytest.mark.parametrize("threads", servers.BLOCK_SIZES)
-def test_the_usual_paths_decide_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
+def test_the_fast_path_decides_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
     setup = f"servers.BLOCK_SIZES, servers._NAN_WITH_SIGN = ({threads},), bytes(4)"
     found = stages_of_checks(tmp_path, setup, "[check for check in servers.of_indexer(0, 'float32') if check.variant]")
     reached = set()

@@ -19,7 +19,7 @@ import torch
 import transformers
 from adapters import (
     MAY_NOT_REPEAT,
-    USUAL_PATHS,
+    FAST_ROWS,
     Prefill,
     as_sets,
     ascending,
@@ -207,7 +207,7 @@ def test_a_short_row_of_qwen_needs_no_scores(monkeypatch, unprepared):
     assert as_sets(found) == [list(range(512)), [-1] * 505 + list(range(7))]
 
 
-def test_qwen_decodes_on_the_usual_path_also_by_the_function_of_its_prefills(monkeypatch, unprepared):
+def test_qwen_decodes_on_the_fast_path_also_by_the_function_of_its_prefills(monkeypatch, unprepared):
     """Their indexer takes that function in the deterministic mode, and as here without a GPU."""
     monkeypatch.setattr(_order, "_chosen", "any")
     monkeypatch.setattr(glue, "parse_qsa_profile", lambda config: config)
@@ -275,7 +275,7 @@ def test_the_check_finds_a_wrong_slot(module, monkeypatch):
 
 
 @pytest.mark.parametrize("order", ["any", "ascending"])
-def test_a_decode_call_takes_the_usual_path(monkeypatch, order):
+def test_a_decode_call_takes_the_fast_path(monkeypatch, order):
     monkeypatch.setattr(_order, "_chosen", order)
     # The last row ends within a vector, and the table is the front of a wider and longer one.
     x, lengths, out = scores(2, 8190, 8192), ints(8190, 5000), torch.empty(2, 2048).int()
@@ -286,9 +286,9 @@ def test_a_decode_call_takes_the_usual_path(monkeypatch, order):
     assert as_sets(out) == as_sets(reference(x, lengths, table[:2], 2048, 64)[0])
 
 
-@USUAL_PATHS
+@FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
-def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, unprepared, order, path, width):
+def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, unprepared, order, path, width):
     monkeypatch.setattr(_order, "_chosen", order)
     x, out, offsets = scores(2, width, width + 2), torch.empty(2, 512).int(), ints(7, 1000)
     starts, lengths = ints(3, 61), ints(5000, width - 61)

@@ -16,7 +16,7 @@ import torch
 import vllm
 from adapters import (
     MAY_NOT_REPEAT,
-    USUAL_PATHS,
+    FAST_ROWS,
     Prefill,
     as_sets,
     ascending,
@@ -325,7 +325,7 @@ def test_compiled_code_writes_ascending_indices(monkeypatch):
 
 @pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(8190, 4000), 1), (ints([8190]), 2), (ints([7001], [3]), 3)])
 @pytest.mark.parametrize("order", ["any", "ascending"])
-def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n, order):
+def test_a_decode_call_takes_the_fast_path(monkeypatch, seq_lens, next_n, order):
     monkeypatch.setattr(_order, "_chosen", order)
     x = scores(len(seq_lens) * next_n, 8190, 8192)
     out = torch.empty(len(x), 2176).int()[:, :2048]
@@ -335,9 +335,9 @@ def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n, order
     assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
 
 
-@USUAL_PATHS
+@FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
-def test_every_function_of_the_indexer_takes_a_usual_path(monkeypatch, order, path, width):
+def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, order, path, width):
     monkeypatch.setattr(_order, "_chosen", order)
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)

@@ -20,18 +20,18 @@ pub(crate) struct Fuzz {
     /// Only calls for indices in ascending order, most of them an indexer's.
     #[arg(long, conflicts_with = "indexer")]
     ascending: bool,
-    /// Only calls for the usual paths of the serving kernel, most of them with long rows or starts.
+    /// Only calls for the fast path of the serving kernel, most of them with long rows or starts.
     #[arg(long, conflicts_with_all = ["indexer", "ascending"])]
-    usual: bool,
+    fast: bool,
     /// Only calls for the prefill kernel.
-    #[arg(long, conflicts_with_all = ["indexer", "ascending", "usual"])]
+    #[arg(long, conflicts_with_all = ["indexer", "ascending", "fast"])]
     prefill: bool,
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
 const BATCH: u64 = 100;
 
-pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, usual, prefill }: &Fuzz) -> Result<()> {
+pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, fast, prefill }: &Fuzz) -> Result<()> {
     let tests = || {
         let mut cargo = process::cargo();
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
@@ -41,8 +41,8 @@ pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, usual, prefill }: &Fu
         "fuzz::indexer_on_"
     } else if ascending {
         "fuzz::ascending_on_"
-    } else if usual {
-        "fuzz::usual_on_"
+    } else if fast {
+        "fuzz::fast_on_"
     } else if prefill {
         "fuzz::prefill_on_"
     } else {

@@ -24,6 +24,7 @@
 mod axis;
 mod draw;
 mod eligible;
+mod fast;
 mod filter;
 mod flags;
 mod join;
@@ -40,13 +41,13 @@ mod samples;
 mod scalar;
 mod serving;
 mod transpose;
-mod usual;
 mod value;
 mod word_order;
 
 pub use axis::Axis;
 pub use draw::{DrawParams, DrawRule, Limit, Mass, RowParameter, SearchMemory, Sums, Vocabulary};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
+pub use fast::{FastFlags, FastRows, LongRows};
 pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;
 pub use join::{JoinParams, MarkParams};
@@ -64,7 +65,6 @@ pub use scalar::{ScalarForm, ScalarSource, ScalarType};
 pub use serving::{Assignment, Handover, Sample, ServingParams, ServingPlan, Start};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use transpose::TransposeParams;
-pub use usual::{LongRows, UsualFlags, UsualRows};
 pub use value::ValueKind;
 pub use word_order::WordOrder;
 

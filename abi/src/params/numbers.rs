@@ -1,4 +1,4 @@
-//! The lengths, starts, row maps and page tables that the usual paths and the prefill kernel take.
+//! The lengths, starts, row maps and page tables that the fast path and the prefill kernel take.
 
 use super::{ScalarForm, ScalarSource, ScalarType};
 

@@ -1,14 +1,14 @@
 //! What the serving kernel is told.
 
-use super::{Flags, KernelParams, Options, UsualRows, WordOrder};
+use super::{FastRows, Flags, KernelParams, Options, WordOrder};
 use crate::policy::ServingMemory;
 
 /// Parameters of the serving kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingParams {
-    /// What its usual paths are told.
-    pub usual: UsualRows,
+    /// What its fast path is told.
+    pub fast: FastRows,
     /// The call.
     pub call: KernelParams,
     /// The order of its keys.
@@ -39,7 +39,7 @@ impl ServingParams {
         if !has_options {
             (call.options, call.flags) = (Options::NONE, call.flags.difference(Flags::BY_INDEX));
         }
-        Self { call, order: WordOrder::of(&call), plan, usual: UsualRows::of(&call, &plan), handover }
+        Self { call, order: WordOrder::of(&call), plan, fast: FastRows::of(&call, &plan), handover }
     }
 }
 
@@ -61,7 +61,7 @@ pub enum Assignment {
 pub enum Start {
     /// On the general path.
     General = 0,
-    /// On a usual path if the call has [`UsualRows`]. It loads a row's length, and then its keys.
+    /// On the fast path if the call has [`FastRows`]. It loads a row's length, and then its keys.
     AfterLength = 1,
     /// The same, but it loads both at once.
     Early = 2,
@@ -84,11 +84,11 @@ pub struct ServingPlan {
     /// A block holds up to this many adjacent keys, and streams more.
     pub held: u32,
     /// The slots of eight bytes, a multiple of 4. The general path has their keys in the first half of that
-    /// memory and their preferences in the second; held keys take both. The usual path for long rows has a
+    /// memory and their preferences in the second; held keys take both. The fast path for long rows has a
     /// key and its index in each.
     pub capacity: u32,
     /// The warps that stream. The ring of each takes [`RING_BYTES`](Self::RING_BYTES) of the slots: on the
-    /// general path a turn from the end of each half, and on the usual path both turns behind the
+    /// general path a turn from the end of each half, and on the fast path both turns behind the
     /// candidates.
     pub readers: u32,
     /// The candidates of a split row that the workspace has room for: a multiple of 4, and at most the

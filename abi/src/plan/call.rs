@@ -12,8 +12,8 @@ pub(super) enum CallKind {
     /// A call that the serving kernel is not made for: it has neither options nor lengths on the device, or
     /// keys or a k that this kernel does not take.
     Plain,
-    /// A plain call with [usual rows](Demand::has_usual_rows), for which the serving kernel competes.
-    UsualRows,
+    /// A plain call with [fast rows](Demand::has_fast_rows), for which the serving kernel competes.
+    FastRows,
     /// A call with options, whose rows count as full.
     Options,
     /// A call whose rows [may be short](RowLengths::MayBeShort). A family that is sized for the longest row
@@ -73,8 +73,8 @@ fn kind_of(planner: &Planner, demand: &Demand, wanted: BackendOverride, lengths:
         CallKind::Lengths
     } else if demand.has_options {
         CallKind::Options
-    } else if demand.has_usual_rows && demand.is_known && planner.exclusion(wanted).is_none() {
-        CallKind::UsualRows
+    } else if demand.has_fast_rows && demand.is_known && planner.exclusion(wanted).is_none() {
+        CallKind::FastRows
     } else {
         CallKind::Plain
     }

@@ -64,9 +64,9 @@ pub struct Demand {
     pub has_absent_keys: bool,
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
-    /// Whether the call has [`UsualRows`](crate::params::UsualRows): among other things, float keys, one `k`
+    /// Whether the call has [`FastRows`](crate::params::FastRows): among other things, float keys, one `k`
     /// and no mask. No later step checks this or the next again, and the kernels' bounds rest on them.
-    pub has_usual_rows: bool,
+    pub has_fast_rows: bool,
     /// Whether the prefill kernel can take its rows, options and outputs: among other things, floats at any
     /// alignment, all of which may be selected.
     pub has_prefill_rows: bool,
@@ -91,7 +91,7 @@ impl Demand {
             by_index: false,
             has_absent_keys: false,
             by_magnitude: false,
-            has_usual_rows: false,
+            has_fast_rows: false,
             has_prefill_rows: false,
             around: Around::Nothing,
         }

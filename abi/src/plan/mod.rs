@@ -58,7 +58,7 @@
 //! dropped. `sampled-cooperative` spreads the row over 132 blocks, which is fastest, but these hand their
 //! candidates over through the workspace. A call without one gets a cluster that reads the row once, and its
 //! plan says how much workspace would help. The serving kernel is no rival: it is trusted for a plain call
-//! only if this has [usual rows](Demand::has_usual_rows).
+//! only if this has [fast rows](Demand::has_fast_rows).
 //!
 //! ```
 //! # use cluster_topk_abi::key_order::KeyWidth;
@@ -93,7 +93,7 @@
 //! # use cluster_topk_abi::plan::{Demand, Planner};
 //! # use cluster_topk_abi::selector::BackendOverride::Automatic;
 //! let rows = Demand::rows(KeyWidth::W32, 32, 32_768, 2048);
-//! let call = Demand { is_known: false, lengths_vary: true, has_usual_rows: true, ..rows };
+//! let call = Demand { is_known: false, lengths_vary: true, has_fast_rows: true, ..rows };
 //! let mut trusted: Vec<_> = Planner::H200.variants(&call, Automatic).filter(|one| one.is_trusted).collect();
 //! assert!(trusted.iter().all(|one| one.variant.family.is_serving()));
 //!

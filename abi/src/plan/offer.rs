@@ -87,7 +87,7 @@ impl Planner {
             RowLengths::Full => launch.time,
             // Full rows and mixed lengths weigh alike: a percent of one time counts as much as one of the
             // other.
-            RowLengths::MayBeShort if demand.has_usual_rows => geometric_mean(launch.time, launch.mixed_time),
+            RowLengths::MayBeShort if demand.has_fast_rows => geometric_mean(launch.time, launch.mixed_time),
             // The general path's time for mixed lengths is a rough guess, and counts for a quarter.
             RowLengths::MayBeShort => launch.time.midpoint(launch.time.midpoint(launch.mixed_time)),
         };

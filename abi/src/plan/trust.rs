@@ -15,7 +15,7 @@ use crate::selector::Backend;
 
 /// Whether the estimate of the variant's `launch` holds for the call.
 pub(super) fn is_trusted(call: &Call, variant: Variant, launch: &Launch) -> bool {
-    may_be_trusted(call, variant) && launch.has_sound_estimate && takes_a_usual_path(call, launch)
+    may_be_trusted(call, variant) && launch.has_sound_estimate && takes_the_fast_path(call, launch)
 }
 
 /// The rules that need no launch, and so can spare the work of making one.
@@ -40,11 +40,11 @@ fn is_barred_by_share(call: &Call, family: Family) -> bool {
     }
 }
 
-/// Where each usual row has a multiprocessor to itself, the serving kernel beat the block families when they
+/// Where each fast row has a multiprocessor to itself, the serving kernel beat the block families when they
 /// were measured. Their estimates are guesses, and too low to show that.
 fn yields_to_serving(call: &Call, family: Family) -> bool {
     let Call { planner, demand, kind, .. } = *call;
-    kind == CallKind::UsualRows
+    kind == CallKind::FastRows
         && matches!(family, Family::Block | Family::BlockOfMoreThreads)
         && demand.len() > ServingPlan::WARP_LEN
         && demand.num_segments <= planner.limits.multiprocessors.into()
@@ -58,9 +58,9 @@ fn has_needless_launches(call: &Call, variant: Variant) -> bool {
     variant.options_in_other_launches && demand.can_be_listed() && !spares_a_block
 }
 
-/// The serving kernel competes for a plain call only if every row takes a usual path.
-fn takes_a_usual_path(call: &Call, launch: &Launch) -> bool {
-    let (CallKind::UsualRows, Some(plan)) = (call.kind, &launch.serving) else {
+/// The serving kernel competes for a plain call only if every row takes the fast path.
+fn takes_the_fast_path(call: &Call, launch: &Launch) -> bool {
+    let (CallKind::FastRows, Some(plan)) = (call.kind, &launch.serving) else {
         return true;
     };
     match plan.start {

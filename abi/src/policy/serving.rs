@@ -21,7 +21,7 @@ pub enum ServingOrder {
     Any,
     /// It sorts them by key, on the general path.
     Sorted(u32),
-    /// It sorts them on the usual paths, too. Its list then has the key of each item beside its index, and
+    /// It sorts them on the fast path, too. Its list then has the key of each item beside its index, and
     /// [more items](ServingMemory::BEYOND_SELECTED).
     SortedWithKeys(u32),
     /// It is of the ascending form.
@@ -40,7 +40,7 @@ impl ServingMemory {
     pub const FINE: u32 = 128;
     /// The most slots that a block which holds its keys needs beyond its share of them.
     pub const PADDING: u32 = 24;
-    /// The most items that a usual path sorts besides those that it selects: the splitter's others.
+    /// The most items that the fast path sorts besides those that it selects: the splitter's others.
     pub const BEYOND_SELECTED: u32 = Self::ranked(1024);
     /// Where the buckets start. The regions of a fixed size lie before them.
     pub const HISTOGRAM: u32 = 7184;

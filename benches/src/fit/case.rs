@@ -86,7 +86,7 @@ impl Case {
             has_options: takes_general_path || options.has(Extra::Pages) || options.has(Extra::ByIndex),
             by_index: options.has(Extra::ByIndex),
             has_absent_keys: options.has(Extra::Mask),
-            has_usual_rows: is_float && !takes_general_path,
+            has_fast_rows: is_float && !takes_general_path,
             has_prefill_rows: is_float && !takes_general_path && !sorts,
             ..Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64)
         };
@@ -112,11 +112,11 @@ impl Case {
         [key_width.bits().into(), max_segment_size, num_segments, max_k]
     }
 
-    /// A plain call as it is for keys that the usual paths do not take. None for any other.
+    /// A plain call as it is for keys that the fast path does not take. None for any other.
     #[must_use]
     pub fn without_serving(&self) -> Option<Self> {
         let mut case = Self {
-            demand: Demand { has_usual_rows: false, has_prefill_rows: false, ..self.demand },
+            demand: Demand { has_fast_rows: false, has_prefill_rows: false, ..self.demand },
             ..self.clone()
         };
         case.measured.retain(|(variant, _)| !variant.family.is_serving() && !variant.family.is_prefill());

@@ -22,7 +22,7 @@ const LEAST_PREFILL_ROWS: u64 = 512;
 /// Numbers that are fitted together.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
-    /// Those of the serving kernel's usual paths.
+    /// Those of the serving kernel's fast path.
     Serving,
     /// Those of the other families for long rows.
     Plain,
@@ -63,7 +63,7 @@ impl Part {
         let is_fitted = |Variant { family, .. }| match self {
             Self::Serving => {
                 let is_of_kind = matches!(case.kind(), Kind::Plain | Kind::Indexer | Kind::Lengths);
-                family.is_serving() && case.demand.has_usual_rows && is_of_kind
+                family.is_serving() && case.demand.has_fast_rows && is_of_kind
             }
             Self::Plain => is_plain_launch(family) && !is_wide,
             // On shorter rows the planner takes the baseline, and their times would bend the fit.

@@ -7,7 +7,7 @@
 //! | [`block`] | a thread block | up to 16,384 keys |
 //! | [`gather`] | any number of blocks | longer segments, mostly with k up to 4,096 |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
-//! | `serving` | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
+//! | `serving` | a thread block or a cluster | long rows of floats, lengths on the device and options, with k up to 4,096 |
 //! | `prefill` | a small thread block | thousands of rows of up to 65,536 floats, with k up to 4,096 |
 //!
 //! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to

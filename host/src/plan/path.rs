@@ -2,13 +2,13 @@
 
 use core::fmt;
 
-/// How the GPU engine selects. The *fast path* is that of the kernels for servers: the usual paths of the
+/// How the GPU engine selects. The *fast path* is that of the kernels for servers: the fast path of the
 /// serving kernel, and the prefill kernel for thousands of rows. If segments that lie side by side are copied
 /// to rows first, it is the path of the selection from these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KernelPath {
-    /// The usual paths of the serving kernel. A row with a NaN may still leave them.
+    /// The fast path of the serving kernel. A row with a NaN may still leave it.
     #[non_exhaustive]
     Usual {
         /// What rules out the prefill kernel, if that is made for the call's shape.

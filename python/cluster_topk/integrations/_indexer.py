@@ -40,7 +40,7 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any =
         options["page_table"] = table if table.is_contiguous() else _widened(table, table.stride(0))
     if not 0 < options.get("max_length", 0) < most:
         options["max_length"] = most
-    # The usual paths read 16 bytes at a time, also at the end of the last row.
+    # The fast path reads 16 bytes at a time, also at the end of the last row.
     if width % 16:
         scores = _widened(scores, width + -width % (16 // scores.element_size()))
     options.update(ORDERS[order()])

@@ -220,7 +220,7 @@ fn with_call<'py, T>(
     })
 }
 
-/// The kernels for rows with lengths make indices ascend on their usual paths, and leave these to sort by
+/// The kernels for rows with lengths make indices ascend on their fast path, and leave it to sort by
 /// value. For all other calls it is the ascending order that takes slower kernels, or more.
 ///
 /// `_operators/repeating.py` has the same rule.

@@ -69,7 +69,7 @@ const SAMPLES_OF_LONG: &[&str] = &[
     "gpus::A100_answers_the_indexer",
     "hostile::keys_change_in_each_family",
     "tuning::the_fastest_wins",
-    "work::the_usual_path",
+    "work::the_fast_path",
 ];
 
 /// The entries of these lists, and of racecheck's, with which none of `tests` begins.

@@ -12,7 +12,7 @@ use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, PrefillSize, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
@@ -29,7 +29,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
     tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
     tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
-    tests.add("fuzz::usual", |device| fuzz(device, Recipe::of_usual_paths, 0..1500));
+    tests.add("fuzz::fast", |device| fuzz(device, Recipe::of_fast_path, 0..1500));
     tests.add("fuzz::prefill", |device| fuzz(device, Recipe::of_prefill, 0..2000));
     tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
@@ -58,8 +58,8 @@ pub(crate) fn add(tests: &mut Tests) {
         tests.add_on_emulated(&format!("fuzz::ascending_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
-        let test = move || fuzz(Device::get().unwrap(), Recipe::of_usual_paths, first..first + 12);
-        tests.add_on_emulated(&format!("fuzz::usual_on_{name}"), &[("EMULATED_GPU", name)], test);
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of_fast_path, first..first + 12);
+        tests.add_on_emulated(&format!("fuzz::fast_on_{name}"), &[("EMULATED_GPU", name)], test);
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_prefill, first..first + 40);
         tests.add_on_emulated(&format!("fuzz::prefill_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
@@ -96,8 +96,8 @@ enum Job {
     Indexer,
     /// The same with mixed lengths, and keys that mislead.
     HardIndexer,
-    /// Either of the two, in any form that the usual paths take.
-    UsualIndexer,
+    /// Either of the two, in any form that the fast path takes.
+    FastIndexer,
     /// What the prefill kernel serves, by that kernel.
     Prefill,
     /// Any outputs and any form of the arguments.
@@ -186,18 +186,18 @@ impl Recipe {
         }
     }
 
-    /// A call for the usual paths of the serving kernel. Most have a row that the registers do not hold.
-    fn of_usual_paths(seed: u64) -> Self {
+    /// A call for the fast path of the serving kernel. Most have a row that the registers do not hold.
+    fn of_fast_path(seed: u64) -> Self {
         let rng = &mut rng(seed << 1 | 3 << 62 | 1);
         let any = Self::of_any_job(seed, rng);
         let size = pick(rng, &[T256, T256, T256, T256, T512, T512, T1024]);
-        let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * UsualRows::KEYS_OF_THREAD * size.threads();
+        let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * FastRows::KEYS_OF_THREAD * size.threads();
         let beyond = 8 * log_uniform(rng, 1000);
         let row = in_registers as usize + if rng.random_bool(0.15) { 0 } else { beyond };
         let row = if rng.random_bool(0.15) { row / 8 } else { row };
         let (small, large) = (threshold(rng, 512).max(1), threshold(rng, 4096).clamp(1, 4096));
         Self {
-            job: Job::UsualIndexer,
+            job: Job::FastIndexer,
             key: pick(rng, &["f32", "f32", "bf16", "f16"]),
             shape: Shape {
                 segments: pick(rng, &[1, 1, 2, 3, 6]).min(1 + 30_000 / row),
@@ -383,14 +383,14 @@ impl Recipe {
             run_case(Case::of_indexer(self.seed, Shape { row, ..self.shape }));
         } else if let Job::HardIndexer = self.job {
             run_case(Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
-        } else if let Job::UsualIndexer = self.job {
+        } else if let Job::FastIndexer = self.job {
             let case = if self.seed % 3 == 1 {
                 Case::<K>::of_indexer(self.seed, self.shape)
             } else {
                 Case::<K>::of_hard_indexer(self.seed, self.shape, MOST_KEYS)
             };
             let mut case =
-                if self.seed % 5 < 2 { case.into_prefill(self.shape) } else { case }.with_any_usual_form();
+                if self.seed % 5 < 2 { case.into_prefill(self.shape) } else { case }.with_any_fast_form();
             if self.is_ascending && case.request.written != Written::Keys {
                 case.request.requirement.order = Some(Order::SortedByIndex);
             }

@@ -7,7 +7,7 @@ use cluster_topk::gpu::Forced;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::plan::{Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, keys, rng, scores};
@@ -206,7 +206,7 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
         (Family::Serving(_) | Family::ServingCluster(_), KernelForm::Plain) => Vec::new(),
         (Family::Serving(_) | Family::ServingCluster(_), _) => {
             let width = launch.shape.cluster_width.min(2);
-            let in_registers = (width * launch.shape.threads * UsualRows::KEYS_OF_THREAD) as usize;
+            let in_registers = (width * launch.shape.threads * FastRows::KEYS_OF_THREAD) as usize;
             let mut calls = vec![
                 call(gpu.clone(), 1, row, Kind::Options),
                 call(gpu.clone().with_variant(ServingMode::Misled), 1, 36_000, Kind::Options),

@@ -1,4 +1,4 @@
-//! The results of the serving kernel's usual path for long rows. `work::usual` shows that such rows take it.
+//! The results of the serving kernel's fast path for long rows. `work::fast` shows that such rows take it.
 
 use super::device::Device;
 use super::eligible::run_case;

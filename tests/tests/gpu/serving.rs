@@ -16,13 +16,13 @@ pub(crate) fn add(tests: &mut Tests) {
         rows_of_the_best_bits::<bf16>(device);
         rows_of_the_best_bits::<f32>(device);
     });
-    tests.add("small::usual_rows", |device| usual_rows(device, 0..4));
-    tests.add("sanitized::usual_rows", |device| usual_rows(device, 4..8));
-    tests.add("serving::usual_rows", |device| usual_rows(device, 8..200));
+    tests.add("small::fast_rows", |device| fast_rows(device, 0..4));
+    tests.add("sanitized::fast_rows", |device| fast_rows(device, 4..8));
+    tests.add("serving::fast_rows", |device| fast_rows(device, 8..200));
 }
 
 /// In each kernel, with keys that are loaded early and late.
-fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
+fn fast_rows(device: &Device, seeds: core::ops::Range<u64>) {
     for (first, (family, row, k)) in (0..).step_by(1000).zip([
         (Family::Serving(T256), 4096, 512),
         (Family::Serving(T512), 8192, 2048),
@@ -41,7 +41,7 @@ fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
             }
             // Odd seeds put the buffer anywhere, so that a full row may leave no room for its head.
             let unaligned = Shape { segments: 3, row: row - seed as usize / 2 % 2, k };
-            run_anywhere(&gpu, &Case::<f32>::of_indexer(seed, unaligned).with_any_usual_form());
+            run_anywhere(&gpu, &Case::<f32>::of_indexer(seed, unaligned).with_any_fast_form());
             match seed % 2 {
                 0 => run_case(&gpu, &Case::<bf16>::of_indexer(seed + 500, shape)),
                 _ => run_case(&gpu, &Case::<f16>::of_indexer(seed + 500, shape)),

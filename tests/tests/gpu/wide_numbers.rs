@@ -1,4 +1,4 @@
-//! Lengths, starts, ends and row maps beyond 32 bits, on the usual paths and in the prefill kernel. The lower
+//! Lengths, starts, ends and row maps beyond 32 bits, on the fast path and in the prefill kernel. The lower
 //! half of each would pass for a good number.
 
 use super::device::Device;

@@ -2,7 +2,7 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`]: long segments, the serving kernel's usual paths, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | [`CostModel`]: long segments, the serving kernel's fast path, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
 //! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;
@@ -54,13 +54,13 @@ pub struct CostModel {
     pub unlisted_kilo_item: u64,
     /// What each KiB of such a block adds if its candidates overflow, so that every pass reads all keys.
     pub overflow_kib: u64,
-    /// The serving kernel's usual paths.
+    /// The serving kernel's fast path.
     pub serving: ServingCosts,
     /// The prefill kernel.
     pub prefill: PrefillCosts,
 }
 
-/// How long parts of a launch of the serving kernel take if its rows take the usual paths, in nanoseconds.
+/// How long parts of a launch of the serving kernel take if its rows take the fast path, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ServingCosts {
     /// A launch, once for all its waves.
@@ -99,7 +99,7 @@ pub struct ServingCosts {
     pub long: PathCosts,
 }
 
-/// How long parts of a usual path take, in nanoseconds. Instructions take a multiprocessor's time, and the
+/// How long parts of the fast path take, in nanoseconds. Instructions take a multiprocessor's time, and the
 /// memory is the whole device's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PathCosts {

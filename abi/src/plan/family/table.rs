@@ -1,7 +1,7 @@
 //! The table of families: their names, their variants, and the calls for which their estimates hold.
 
 use super::{BlockSize, CLUSTER_WIDTHS, Family, Form, PrefillSize};
-use crate::plan::call::CallKind::{self, Lengths, Options, Plain, UsualRows};
+use crate::plan::call::CallKind::{self, FastRows, Lengths, Options, Plain};
 use crate::selector::Backend;
 
 /// What a family is called.
@@ -38,7 +38,7 @@ const BASELINE: Traits = Traits {
     widths: &[1],
     forms: &[Form::Usual],
     has_options_form: false,
-    trusted_for: &[Plain, UsualRows],
+    trusted_for: &[Plain, FastRows],
     is_for_long_rows: false,
 };
 
@@ -64,13 +64,13 @@ impl Family {
         match self {
             Self::Subwarp => &Traits {
                 worker: "a part of a warp per segment",
-                trusted_for: &[Plain, UsualRows, Lengths],
+                trusted_for: &[Plain, FastRows, Lengths],
                 ..BASELINE
             },
             Self::Warp => &Traits {
                 worker: "a warp per segment",
                 has_options_form: true,
-                trusted_for: &[Plain, UsualRows, Options, Lengths],
+                trusted_for: &[Plain, FastRows, Options, Lengths],
                 ..BASELINE
             },
             Self::Block | Self::BlockOfMoreThreads => &BASELINE,
@@ -80,25 +80,25 @@ impl Family {
             }
             // Without its options form a call that forces this backend would need a workspace.
             Self::SampledCooperative => {
-                &Traits { has_options_form: true, trusted_for: &[Plain, UsualRows, Options], ..GRID }
+                &Traits { has_options_form: true, trusted_for: &[Plain, FastRows, Options], ..GRID }
             }
             Self::Serving(_) => &Traits {
                 forms: &[Form::Usual, Form::Late, Form::Divided],
                 has_options_form: true,
-                trusted_for: &[UsualRows, Options, Lengths],
+                trusted_for: &[FastRows, Options, Lengths],
                 ..BASELINE
             },
             Self::ServingCluster(_) => &Traits {
                 widths: &[2, 4, 8, 16],
                 forms: &[Form::Usual, Form::Late],
                 has_options_form: true,
-                trusted_for: &[UsualRows, Options, Lengths],
+                trusted_for: &[FastRows, Options, Lengths],
                 is_for_long_rows: false,
                 ..CLUSTER
             },
             Self::Prefill(_) => &Traits {
                 has_options_form: true,
-                trusted_for: &[Plain, UsualRows, Options, Lengths],
+                trusted_for: &[Plain, FastRows, Options, Lengths],
                 ..BASELINE
             },
         }

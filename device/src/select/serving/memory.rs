@@ -19,8 +19,8 @@
 //! does not fit its area does not compile. [`ServingMemory`] has the parts whose size depends on the call.
 
 use super::assign::Job;
+use super::fast::SortNotes;
 use super::general::Place;
-use super::usual::SortNotes;
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -124,7 +124,7 @@ pub(super) struct BlockMemory {
     pub(super) split: SplitNotes,
     /// The general path writes it before its first barrier.
     pub(super) place: Place,
-    /// The usual paths leave them for the sort.
+    /// The fast path leaves them for the sort.
     pub(super) for_sort: SortNotes,
 }
 

@@ -2,11 +2,11 @@
 //! options, `k` up to 4,096. A call with few rows spends its time on barriers, dependent loads and the
 //! instructions of one block, so this kernel has few of these.
 //!
-//! A block takes its [jobs](assign) one after the other. It tries a [`usual`] path for each, and leaves to
+//! A block takes its [jobs](assign) one after the other. It tries the [`fast`] path for each, and leaves to
 //! the [`general`] one what that does not decide. The [`Outcome`] of a job only moves forwards:
 //!
 //! ```text
-//! OPEN ──► a usual path ──┬──────────────────────────────────────────────────────► DONE
+//! OPEN ─► the fast path ──┬──────────────────────────────────────────────────────► DONE
 //!                         ├──► GATHERED ────────────► the leader sorts ──────────► DONE
 //!                         ├──► LEFT ────────────────► the general path ──────────► DONE
 //!                         └──► LEFT_TO_THIS_BLOCK ──► the same, without the other blocks of a split row
@@ -32,6 +32,7 @@
 mod assign;
 mod counts;
 mod extent;
+mod fast;
 mod general;
 mod group;
 mod keys;
@@ -41,16 +42,15 @@ mod rank;
 mod ring;
 mod runs;
 mod split;
-mod usual;
 
 use crate::arch::parameter::Parameter;
 use crate::primitives::afresh::{lane, thread_index};
 use crate::primitives::ordered_key::Key;
 use assign::{Job, Reader};
-use cluster_topk_abi::params::{ServingParams, UsualFlags};
+use cluster_topk_abi::params::{FastFlags, ServingParams};
 use extent::Extent;
+use fast::Outcome;
 use memory::{BlockMemory, Jobs};
-use usual::Outcome;
 
 /// Whether this build is of the ascending form.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
@@ -65,12 +65,12 @@ const IS_ASCENDING: bool = cfg!(feature = "ascending");
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
     let memory = &mut BlockMemory::new();
-    let (mut outcome, mut own_extent) = usual::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
+    let (mut outcome, mut own_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
     if outcome == Outcome::DONE {
         return;
     }
     // Each step reads the parameter and the job anew, so that it takes no registers from the others.
-    let is_assigned = || !IN_CLUSTER && parameter.get().usual.has.contains(UsualFlags::ASSIGNED);
+    let is_assigned = || !IN_CLUSTER && parameter.get().fast.has.contains(FastFlags::ASSIGNED);
     let job = |jobs: &Jobs, extent| {
         if is_assigned() { jobs.present.load() } else { Job::own::<THREADS, IN_CLUSTER>(extent) }
     };
@@ -80,10 +80,10 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
     loop {
         if outcome == Outcome::OPEN {
             outcome =
-                usual::select::<K, THREADS, IN_CLUSTER>(parameter, job(&memory.jobs, own_extent), memory);
+                fast::select::<K, THREADS, IN_CLUSTER>(parameter, job(&memory.jobs, own_extent), memory);
         }
         if !IS_ASCENDING && outcome == Outcome::GATHERED {
-            usual::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort);
+            fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort);
         } else if outcome != Outcome::DONE {
             let mut job = job(&memory.jobs, Extent::UNKNOWN);
             if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {

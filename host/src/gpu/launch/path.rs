@@ -34,7 +34,7 @@ impl Gpu {
         let sorts_on_general_path = demand.sorts && launch.is_some_and(|launch| launch.serving.is_some());
         let of_device = Obstacle::first([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
         let of_size = demand.exclusion().map(in_words);
-        let of_rows = numbers.obstacle_to_usual_paths(shape);
+        let of_rows = numbers.obstacle_to_fast_path(shape);
         let of_engine = self.planner.exclusion(backend).map(in_words);
         of_size.or(of_rows).or(of_engine).or(of_device).map_or(KernelPath::Other, KernelPath::RuledOut)
     }

@@ -199,7 +199,7 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLa
         by_index: has_options && call.contract.is_by_index(),
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
-        has_usual_rows: call.obstacle_to_usual_paths(shape).is_none(),
+        has_fast_rows: call.obstacle_to_fast_path(shape).is_none(),
         has_prefill_rows: call.obstacle_to_prefill(shape).is_none(),
         around,
         mean_length: mean_length(call, shape),

@@ -9,6 +9,7 @@
 
 pub(super) mod acquire;
 pub(super) mod compact;
+mod fast_rows;
 mod params;
 mod prefill_rows;
 mod shape;
@@ -16,7 +17,6 @@ mod shape;
 mod shapes_agree;
 #[cfg(test)]
 mod tests;
-mod usual_rows;
 
 pub use params::{Lowered, lower};
 pub use shape::DeviceShape;

@@ -389,8 +389,8 @@ const RULE_OUT_BOTH: &[(&str, &str)] = &[
     ("axis", "the axis"),
     ("keys with a pitch of their own", "the pitch of the keys' output"),
 ];
-/// Those that rule out only the usual paths.
-const RULE_OUT_USUAL: &[(&str, &str)] = &[
+/// Those that rule out only the fast path.
+const RULE_OUT_FAST: &[(&str, &str)] = &[
     ("lengths beyond the buffer", "the buffer of the keys"),
     ("narrow offsets", "`index_offsets`"),
     ("narrow row map", "the row map of the page table"),
@@ -414,26 +414,26 @@ fn each_change_meets_its_obstacle_or_none() {
         let expected = |own: &[(&str, &'static str)]| {
             RULE_OUT_BOTH.iter().chain(own).find(|(change, _)| *change == name).map(|&(_, argument)| argument)
         };
-        let found = [call.obstacle_to_usual_paths(&shape), call.obstacle_to_prefill(&shape)];
+        let found = [call.obstacle_to_fast_path(&shape), call.obstacle_to_prefill(&shape)];
         let found = found.map(|obstacle| obstacle.map(|obstacle| obstacle.argument));
-        assert_eq!(found, [expected(RULE_OUT_USUAL), expected(RULE_OUT_PREFILL)], "{name}");
+        assert_eq!(found, [expected(RULE_OUT_FAST), expected(RULE_OUT_PREFILL)], "{name}");
     }
 }
 
 /// The kernel would read other rows out of bounds, and only the planner stands between the rule and it.
 #[test]
-fn the_kernel_hears_of_usual_rows_only_without_an_obstacle() {
+fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
-        let has_usual_rows = call.obstacle_to_usual_paths(&DeviceShape::of(&call).unwrap()).is_none();
-        let demand = Demand { has_usual_rows, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
+        let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::of(&call).unwrap()).is_none();
+        let demand = Demand { has_fast_rows, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
         let plan = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap().serving.unwrap();
-        assert_eq!(abi::UsualRows::of(&lowered(&call).unwrap(), &plan).k > 0, has_usual_rows, "{name}");
+        assert_eq!(abi::FastRows::of(&lowered(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
     }
 }
 
 /// Three rows of 64 floats, after each change.
 fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
-    changes_of_usual_rows().into_iter().map(|(name, change)| {
+    changes_of_fast_rows().into_iter().map(|(name, change)| {
         let segments = SegmentsForm::Rows { count: 3, size: known(64), pitch: None };
         let mut call = DeviceCall { keys: region(1, 3 * 64), segments, ..CALL };
         change(&mut call);
@@ -443,8 +443,8 @@ fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
 
 type Change = (&'static str, fn(&mut DeviceCall));
 
-/// Changes to three rows of 64 floats, on either side of each condition for usual rows.
-fn changes_of_usual_rows() -> Vec<Change> {
+/// Changes to three rows of 64 floats, on either side of each condition for fast rows.
+fn changes_of_fast_rows() -> Vec<Change> {
     const fn integers(nth: u64, len: usize, scalar: ScalarType) -> Integers {
         Integers { region: region(nth, len), scalar }
     }

@@ -140,9 +140,12 @@ const fn lengths(demand: &Demand) -> &'static str {
     }
 }
 
-/// The usual path takes only floats with one `k` and no mask, among other things.
+/// The name of the fast path in stored tables.
+pub(super) const FAST_PATH: &str = "usual";
+
+/// The fast path takes only floats with one `k` and no mask, among other things.
 const fn path(demand: &Demand) -> &'static str {
-    if demand.has_usual_rows { "usual" } else { "general" }
+    if demand.has_fast_rows { FAST_PATH } else { "general" }
 }
 
 /// What makes a difference to the launches.
@@ -167,7 +170,7 @@ impl fmt::Display for Class {
         for option in options {
             write!(f, ", {option}")?;
         }
-        write!(f, ", {path} path")
+        write!(f, ", {} path", if path == FAST_PATH { "fast" } else { path })
     }
 }
 
@@ -184,7 +187,7 @@ mod tests {
 
     fn indexer(rows: u64, bound: u64, k: u64) -> Demand {
         let known = Demand::rows(KeyWidth::W32, rows, bound, k);
-        Demand { lengths_vary: true, is_known: false, has_usual_rows: true, ..known }
+        Demand { lengths_vary: true, is_known: false, has_fast_rows: true, ..known }
     }
 
     fn ends(demand: &Demand) -> Vec<[u64; 3]> {
@@ -193,10 +196,10 @@ mod tests {
 
     #[test]
     fn calls_on_different_paths_share_no_class() {
-        let usual = indexer(64, 131_072, 2048);
-        let general = Demand { has_usual_rows: false, ..usual };
-        assert!(Class::of(&usual).contains(&usual) && Class::of(&general).contains(&general));
-        assert!(!Class::of(&usual).contains(&general) && !Class::of(&general).contains(&usual));
+        let fast = indexer(64, 131_072, 2048);
+        let general = Demand { has_fast_rows: false, ..fast };
+        assert!(Class::of(&fast).contains(&fast) && Class::of(&general).contains(&general));
+        assert!(!Class::of(&fast).contains(&general) && !Class::of(&general).contains(&fast));
     }
 
     #[test]

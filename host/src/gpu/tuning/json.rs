@@ -78,14 +78,14 @@ fn entry(value: &Value) -> Result<Entry, String> {
 }
 
 /// Its class had both paths, and it does not say which was timed. It is given the one that the command of
-/// that version timed: the usual path for an indexer, and the general one for any other call.
+/// that version timed: the fast path for an indexer, and the general one for any other call.
 fn entry_of_version_1(value: &Value) -> Result<Entry, String> {
     let mut scope = scope(value, "general".into())?;
     let class = &mut scope.class;
     let has_options_of_indexer =
         class.options.iter().all(|option| option == "mapped_indices" || option == "in_kernel");
     if class.lengths == "on_device" && class.order == "unsorted" && has_options_of_indexer {
-        class.path = "usual".into();
+        class.path = super::class::FAST_PATH.into();
     }
     Ok(Entry { scope, variant: Some(field(value, "candidate", string)?), untried: Vec::new() })
 }
@@ -159,7 +159,7 @@ mod tests {
             in_words(&table),
             [
                 "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 33..=64, length 65537..=131072 (on_device), \
-                 k 1025..=2048, unsorted, mapped_indices, usual path: serving-cluster-t1024-w2, untried []",
+                 k 1025..=2048, unsorted, mapped_indices, fast path: serving-cluster-t1024-w2, untried []",
                 "NVIDIA A100-SXM4-80GB 108 0123456789abcdef: 16-bit keys, rows 513..=1024, length 2049..=4096 \
                  (known), k 1..=1, sorted, general path: block, untried []",
             ]
@@ -177,7 +177,7 @@ mod tests {
                 "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 33..=64, length 65537..=131072 (on_device), \
                  k 1025..=2048, unsorted, mapped_indices, general path: serving-cluster-t1024-w2, untried []",
                 "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 1..=1, length 1..=2048 (at_most_k), \
-                 k 1025..=2048, unsorted, usual path: the planner, untried [\"block\", \"serving-t256\"]",
+                 k 1025..=2048, unsorted, fast path: the planner, untried [\"block\", \"serving-t256\"]",
             ]
         );
         assert_eq!(text(&table), file);

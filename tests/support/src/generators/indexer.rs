@@ -184,10 +184,10 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// An indexer's call as it is, or with some of what other callers of the usual paths ask for: sorted
+    /// An indexer's call as it is, or with some of what other callers of the fast path ask for: sorted
     /// items, numbers and indices of 64 bits, no indices, or skipped keys.
     #[must_use]
-    pub fn with_any_usual_form(mut self) -> Self {
+    pub fn with_any_fast_form(mut self) -> Self {
         let rng = &mut rng(self.request.seed ^ 1 << 56);
         let orders = [Order::Unsorted, Order::Unsorted, Order::Sorted, Order::StableSorted];
         self.request.requirement.order = Some(pick(rng, &orders));

@@ -64,7 +64,7 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
                     &planner,
                     &Demand {
                         has_options,
-                        has_usual_rows: true,
+                        has_fast_rows: true,
                         lengths_vary: true,
                         is_known: false,
                         ..demand
@@ -113,7 +113,7 @@ fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
 fn a_long_sorted_list_needs_no_workspace_on_a_small_gpu() {
     let limits = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
     let rows = Demand::rows(KeyWidth::W32, 256, 32_768, 4096);
-    let demand = Demand { sorts: true, lengths_vary: true, is_known: false, has_usual_rows: true, ..rows };
+    let demand = Demand { sorts: true, lengths_vary: true, is_known: false, has_fast_rows: true, ..rows };
     for planner in [Planner { limits, ..Planner::H200 }, Planner { limits, ..AMPERE }] {
         let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
         assert_eq!(choice.workspace_bytes(), 0, "{choice:?}");
@@ -155,7 +155,7 @@ fn long_rows_get_the_launches_that_were_the_fastest() {
     ] {
         let plain = Demand::rows(KeyWidth::W32, rows, len, 2048);
         let demand =
-            Demand { has_options: true, has_usual_rows: true, lengths_vary: true, is_known: false, ..plain };
+            Demand { has_options: true, has_fast_rows: true, lengths_vary: true, is_known: false, ..plain };
         let found = choice(&Planner::H200, &demand).launch.shape;
         assert_eq!((found.blocks, found.threads, found.cluster_width), shape, "{rows} x {len}");
     }
@@ -163,7 +163,7 @@ fn long_rows_get_the_launches_that_were_the_fastest() {
 
 /// Python's `topk` and the sampler sort their items, and the transformers adapter skips −∞.
 #[test]
-fn sorted_rows_and_skipped_keys_get_a_usual_path() {
+fn sorted_rows_and_skipped_keys_get_the_fast_path() {
     let shapes = [
         (1, 32_768, 50),
         (1, 151_936, 20),
@@ -180,7 +180,7 @@ fn sorted_rows_and_skipped_keys_get_a_usual_path() {
         [(Planner::H200, KeyWidth::W32), (Planner::H200, KeyWidth::W16), (AMPERE, KeyWidth::W32)]
     {
         for (rows, len, k) in shapes {
-            let plain = Demand { has_usual_rows: true, ..Demand::rows(key_width, rows, len, k) };
+            let plain = Demand { has_fast_rows: true, ..Demand::rows(key_width, rows, len, k) };
             for demand in [
                 Demand { sorts: true, ..plain },
                 Demand { sorts: true, is_known: false, lengths_vary: true, ..plain },

@@ -57,7 +57,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                         sorts,
                         has_options,
                         by_index: has_options && !sorts,
-                        has_usual_rows: has_options && !sorts,
+                        has_fast_rows: has_options && !sorts,
                         has_prefill_rows: has_options && !sorts,
                         ..Demand::rows(width, segments, size, k)
                     };
@@ -95,7 +95,7 @@ fn the_ascending_order_has_the_launches_of_any_order() {
                         is_known: false,
                         lengths_vary: true,
                         has_options: true,
-                        has_usual_rows: true,
+                        has_fast_rows: true,
                         ..Demand::rows(width, segments, size, k)
                     };
                     let [any, ascending] = [any, Demand { by_index: true, ..any }].map(|demand| {

@@ -5,7 +5,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Demand, Family, Planner};
 
 fn plain(rows: u64, length: u64, k: u64) -> Demand {
-    Demand { has_usual_rows: true, has_prefill_rows: true, ..Demand::rows(KeyWidth::W32, rows, length, k) }
+    Demand { has_fast_rows: true, has_prefill_rows: true, ..Demand::rows(KeyWidth::W32, rows, length, k) }
 }
 
 /// The adapters' call.

@@ -69,7 +69,7 @@ pub(super) fn short_rows_in_wide_buffers() {
             let work = call.of_normal_keys(stream);
             assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{call:?}: {work:?}");
             if length <= call.k {
-                // The usual path loads before it looks at the length: early loads what a cluster holds, and
+                // The fast path loads before it looks at the length: early loads what a cluster holds, and
                 // others the row.
                 let read = |mode| Call { mode, ..call }.of_normal_keys(stream).read;
                 assert!(work.read <= 4 * pitch.min(1 << 18), "{call:?}: {work:?}");

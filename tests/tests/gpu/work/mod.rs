@@ -2,6 +2,7 @@
 
 mod call;
 mod counts;
+mod fast;
 mod hard_keys;
 pub(crate) mod indexer;
 mod jobs;
@@ -9,7 +10,6 @@ mod lengths;
 mod options;
 mod paths;
 mod prefill;
-mod usual;
 
 pub(crate) use counts::counting;
 
@@ -30,15 +30,15 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(lengths::short_rows_in_wide_buffers, "132");
     add!(lengths::ragged_segments_by_their_mean, "2");
     add!(hard_keys::no_keys_are_slow, "132");
-    add!(paths::the_usual_path, "132");
-    add!(paths::plain_calls_take_the_usual_path, "132");
+    add!(paths::the_fast_path, "132");
+    add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");
     add!(paths::a_stream_is_under_way_and_has_few_barriers, "132");
-    add!(usual::usual_calls_take_a_usual_path, "8");
-    add!(usual::usual_forms_take_a_usual_path, "8");
-    add!(usual::usual_paths_take_long_plateaus, "8");
-    add!(usual::structured_keys_stay_on_the_usual_path, "8");
-    add!(usual::hopeless_rows_are_left_before_they_are_read, "8");
+    add!(fast::usual_calls_take_the_fast_path, "8");
+    add!(fast::usual_forms_take_the_fast_path, "8");
+    add!(fast::fast_path_takes_long_plateaus, "8");
+    add!(fast::structured_keys_stay_on_the_fast_path, "8");
+    add!(fast::hopeless_rows_are_left_before_they_are_read, "8");
     add!(prefill::a_prefill_reads_its_rows_once_or_twice, "8");
     add!(prefill::a_prefill_ends_although_its_samples_mislead, "8");
     add!(prefill::a_prefill_takes_no_wide_bucket_for_ties, "8");

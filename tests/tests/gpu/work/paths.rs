@@ -9,7 +9,7 @@ use cluster_topk_abi::plan::{Family, ServingMode};
 
 /// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so
 /// the smallest block has its own limit.
-pub(super) fn the_usual_path() {
+pub(super) fn the_fast_path() {
     let stream = &stream();
     for (pitch, k, forced, most, cluster_barriers) in [
         (4096, 512, Some((Family::Serving(T256), 132)), 7000.0, 0),
@@ -38,7 +38,7 @@ pub(super) fn the_usual_path() {
 }
 
 /// Where the serving kernel was faster than the plain ones on an H200.
-pub(super) fn plain_calls_take_the_usual_path() {
+pub(super) fn plain_calls_take_the_fast_path() {
     let stream = &stream();
     for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
         let work = Call::plain(rows, pitch, 2048).of_normal_keys(stream);

@@ -4,7 +4,7 @@
 //! *streams* the row and keeps only the candidates that a sample leaves.
 
 use super::{ServingMode, resident_blocks};
-use crate::params::{Assignment, ServingPlan, Start, UsualRows};
+use crate::params::{Assignment, FastRows, ServingPlan, Start};
 use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, SMEM_RESERVED_PER_BLOCK};
 use crate::policy::{ServingMemory, ServingOrder};
 
@@ -52,10 +52,10 @@ impl Layout<'_> {
     /// sort so many items.
     pub(super) fn plan(&self) -> Option<(LaunchShape, ServingPlan)> {
         let planned = self.plan_in_mode();
-        if !self.demand.sorts || !self.tries_usual_paths() {
+        if !self.demand.sorts || !self.tries_fast_path() {
             return planned;
         }
-        // To sort, the usual paths need more shared memory than the general one.
+        // To sort, the fast path needs more shared memory than the general one.
         let is_held = self.share() <= self.keys_in_registers();
         planned
             .filter(|(_, plan)| is_held || plan.readers >= LEAST_SORTING_READERS)
@@ -133,8 +133,8 @@ impl Layout<'_> {
 
     /// None if a block cannot hold its share of the longest row, even with a multiprocessor to itself.
     fn slots_to_hold(&self, sharing: u32) -> Option<Slots> {
-        // The usual path streams what the registers do not hold, and needs rings for that.
-        let most = if self.tries_usual_paths() { self.keys_in_registers() } else { self.most_held() };
+        // The fast path streams what the registers do not hold, and needs rings for that.
+        let most = if self.tries_fast_path() { self.keys_in_registers() } else { self.most_held() };
         if !self.are_keys_adjacent() || self.is_divided || self.share() > most {
             return None;
         }
@@ -184,7 +184,7 @@ impl Layout<'_> {
     fn memory(&self, buckets: u32, capacity: u32) -> ServingMemory {
         let order = if self.demand.by_index {
             ServingOrder::Ascending(self.threads)
-        } else if self.demand.sorts && self.tries_usual_paths() {
+        } else if self.demand.sorts && self.tries_fast_path() {
             ServingOrder::SortedWithKeys(self.threads)
         } else if self.demand.sorts {
             ServingOrder::Sorted(self.threads)
@@ -194,12 +194,12 @@ impl Layout<'_> {
         ServingMemory::of(buckets, self.demand.items(), capacity, order)
     }
 
-    /// Whether the kernel tries the usual paths, and when it loads the keys for its registers.
+    /// Whether the kernel tries the fast path, and when it loads the keys for its registers.
     fn start(&self, shape: LaunchShape, alone_len: u32) -> Start {
         // The peers of a row that one block has in its registers leave at once, so the general path must not
         // need them either.
         let peers_may_leave = self.width == 1 || alone_len >= self.keys_in_registers().min(self.demand.len());
-        if !self.tries_usual_paths() || !peers_may_leave {
+        if !self.tries_fast_path() || !peers_may_leave {
             Start::General
         } else if self.mode == ServingMode::Usual && self.do_early_loads_pay(shape) {
             Start::Early
@@ -208,9 +208,9 @@ impl Layout<'_> {
         }
     }
 
-    fn tries_usual_paths(&self) -> bool {
+    fn tries_fast_path(&self) -> bool {
         matches!(self.mode, ServingMode::Usual | ServingMode::AfterLength)
-            && self.demand.has_usual_rows
+            && self.demand.has_fast_rows
             && self.demand.loads == Loads::Bulk
     }
 
@@ -229,7 +229,7 @@ impl Layout<'_> {
 
     /// The keys that the registers of a block hold.
     const fn keys_in_registers(&self) -> u32 {
-        self.threads * UsualRows::KEYS_OF_THREAD
+        self.threads * FastRows::KEYS_OF_THREAD
     }
 
     /// The most keys that a block is to hold, if it has room for them.
@@ -249,10 +249,10 @@ impl Layout<'_> {
         ServingPlan::TURN_BYTES / self.demand.key_width.bytes()
     }
 
-    /// Whether the place of a key tells its index: there is no stride, and no key is left out. The usual
-    /// paths leave out only the worst keys, which they hold like any other.
+    /// Whether the place of a key tells its index: there is no stride, and no key is left out. The fast
+    /// path leaves out only the worst keys, which it holds like any other.
     fn are_keys_adjacent(&self) -> bool {
-        self.demand.loads == Loads::Bulk && (!self.demand.has_absent_keys || self.tries_usual_paths())
+        self.demand.loads == Loads::Bulk && (!self.demand.has_absent_keys || self.tries_fast_path())
     }
 }
 

@@ -18,7 +18,7 @@ const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
 const MAX_DIVIDED_ROWS: u64 = 8192;
-/// The usual paths have room to sort so many items on every GPU.
+/// The fast path has room to sort so many items on every GPU.
 const MOST_ITEMS_SORTED_ANYWHERE: u32 = 2048;
 
 /// The threads of a block of the serving kernel.
@@ -44,7 +44,7 @@ impl BlockSize {
 }
 
 /// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
-/// first two leave out the usual paths.
+/// first two leave out the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingMode {
     /// What the library does.
@@ -150,16 +150,16 @@ fn has_sound_estimate(variant: Variant, planner: &Planner, estimate: &Estimate) 
         demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
     is_form_sound
         && !is_for_warps
-        && (estimate.takes_usual_paths() || is_general_guess_sound(planner, estimate))
+        && (estimate.takes_fast_path() || is_general_guess_sound(planner, estimate))
 }
 
 /// The same question for a launch whose rows take the general path.
 fn is_general_guess_sound(planner: &Planner, estimate: &Estimate) -> bool {
     let Estimate { shape, plan, demand, .. } = *estimate;
-    // Other launches of the call take the usual paths, and a guess cannot be compared with their estimates.
+    // Other launches of the call take the fast path, and a guess cannot be compared with their estimates.
     // But on a GPU with little shared memory none of them may have room to sort a long list.
     let sorts_long_list = demand.sorts && demand.items() > MOST_ITEMS_SORTED_ANYWHERE;
-    let has_usual_rivals = demand.has_usual_rows
+    let has_fast_rivals = demand.has_fast_rows
         && demand.mean_length.is_none()
         && planner.serving_mode == ServingMode::Usual
         && !sorts_long_list;
@@ -167,7 +167,7 @@ fn is_general_guess_sound(planner: &Planner, estimate: &Estimate) -> bool {
     let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
     let starves_stream =
         shape.threads == BlockSize::T256.threads() && mean_length > (shape.cluster_width * plan.held).into();
-    !has_usual_rivals && !starves_stream
+    !has_fast_rivals && !starves_stream
 }
 
 /// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving

@@ -85,12 +85,12 @@ impl Builder<'_> {
     fn replace_rows(&mut self, size: Number) -> Result<u64, Error> {
         let span = self.bound.saturating_mul(self.call.element_stride);
         let pitch = span.min(isize::MAX as usize).next_multiple_of(16);
-        // Rows may be off the usual paths only because the buffer has no room for a full last one. A buffer
+        // Rows may be off the fast path only because the buffer has no room for a full last one. A buffer
         // that ends a key early keeps them off.
         let own = &self.own.shape;
         let own_end =
             own.row_pitch.saturating_mul(own.num_segments.saturating_sub(1)).saturating_add(own.max_size);
-        let ends_early = !self.own.demand.has_usual_rows && own_end > own.readable_elements;
+        let ends_early = !self.own.demand.has_fast_rows && own_end > own.readable_elements;
         let last_row = if ends_early { span.saturating_sub(1) } else { pitch };
         self.call.keys.len = pitch.saturating_mul(self.rows - 1).saturating_add(last_row);
 

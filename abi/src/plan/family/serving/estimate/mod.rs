@@ -1,11 +1,11 @@
-//! The time of a launch, in nanoseconds. That of the [`usual`] paths is fitted to measurements, and that of
+//! The time of a launch, in nanoseconds. That of the [`fast`] paths is fitted to measurements, and that of
 //! the [`general`] one is a guess.
 
+mod fast;
 mod general;
-mod usual;
 
 use super::resident_blocks;
-use crate::params::{Assignment, Sample, ServingPlan, Start, UsualRows};
+use crate::params::{Assignment, FastRows, Sample, ServingPlan, Start};
 use crate::plan::{Demand, DeviceLimits, LaunchShape};
 
 /// Of rows with mixed lengths, one in so many is full.
@@ -29,11 +29,11 @@ pub(super) struct Times {
 
 impl Estimate<'_> {
     pub(super) fn times(&self) -> Times {
-        if self.takes_usual_paths() { usual::times(self) } else { general::times(self) }
+        if self.takes_fast_path() { fast::times(self) } else { general::times(self) }
     }
 
     /// Whether rows of all lengths do.
-    pub(super) fn takes_usual_paths(&self) -> bool {
+    pub(super) fn takes_fast_path(&self) -> bool {
         let has_path = self.plan.readers > 0 || self.fits_registers(self.demand.len().into());
         self.plan.start != Start::General && self.demand.mean_length.is_none() && has_path
     }
@@ -48,7 +48,7 @@ impl Estimate<'_> {
 
     /// The keys that the registers of a block hold.
     fn keys_in_registers(&self) -> u64 {
-        u64::from(self.shape.threads * UsualRows::KEYS_OF_THREAD)
+        u64::from(self.shape.threads * FastRows::KEYS_OF_THREAD)
     }
 
     /// Whether those of a block, or of its cluster, hold a row.

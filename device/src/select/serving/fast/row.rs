@@ -1,4 +1,4 @@
-//! A usual row, as all threads that work on it see it.
+//! A fast row, as all threads that work on it see it.
 //!
 //! It is read in [vectors](crate::primitives::vectors), and may have a head.
 
@@ -14,10 +14,10 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
 use crate::primitives::vectors::{bits_of, by_position, head_of, number_of};
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
-use cluster_topk_abi::params::{Flags, ServingParams, UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows, Flags, ServingParams};
 use core::marker::PhantomData;
 
-/// The usual paths make each key an `f32` of which the largest is the best. This is the order of these.
+/// The fast path makes each key an `f32` of which the largest is the best. This is the order of these.
 pub(super) const ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
 
 /// Such a key as the value of an item to [rank](super::super::rank), of which the least is the best.
@@ -51,7 +51,7 @@ impl Noted for NotedRow {
 
 #[derive(Clone, Copy)]
 pub(super) struct Row<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
-    pub(super) rows: &'p UsualRows,
+    pub(super) rows: &'p FastRows,
     /// For what few calls have.
     pub(super) parameter: Parameter<ServingParams>,
     pub(super) number: u32,
@@ -73,7 +73,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// and that one.
     #[inline(always)]
     pub(super) unsafe fn up_to_early_len(
-        rows: &'p UsualRows,
+        rows: &'p FastRows,
         parameter: Parameter<ServingParams>,
         number: u32,
     ) -> Self {
@@ -88,7 +88,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// As above, and a barrier has followed the note.
     #[inline(always)]
     pub(super) unsafe fn noted(
-        rows: &'p UsualRows,
+        rows: &'p FastRows,
         parameter: Parameter<ServingParams>,
         note: &Note<NotedRow>,
     ) -> Self {
@@ -105,7 +105,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// Starts the load of its number in the row map, which should come together with its length.
     #[inline(always)]
     pub(super) fn load_mapped(&mut self) {
-        self.mapped = self.row_map().lower_half_if(self.number, self.has(UsualFlags::ROW_MAP));
+        self.mapped = self.row_map().lower_half_if(self.number, self.has(FastFlags::ROW_MAP));
     }
 
     /// The row map, if the call has one.
@@ -120,7 +120,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     #[inline(always)]
     pub(super) fn set_extent(&mut self, extent: Extent) -> bool {
         self.len = extent.len;
-        if !self.has(UsualFlags::UNALIGNED) {
+        if !self.has(FastFlags::UNALIGNED) {
             return true;
         }
         self.start = extent.start;
@@ -135,7 +135,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     }
 
     #[inline(always)]
-    pub(super) fn has(&self, flag: UsualFlags) -> bool {
+    pub(super) fn has(&self, flag: FastFlags) -> bool {
         self.rows.has.contains(flag)
     }
 
@@ -181,7 +181,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// The same row with another copy of the parameter's `rows`. With one that is read anew, the compiler
     /// keeps nothing of an earlier step for the next, and computes nothing ahead of a branch.
     #[inline(always)]
-    pub(super) fn with<'r>(&self, rows: &'r UsualRows) -> Row<'r, K, THREADS, IN_CLUSTER> {
+    pub(super) fn with<'r>(&self, rows: &'r FastRows) -> Row<'r, K, THREADS, IN_CLUSTER> {
         let Self { parameter, number, start, head, len, mapped, key, .. } = *self;
         Row { rows, parameter, number, start, head, len, mapped, key }
     }
@@ -194,13 +194,13 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
 
     #[inline(always)]
     pub(super) fn has_halves(&self) -> bool {
-        K::BYTES == 2 && self.has(UsualFlags::HALVES)
+        K::BYTES == 2 && self.has(FastFlags::HALVES)
     }
 
     /// 1 or −1: the factor that makes the best key the largest.
     #[inline(always)]
     pub(super) fn sign(&self) -> f32 {
-        if self.has(UsualFlags::SMALLEST) { -1.0 } else { 1.0 }
+        if self.has(FastFlags::SMALLEST) { -1.0 } else { 1.0 }
     }
 
     /// The key with these highest bits as the paths have it. Both zeros become +0.

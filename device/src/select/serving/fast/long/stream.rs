@@ -19,7 +19,7 @@ use crate::select::serving::memory::Note;
 use crate::select::serving::ring::{TURN, WORDS_OF_LANE, copy_turn, each_vector, vector};
 use crate::select::serving::runs::drawn;
 use crate::select::serving::{lane, thread_index};
-use cluster_topk_abi::params::{LongRows, ServingPlan, UsualFlags};
+use cluster_topk_abi::params::{FastFlags, LongRows, ServingPlan};
 use core::array::from_fn;
 
 /// The turns of a warp, in vectors of the row, and this lane's place in its buffers.
@@ -97,7 +97,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let Turns { first, stride, end, buffers } = self.turns(rings);
         let inner_turns = self.inner_turns(end);
         // The first turn is like any other if the row's first vector may be read whole.
-        let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(UsualFlags::CUT_VECTORS);
+        let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(FastFlags::CUT_VECTORS);
         self.request(first, is_first_whole | Self::is_inner(first, inner_turns), end, buffers[0]);
         self.request(first + stride, Self::is_inner(first + stride, inner_turns), end, buffers[1]);
     }
@@ -134,7 +134,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     fn read_whole(&self) -> [u32; 2] {
         // Opaque, so that nothing is computed ahead for the few turns that need it.
-        let inwards = opaque(if self.row.has(UsualFlags::CUT_VECTORS) { Self::PER_VECTOR - 1 } else { 0 });
+        let inwards = opaque(if self.row.has(FastFlags::CUT_VECTORS) { Self::PER_VECTOR - 1 } else { 0 });
         [self.row.head + inwards, self.row.end() + (Self::PER_VECTOR - 1) - inwards]
             .map(|position| position & !(Self::PER_VECTOR - 1))
     }
@@ -142,7 +142,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// Asks for the edges to be brought to the cache.
     #[inline(always)]
     pub(super) fn prefetch_edges(&self) {
-        if self.row.has(UsualFlags::CUT_VECTORS) && thread_index() < 2 {
+        if self.row.has(FastFlags::CUT_VECTORS) && thread_index() < 2 {
             let position = if thread_index() == 0 { self.row.head } else { self.row.end() - 1 };
             self.row.keys().prefetch(position.into());
         }
@@ -154,7 +154,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     fn marks_in_row(&self, marks: u32, position: u32, buffer: Shared<u32>, filter: Filter) -> u32 {
         let between = |[first, end]: [u32; 2]| Self::before(end, position) & !Self::before(first, position);
         let in_row = between([self.row.head, self.row.end()]);
-        if !self.row.has(UsualFlags::CUT_VECTORS) {
+        if !self.row.has(FastFlags::CUT_VECTORS) {
             return marks & in_row;
         }
         let whole = between(self.read_whole());
@@ -182,7 +182,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         if IN_CLUSTER || self.reader.rank == 0 {
             let keys = self.own_keys().1;
             let first = self.group().rank * keys;
-            let rows = &self.row.parameter.get().usual;
+            let rows = &self.row.parameter.get().fast;
             self.row.with(rows).map().prefetch(first, self.row.len.min(first + keys), THREADS);
         }
     }

@@ -21,7 +21,7 @@ use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
 use crate::select::serving::memory::Exchange;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 use core::array::from_fn;
 
 /// The keys that a thread reads at a time in the search for ties.
@@ -79,7 +79,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         begin_stage!("ties");
         let plateau = bound.sampled.load().plateau;
         let is_worst = plateau == f32::NEG_INFINITY;
-        let are_absent = is_worst & self.row.has(UsualFlags::SKIPS_WORST);
+        let are_absent = is_worst & self.row.has(FastFlags::SKIPS_WORST);
         // The ties may take the place of the rings. Together with the block's candidates they are at most
         // `k`.
         let have_room = self.row.rows.k <= self.row.parameter.get().plan.capacity;

@@ -14,11 +14,11 @@ use crate::primitives::vectors::vector_of;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::{Extremes, picked};
 use crate::select::serving::memory::Exchange;
-use cluster_topk_abi::params::{UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows};
 use core::array::from_fn;
 use core::marker::PhantomData;
 
-const KEYS: usize = UsualRows::KEYS_OF_THREAD as usize;
+const KEYS: usize = FastRows::KEYS_OF_THREAD as usize;
 
 type Buckets = super::super::buckets::Buckets<BUCKETS>;
 
@@ -55,15 +55,14 @@ impl<K: Key> Tile<K> {
     ) -> [Vec16; 4] {
         let (keys, end) = (Self::by_position(row), row.end());
         let own = first + Self::place(thread::index(), 0);
-        let lacks_head =
-            row.has(UsualFlags::DIRECT | UsualFlags::UNALIGNED) && keys.elements_to_align16() != 0;
+        let lacks_head = row.has(FastFlags::DIRECT | FastFlags::UNALIGNED) && keys.elements_to_align16() != 0;
         let has_edge = || {
             let of_warp = first + thread::warp_index() * WARP * KEYS as u32;
             // The lanes agree, but the assembler computes no vote ahead of its branch.
             warp::ballot(warp::ALL, (of_warp < row.head) | (end.wrapping_sub(of_warp) < WARP * KEYS as u32))
                 != 0
         };
-        if lacks_head || row.has(UsualFlags::CUT_VECTORS) && has_edge() {
+        if lacks_head || row.has(FastFlags::CUT_VECTORS) && has_edge() {
             return Self::load_singly(row, opaque(own));
         }
         let keys = keys.slice(own.into(), u64::MAX);
@@ -98,11 +97,11 @@ impl<K: Key> Tile<K> {
     /// The keys of these vectors. The block's first key has `first_index`, and the row ends `len` keys behind
     /// it.
     #[inline(always)]
-    pub(super) fn of(has: UsualFlags, vectors: [Vec16; 4], first_index: u32, len: u32) -> Self {
+    pub(super) fn of(has: FastFlags, vectors: [Vec16; 4], first_index: u32, len: u32) -> Self {
         let word = |nth: usize| vectors[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
         let mut keys: [f32; KEYS] = if K::BYTES == 4 {
             from_fn(|nth| f32::from_bits(word(nth)))
-        } else if has.contains(UsualFlags::HALVES) {
+        } else if has.contains(FastFlags::HALVES) {
             from_fn(|nth| of_half((word(nth) >> (nth % 2 * 16)) as u16))
         } else {
             from_fn(|nth| {
@@ -110,7 +109,7 @@ impl<K: Key> Tile<K> {
             })
         };
         // Opaque, so that these stay branches that most warps skip.
-        if has.contains(UsualFlags::SMALLEST) {
+        if has.contains(FastFlags::SMALLEST) {
             let sign = opaque(1 << 31);
             keys = keys.map(|key| f32::from_bits(key.to_bits() ^ sign));
         }

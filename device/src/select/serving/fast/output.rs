@@ -1,4 +1,4 @@
-//! The output row of a usual row, and what becomes of its indices.
+//! The output row of a fast row, and what becomes of its indices.
 
 use super::row::Row;
 use crate::arch::global::Global;
@@ -10,7 +10,7 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::translation::Translation;
 use crate::primitives::vectors::key_of_number;
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 use core::array::from_fn;
 
 /// The offset of a row, or its entries of the page table. Without a table the row counts as one page.
@@ -86,14 +86,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     pub(super) fn map(&self) -> IndexMap {
         let rows = self.rows;
         let mut table_row = self.number;
-        if self.has(UsualFlags::ROW_MAP) {
+        if self.has(FastFlags::ROW_MAP) {
             table_row = self.row_map().table_row(self.number, self.mapped, rows.last_row);
         }
         // SAFETY: the host checked that the buffer holds all rows of the table.
         let all = unsafe { Numbers::new(rows.entries()) };
         let translation = Translation {
             entries: all.skip_words(u64::from(table_row) * u64::from(rows.table_pitch)),
-            page_size: 1u32.wrapping_shl(if self.has(UsualFlags::PAGES) { rows.page_shift } else { 0 }),
+            page_size: 1u32.wrapping_shl(if self.has(FastFlags::PAGES) { rows.page_shift } else { 0 }),
         };
         IndexMap { translation, page_shift: rows.page_shift }
     }
@@ -107,7 +107,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     #[inline(always)]
     pub(super) fn write_any<const N: usize>(&self, items: [Item; N]) {
         self.write_with(items, || {
-            if !self.has(UsualFlags::MAPS_INDICES) {
+            if !self.has(FastFlags::MAPS_INDICES) {
                 return items.map(|item| item.index);
             }
             let map = self.afresh().map();
@@ -120,26 +120,26 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     #[inline(always)]
     fn write_with<const N: usize>(&self, items: [Item; N], translated: impl FnOnce() -> [u32; N]) {
         let rows = self.rows;
-        if self.has(UsualFlags::NARROW_INDICES) {
+        if self.has(FastFlags::NARROW_INDICES) {
             let translated = translated();
             store_each(self.output_row(rows.out), items, |nth| translated[nth]);
-            if self.has(UsualFlags::RAW_INDICES) {
+            if self.has(FastFlags::RAW_INDICES) {
                 store_each(self.output_row(rows.raw_out), items, |nth| items[nth].index);
             }
-        } else if self.has(UsualFlags::WIDE_INDICES) {
+        } else if self.has(FastFlags::WIDE_INDICES) {
             let raw = |nth: usize| u64::from(items[nth].index);
-            if self.has(UsualFlags::MAPS_INDICES) {
+            if self.has(FastFlags::MAPS_INDICES) {
                 let row = self.afresh();
                 let map = row.map();
                 store_each(row.output_row(rows.out), items, |nth| map.translated_wide(items[nth]));
             } else {
                 store_each(self.output_row(rows.out), items, raw);
             }
-            if self.has(UsualFlags::RAW_INDICES) {
+            if self.has(FastFlags::RAW_INDICES) {
                 store_each(self.output_row(rows.raw_out), items, raw);
             }
         }
-        if self.has(UsualFlags::KEYS) {
+        if self.has(FastFlags::KEYS) {
             self.write_keys(items);
         }
     }
@@ -198,8 +198,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Output<'_, K, THREADS, 
     /// Writes several items, with one branch for the outputs that servers do not have.
     #[inline(always)]
     pub(super) fn write_each<const N: usize>(&self, items: [Item; N], translated: [u32; N]) {
-        if self.row.has(UsualFlags::MORE_OUTPUTS) {
-            self.row.with(&self.row.parameter.get().usual).afresh().write_with(items, || translated);
+        if self.row.has(FastFlags::MORE_OUTPUTS) {
+            self.row.with(&self.row.parameter.get().fast).afresh().write_with(items, || translated);
         } else {
             self.write_narrow(items, translated);
         }
@@ -216,7 +216,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Output<'_, K, THREADS, 
     pub(super) fn finish(&self, count: u32) {
         if count < self.row.rows.finished_below {
             let call = &self.row.parameter.get().call;
-            // SAFETY: usual rows have one k, and no key is read.
+            // SAFETY: fast rows have one k, and no key is read.
             let segment = unsafe { Segment::<K>::checked(call, self.row.number.into()) };
             segment.finish_row(row::Row { first: segment.row(), step: 1 }, thread::index(), THREADS, count);
         }

@@ -1,4 +1,4 @@
-//! The usual path for a row that the registers do not hold. It is read once, and only the *candidates* stay
+//! The fast path for a row that the registers do not hold. It is read once, and only the *candidates* stay
 //! in shared memory: the keys within a bound that a sample gives.
 //!
 //! ```text
@@ -38,7 +38,7 @@ use super::Outcome;
 use super::row::Row;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 use memory::Memory;
 use split::Candidates;
 use verdict::{Splitter, Verdict};
@@ -92,7 +92,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     let (mut verdict, mut splitter) = long.find_splitter(memory, of_block);
     let params = &row.parameter.get();
-    let (rows, memory) = (&params.usual, &mut Memory::new(params));
+    let (rows, memory) = (&params.fast, &mut Memory::new(params));
     let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter, &of_block.for_sort.row);
     noted.head = row.head;
     let long = LongRow { row: noted, reader: long.reader };
@@ -104,7 +104,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     if IS_ASCENDING {
         long.write_ascending(splitter, memory);
-    } else if long.row.has(UsualFlags::SORTED) {
+    } else if long.row.has(FastFlags::SORTED) {
         return long.gather(splitter, memory, &mut of_block.for_sort.gathering);
     } else {
         long.write_in_any_order(splitter, memory);

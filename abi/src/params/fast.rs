@@ -1,4 +1,4 @@
-//! All that the host can compute for the usual paths of the serving kernel.
+//! All that the host can compute for the fast path of the serving kernel.
 
 use super::{
     Assignment, Flags, IndexMap, KernelParams, NumberArray, ScalarForm, ServingPlan, Start, ValueKind,
@@ -11,19 +11,19 @@ use crate::sanitize;
 /// in device memory have 32 or 64 bits.
 ///
 /// It repeats some of the call's parameters, so that the paths read two or three lines of the constant cache
-/// instead of eight. The first 112 bytes, which fill two, are all that a [direct](UsualFlags::DIRECT) launch
+/// instead of eight. The first 112 bytes, which fill two, are all that a [direct](FastFlags::DIRECT) launch
 /// needs for a short row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
-pub struct UsualRows {
-    /// The items of a row. 0 if the call has no such rows; only [`UsualFlags::ASSIGNED`] counts then.
+pub struct FastRows {
+    /// The items of a row. 0 if the call has no such rows; only [`FastFlags::ASSIGNED`] counts then.
     pub k: u32,
     /// The most keys of a row.
     pub bound: u32,
     /// Device address of the lengths; 0 if all rows are full.
     pub lengths: u64,
     /// The yes-or-no part.
-    pub has: UsualFlags,
+    pub has: FastFlags,
     /// The keys of a row that are loaded together with its length: the bound, or none.
     pub early_len: u32,
     /// As in [`KernelParams`].
@@ -77,7 +77,7 @@ pub struct UsualRows {
     pub negative_entry: u32,
 }
 
-/// What the usual path for long rows needs of the [`ServingPlan`].
+/// What the fast path for long rows needs of the [`ServingPlan`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct LongRows {
@@ -117,10 +117,10 @@ impl LongRows {
 }
 
 bitflags::bitflags! {
-    /// What a call with [`UsualRows`] has.
+    /// What a call with [`FastRows`] has.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[repr(transparent)]
-    pub struct UsualFlags: u32 {
+    pub struct FastFlags: u32 {
         /// Its keys are `f16`.
         const HALVES = 1 << 0;
         /// It selects the smallest.
@@ -142,7 +142,7 @@ bitflags::bitflags! {
         /// The rows of a block depend on the lengths: its [`Assignment`] is not `Own`.
         const ASSIGNED = 1 << 9;
         /// It has neither that, nor starts, nor a row map: where a row lies follows from the block's number. If it is
-        /// [unaligned](Self::UNALIGNED), it has no [`table`](UsualRows::table) either.
+        /// [unaligned](Self::UNALIGNED), it has no [`table`](FastRows::table) either.
         const DIRECT = 1 << 10;
         /// It writes indices of 32 bits.
         const NARROW_INDICES = 1 << 11;
@@ -177,7 +177,7 @@ bitflags::bitflags! {
     }
 }
 
-impl UsualRows {
+impl FastRows {
     /// The keys that a thread holds.
     pub const KEYS_OF_THREAD: u32 = 16;
     /// The buckets of the histogram of these.
@@ -186,11 +186,11 @@ impl UsualRows {
     pub const RANKED: u32 = 256;
 
     /// Those of a call. It checks nothing: a plan starts on the general path unless the host has found that
-    /// the call [has such rows](crate::plan::Demand::has_usual_rows).
+    /// the call [has such rows](crate::plan::Demand::has_fast_rows).
     #[must_use]
     pub fn of(call: &KernelParams, plan: &ServingPlan) -> Self {
-        let mut has = UsualFlags::empty();
-        has.set(UsualFlags::ASSIGNED, plan.assignment != Assignment::Own);
+        let mut has = FastFlags::empty();
+        has.set(FastFlags::ASSIGNED, plan.assignment != Assignment::Own);
         if plan.start == Start::General {
             return Self { has, ..Self::default() };
         }
@@ -202,11 +202,11 @@ impl UsualRows {
         has |= flags_of_keys(call) | flags_of_outputs(call) | arrays.flags();
         // Behind a head, a block's keys begin within a page.
         let least_page_shift = Self::KEYS_OF_THREAD.ilog2() + u32::from(may_have_heads(call));
-        has.set(UsualFlags::SMALL_PAGES, page_shift < least_page_shift);
+        has.set(FastFlags::SMALL_PAGES, page_shift < least_page_shift);
 
-        let is_direct = !has.intersects(UsualFlags::ASSIGNED | UsualFlags::STARTS | UsualFlags::ROW_MAP)
-            && (entries.address == 0 || !has.contains(UsualFlags::UNALIGNED));
-        has.set(UsualFlags::DIRECT, is_direct && k > 0);
+        let is_direct = !has.intersects(FastFlags::ASSIGNED | FastFlags::STARTS | FastFlags::ROW_MAP)
+            && (entries.address == 0 || !has.contains(FastFlags::UNALIGNED));
+        has.set(FastFlags::DIRECT, is_direct && k > 0);
 
         let filled = if call.flags.contains(Flags::FILL) { options.filled_len.max(k.into()) } else { 0 };
         let bound = call.size.max as u32;
@@ -255,7 +255,7 @@ impl UsualRows {
     #[must_use]
     #[inline(always)]
     pub fn without_starts(self) -> Self {
-        let has = self.has.difference(UsualFlags::STARTS | UsualFlags::WIDE_STARTS | UsualFlags::ENDS);
+        let has = self.has.difference(FastFlags::STARTS | FastFlags::WIDE_STARTS | FastFlags::ENDS);
         Self { has, starts: 0, negative_start: 0, ..self }
     }
 
@@ -263,12 +263,12 @@ impl UsualRows {
     #[must_use]
     #[inline(always)]
     pub const fn lengths(&self) -> NumberArray {
-        let sign = self.has.intersection(UsualFlags::SIGNED_LENGTHS).bits();
+        let sign = self.has.intersection(FastFlags::SIGNED_LENGTHS).bits();
         let known = if self.lengths == 0 { self.bound as u64 } else { 0 };
         NumberArray {
             address: self.lengths,
             known,
-            word_shift: self.word_shift(UsualFlags::WIDE_LENGTHS),
+            word_shift: self.word_shift(FastFlags::WIDE_LENGTHS),
             sign,
         }
     }
@@ -277,7 +277,7 @@ impl UsualRows {
     #[must_use]
     #[inline(always)]
     pub const fn starts(&self) -> NumberArray {
-        let word_shift = self.word_shift(UsualFlags::WIDE_STARTS);
+        let word_shift = self.word_shift(FastFlags::WIDE_STARTS);
         NumberArray { address: self.starts, known: 0, word_shift, sign: self.negative_start }
     }
 
@@ -285,7 +285,7 @@ impl UsualRows {
     #[must_use]
     #[inline(always)]
     pub const fn row_map(&self) -> NumberArray {
-        let word_shift = self.word_shift(UsualFlags::WIDE_ROW_MAP);
+        let word_shift = self.word_shift(FastFlags::WIDE_ROW_MAP);
         NumberArray { address: self.row_map, known: 0, word_shift, sign: self.negative_row }
     }
 
@@ -294,12 +294,12 @@ impl UsualRows {
     #[inline(always)]
     pub const fn entries(&self) -> NumberArray {
         let known = (self.upper_offset as u64) << 32 | self.offset as u64;
-        let word_shift = self.word_shift(UsualFlags::WIDE_ENTRIES);
+        let word_shift = self.word_shift(FastFlags::WIDE_ENTRIES);
         NumberArray { address: self.table, known, word_shift, sign: self.negative_entry }
     }
 
     #[inline(always)]
-    const fn word_shift(&self, wide: UsualFlags) -> u32 {
+    const fn word_shift(&self, wide: FastFlags) -> u32 {
         self.has.contains(wide) as u32
     }
 
@@ -336,47 +336,47 @@ impl Arrays {
         }
     }
 
-    fn flags(self) -> UsualFlags {
+    fn flags(self) -> FastFlags {
         let Self { lengths, starts, row_map, entries } = self;
-        let mut has = UsualFlags::empty();
-        has.set(UsualFlags::NARROW_LENGTHS, lengths.address != 0 && !lengths.is_wide());
-        has.set(UsualFlags::WIDE_LENGTHS, lengths.is_wide());
-        has.set(UsualFlags::SIGNED_LENGTHS, lengths.sign != 0);
-        has.set(UsualFlags::STARTS, starts.address != 0);
-        has.set(UsualFlags::WIDE_STARTS, starts.is_wide());
-        has.set(UsualFlags::ROW_MAP, row_map.address != 0);
-        has.set(UsualFlags::WIDE_ROW_MAP, row_map.is_wide());
-        has.set(UsualFlags::WIDE_ENTRIES, entries.is_wide());
+        let mut has = FastFlags::empty();
+        has.set(FastFlags::NARROW_LENGTHS, lengths.address != 0 && !lengths.is_wide());
+        has.set(FastFlags::WIDE_LENGTHS, lengths.is_wide());
+        has.set(FastFlags::SIGNED_LENGTHS, lengths.sign != 0);
+        has.set(FastFlags::STARTS, starts.address != 0);
+        has.set(FastFlags::WIDE_STARTS, starts.is_wide());
+        has.set(FastFlags::ROW_MAP, row_map.address != 0);
+        has.set(FastFlags::WIDE_ROW_MAP, row_map.is_wide());
+        has.set(FastFlags::WIDE_ENTRIES, entries.is_wide());
         has
     }
 }
 
 /// Where the keys lie, and how they compare.
-fn flags_of_keys(call: &KernelParams) -> UsualFlags {
-    let mut has = UsualFlags::empty();
-    has.set(UsualFlags::HALVES, call.key_type == KeyType::F16);
-    has.set(UsualFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
-    has.set(UsualFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
-    has.set(UsualFlags::SKIPS_WORST, call.options.rewrite.skipped != 0);
-    has.set(UsualFlags::ENDS, call.flags.contains(Flags::ENDS));
-    has.set(UsualFlags::CUT_VECTORS, may_cut_vectors(call));
-    has.set(UsualFlags::UNALIGNED, may_have_heads(call) || may_cut_vectors(call));
+fn flags_of_keys(call: &KernelParams) -> FastFlags {
+    let mut has = FastFlags::empty();
+    has.set(FastFlags::HALVES, call.key_type == KeyType::F16);
+    has.set(FastFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
+    has.set(FastFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
+    has.set(FastFlags::SKIPS_WORST, call.options.rewrite.skipped != 0);
+    has.set(FastFlags::ENDS, call.flags.contains(Flags::ENDS));
+    has.set(FastFlags::CUT_VECTORS, may_cut_vectors(call));
+    has.set(FastFlags::UNALIGNED, may_have_heads(call) || may_cut_vectors(call));
     has
 }
 
 /// What is written, and in which order.
-fn flags_of_outputs(call: &KernelParams) -> UsualFlags {
+fn flags_of_outputs(call: &KernelParams) -> FastFlags {
     let options = &call.options;
-    let mut has = UsualFlags::empty();
-    has.set(UsualFlags::NARROW_INDICES, matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32));
-    has.set(UsualFlags::WIDE_INDICES, call.value_kind == ValueKind::IndexI64);
-    has.set(UsualFlags::MAPS_INDICES, !options.map.is_none());
-    has.set(UsualFlags::PAGES, options.map.pages.page_size != 0);
-    has.set(UsualFlags::KEYS, call.flags.contains(Flags::WRITE_KEYS));
-    has.set(UsualFlags::RAW_INDICES, options.raw_indices != 0);
-    let others = UsualFlags::KEYS | UsualFlags::RAW_INDICES;
-    has.set(UsualFlags::MORE_OUTPUTS, has.intersects(others) || !has.contains(UsualFlags::NARROW_INDICES));
-    has.set(UsualFlags::SORTED, call.flags.contains(Flags::SORTED));
+    let mut has = FastFlags::empty();
+    has.set(FastFlags::NARROW_INDICES, matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32));
+    has.set(FastFlags::WIDE_INDICES, call.value_kind == ValueKind::IndexI64);
+    has.set(FastFlags::MAPS_INDICES, !options.map.is_none());
+    has.set(FastFlags::PAGES, options.map.pages.page_size != 0);
+    has.set(FastFlags::KEYS, call.flags.contains(Flags::WRITE_KEYS));
+    has.set(FastFlags::RAW_INDICES, options.raw_indices != 0);
+    let others = FastFlags::KEYS | FastFlags::RAW_INDICES;
+    has.set(FastFlags::MORE_OUTPUTS, has.intersects(others) || !has.contains(FastFlags::NARROW_INDICES));
+    has.set(FastFlags::SORTED, call.flags.contains(Flags::SORTED));
     has
 }
 

@@ -17,7 +17,7 @@ use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
 use crate::select::serving::memory::Exchange;
 use crate::select::serving::thread_index;
-use cluster_topk_abi::params::{UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows};
 
 /// A splitter without keys, and the marks of the selected keys. [`Splitter::NONE`] if the k-th key is
 /// another one.
@@ -37,13 +37,13 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     record: &mut Region<u32>,
 ) -> (Splitter, u32) {
     begin_stage!("plateau");
-    let is_reversed = row.has(UsualFlags::PREFER_LARGER_INDEX);
+    let is_reversed = row.has(FastFlags::PREFER_LARGER_INDEX);
     let worst = value_of(f32::NEG_INFINITY);
     let named = if row.len > row.rows.k { named_keys(tile, within, group, exchange) } else { Extremes::NONE };
     let plateau = if named.least == named.biased { named.least } else { worst };
     let is_worst = plateau == worst;
     let [better, ties] = tile.compared(plateau);
-    let ties = if is_worst & row.has(UsualFlags::SKIPS_WORST) { 0 } else { ties };
+    let ties = if is_worst & row.has(FastFlags::SKIPS_WORST) { 0 } else { ties };
     let of_warp = group.rank * keys_of_block(THREADS) + thread_index() / WARP * keys_of_block(WARP);
     let before = |position: u32| Tile::<K>::before(position.saturating_sub(of_warp));
     let ties = ties & before(row.end()) & !before(row.head);
@@ -65,7 +65,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             // One warp of the group finds the place in front of which it has so many ties.
             let in_front = if is_reversed { of_warp - left } else { left };
             let mut place = 0;
-            let mut distance = WARP * UsualRows::KEYS_OF_THREAD / 2;
+            let mut distance = WARP * FastRows::KEYS_OF_THREAD / 2;
             while distance > 0 {
                 let count =
                     warp::reduce_add(warp::ALL, (ties & Tile::<K>::before(place + distance)).count_ones());

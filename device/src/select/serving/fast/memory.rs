@@ -1,4 +1,4 @@
-//! The shared memory of the [sort](super::sorted) that follows a usual path. The paths have layouts of their
+//! The shared memory of the [sort](super::sorted) that follows the fast path. The paths have layouts of their
 //! own.
 
 use super::row::NotedRow;
@@ -6,7 +6,7 @@ use super::sorted::Gathering;
 use crate::primitives::region::Region;
 use crate::select::serving::memory::{Area, Note};
 use crate::stages::sort::{ITEMS, SortBuffer};
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::policy::ServingMemory;
 
 /// The arguments of the sort. A kernel has several copies of the paths and one of the sort, and no registers
@@ -47,9 +47,9 @@ pub(super) struct SortMemory {
 impl SortMemory {
     /// # Safety
     ///
-    /// A usual path has gathered the items, and ended.
+    /// The fast path has gathered the items, and ended.
     #[inline(always)]
-    pub(super) unsafe fn new(rows: &UsualRows) -> Self {
+    pub(super) unsafe fn new(rows: &FastRows) -> Self {
         Self { items: gathered_items(rows.list, rows.k), slots: rows.slots }
     }
 

@@ -1,4 +1,4 @@
-//! The usual paths, for the rows of floats that servers have: [`UsualRows`]. A [`short`] row fits the
+//! The fast path, for the rows of floats that servers have: [`FastRows`]. A [`short`] row fits the
 //! registers of its group, and a [`long`] one is streamed.
 //!
 //! Both count keys in [`buckets`] of equal width, and rank those of the k-th key's bucket, the *splitter*. A
@@ -23,12 +23,12 @@ use super::memory::BlockMemory;
 use crate::arch::parameter::Parameter;
 use crate::arch::{begin_stage, warp};
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
 pub(super) use memory::SortNotes;
 use row::Row;
 pub(super) use sorted::write_sorted;
 
-/// How a usual path has ended. It is a word, since the compiler would test an `enum` with more instructions.
+/// How the fast path has ended. It is a word, since the compiler would test an `enum` with more instructions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Outcome(u32);
 
@@ -45,7 +45,7 @@ impl Outcome {
     pub(super) const GATHERED: Self = Self(4);
 }
 
-/// The call with the fewest instructions: a short row of a [direct](UsualFlags::DIRECT) launch. A kernel has
+/// The call with the fewest instructions: a short row of a [direct](FastFlags::DIRECT) launch. A kernel has
 /// the path for short rows twice more for it, without what starts and jobs add: for rows with a head, and
 /// for those without. Also returns the row's extent if that has been loaded.
 ///
@@ -59,35 +59,35 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
     memory: &mut BlockMemory,
 ) -> (Outcome, Extent) {
     begin_stage!("load");
-    let rows = parameter.get().usual;
-    if !rows.has.contains(UsualFlags::DIRECT) {
+    let rows = parameter.get().fast;
+    if !rows.has.contains(FastFlags::DIRECT) {
         return (Outcome::OPEN, Extent::UNKNOWN);
     }
     // The compiler then knows that they are clear.
-    let rows = &UsualRows { has: rows.has.difference(UsualFlags::ROW_MAP), ..rows }.without_starts();
+    let rows = &FastRows { has: rows.has.difference(FastFlags::ROW_MAP), ..rows }.without_starts();
     let number = Group::<THREADS, IN_CLUSTER>::number();
     let mut row = Row::<K, THREADS, IN_CLUSTER>::up_to_early_len(rows, parameter, number);
     // A branch, so that early loads do not wait for the length.
     if rows.early_len == 0 {
-        let extent = Extent::of_usual_row(rows, number);
+        let extent = Extent::of_fast_row(rows, number);
         row.len = extent.len;
         if !short::holds(&row) {
             return (Outcome::OPEN, extent);
         }
     }
-    if rows.has.contains(UsualFlags::UNALIGNED) {
+    if rows.has.contains(FastFlags::UNALIGNED) {
         row.align();
         if !short::holds(&row) {
             // The registers have no room for the head, so all keys are loaded one by one.
             row.head = 0;
         }
         // Such a launch has no table, which leaves registers for the head.
-        let has = rows.has.difference(UsualFlags::PAGES | UsualFlags::SMALL_PAGES | UsualFlags::WIDE_ENTRIES);
-        let unmapped = &UsualRows { has, table: 0, page_shift: 31, ..*rows };
+        let has = rows.has.difference(FastFlags::PAGES | FastFlags::SMALL_PAGES | FastFlags::WIDE_ENTRIES);
+        let unmapped = &FastRows { has, table: 0, page_shift: 31, ..*rows };
         return (short::select(row.with(unmapped), 2, memory), Extent::UNKNOWN);
     }
     let aligned =
-        &UsualRows { has: rows.has.difference(UsualFlags::UNALIGNED | UsualFlags::CUT_VECTORS), ..*rows };
+        &FastRows { has: rows.has.difference(FastFlags::UNALIGNED | FastFlags::CUT_VECTORS), ..*rows };
     // With more spare vectors, ptxas 12.9 spills on sm_90.
     let spare_vectors = if IN_CLUSTER { 2 * K::BYTES } else { 4 };
     (short::select(row.with(aligned), spare_vectors, memory), Extent::UNKNOWN)
@@ -105,15 +105,15 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     job: Job,
     memory: &mut BlockMemory,
 ) -> Outcome {
-    let rows = parameter.get().usual;
-    let rows = &UsualRows { early_len: 0, has: rows.has.difference(UsualFlags::DIRECT), ..rows };
+    let rows = parameter.get().fast;
+    let rows = &FastRows { early_len: 0, has: rows.has.difference(FastFlags::DIRECT), ..rows };
     if rows.k == 0 {
         return Outcome::LEFT;
     }
     let number = in_each_lane(job.row);
     let mut row = Row::<K, THREADS, IN_CLUSTER>::up_to_early_len(rows, parameter, number);
     row.load_mapped();
-    let extent = if job.extent.is_known() { job.extent } else { Extent::of_usual_row(rows, number) };
+    let extent = if job.extent.is_known() { job.extent } else { Extent::of_fast_row(rows, number) };
     if !row.set_extent(extent) {
         Outcome::LEFT
     } else if !short::holds(&row) {

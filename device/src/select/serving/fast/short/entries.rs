@@ -6,7 +6,7 @@ use super::super::row::Row;
 use crate::arch::{opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 
 #[derive(Clone, Copy)]
 pub(super) struct Entries {
@@ -22,7 +22,7 @@ impl Entries {
         row: &Row<'_, K, THREADS, IN_CLUSTER>,
         first_index: u32,
     ) -> Self {
-        Self { map: row.map(), first_index, are_too_many: row.has(UsualFlags::SMALL_PAGES) }
+        Self { map: row.map(), first_index, are_too_many: row.has(FastFlags::SMALL_PAGES) }
     }
 
     #[inline(always)]

@@ -21,7 +21,7 @@ use crate::primitives::warp_inclusive_sum;
 use crate::select::serving::memory::{Area, ClusterSums, Note};
 use crate::select::serving::split::CandidateCounts;
 use crate::select::serving::{lane, thread_index};
-use cluster_topk_abi::params::{ServingParams, ServingPlan, UsualRows};
+use cluster_topk_abi::params::{FastRows, ServingParams, ServingPlan};
 use cluster_topk_abi::policy::ServingMemory;
 use core::hint::select_unpredictable;
 
@@ -103,7 +103,7 @@ impl Memory {
     ///
     /// The block is on this path.
     #[inline(always)]
-    pub(super) unsafe fn new(ServingParams { usual: rows, plan, .. }: &ServingParams) -> Self {
+    pub(super) unsafe fn new(ServingParams { fast: rows, plan, .. }: &ServingParams) -> Self {
         let behind_room = rows.slots + 8 * rows.long.room;
         let slots = Slots {
             candidates: Region::new(rows.slots, plan.capacity),
@@ -121,7 +121,7 @@ impl Memory {
     #[inline(always)]
     const unsafe fn with(slots: Slots, list: u32, k: u32) -> Self {
         const fn histogram(nth: u32) -> Region<u32> {
-            assert!((nth + 1) * BUCKETS <= UsualRows::BUCKETS, "a plan may have no more buckets");
+            assert!((nth + 1) * BUCKETS <= FastRows::BUCKETS, "a plan may have no more buckets");
             // SAFETY: every plan has these buckets, and each number is asked for once.
             unsafe { Region::new(ServingMemory::HISTOGRAM + 4 * BUCKETS * nth, BUCKETS) }
         }
@@ -143,7 +143,7 @@ impl Memory {
             sums: ClusterSums { all: histogram(2), ahead: histogram(3) },
             verdict: area.take(8),
             plateau: area.take(4),
-            undecided: area.take(UsualRows::RANKED),
+            undecided: area.take(FastRows::RANKED),
             list: Region::new(list, k),
             gathered: gathered_items(list, k),
             slots,

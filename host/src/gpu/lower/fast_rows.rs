@@ -1,7 +1,7 @@
 //! The rule for the rows that the fast path takes. It needs no address, since the planner must know before
 //! any is.
 //!
-//! Nothing else checks it. The planner hears the verdict, and starts a launch on a usual path only if there
+//! Nothing else checks it. The planner hears the verdict, and starts a launch on the fast path only if there
 //! is no obstacle. The lowering follows that start, and `plan` prints the obstacle.
 
 use super::compact::writes_twice;
@@ -14,8 +14,8 @@ use cluster_topk_abi::params::NumberArray;
 const WORDS: &str = "integers of 32 or 64 bits";
 
 impl DeviceCall {
-    /// What keeps it from having [`UsualRows`](cluster_topk_abi::params::UsualRows).
-    pub(in crate::gpu) fn obstacle_to_usual_paths(&self, shape: &DeviceShape) -> Option<Obstacle> {
+    /// What keeps it from having [`FastRows`](cluster_topk_abi::params::FastRows).
+    pub(in crate::gpu) fn obstacle_to_fast_path(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
         let is_one_word = matches!(offset, NumberSource::Deferred(one) if are_words(one));
         let table = self.page_table;
@@ -45,7 +45,7 @@ impl DeviceCall {
         ]))
     }
 
-    /// What rules out the usual paths and the prefill kernel alike. The kernel reads so many keys of the last
+    /// What rules out the fast path and the prefill kernel alike. The kernel reads so many keys of the last
     /// row without a check.
     pub(super) fn obstacle_to_fast_path(
         &self,

@@ -1,4 +1,4 @@
-//! The usual path for a row that fits the registers of its group. One pass decides it.
+//! The fast path for a row that fits the registers of its group. One pass decides it.
 //!
 //! ```text
 //! load keys, length and page entries, all at once       tile, entries
@@ -29,7 +29,7 @@ use crate::arch::{block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows};
 use entries::Entries;
 use memory::Memory;
 use splitter::Splitter;
@@ -38,7 +38,7 @@ use tile::Tile;
 /// The keys that the registers of a block hold.
 #[inline(always)]
 const fn keys_of_block(threads: u32) -> u32 {
-    threads * UsualRows::KEYS_OF_THREAD
+    threads * FastRows::KEYS_OF_THREAD
 }
 
 /// Whether the registers of the block's cluster hold the row.
@@ -88,9 +88,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let entries = Entries::of(&row, first_index);
     let own_entry = entries.load_own(row.len.min(first_index.wrapping_add(held)));
     if is_early {
-        row.len = if row.has(UsualFlags::WIDE_LENGTHS) {
+        row.len = if row.has(FastFlags::WIDE_LENGTHS) {
             // Read anew, so that nothing is computed ahead of this branch.
-            let rows = row.parameter.get().usual.without_starts();
+            let rows = row.parameter.get().fast.without_starts();
             Extent::of_wide_numbers(&rows, row.afresh().number).len
         } else {
             stored_length.keys(rows, 0)
@@ -100,7 +100,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return Outcome::LEFT_TO_THIS_BLOCK;
     }
     // Keys that are sorted, or that may be absent, must be looked at even if there is no choice.
-    let looks_at_all = rows.has.intersects(UsualFlags::SORTED.union(UsualFlags::SKIPS_WORST));
+    let looks_at_all = rows.has.intersects(FastFlags::SORTED.union(FastFlags::SKIPS_WORST));
     let is_copied = row.len <= if looks_at_all { 0 } else { rows.k };
     let group = if row.end() > held && !is_copied { cluster } else { Group::ALONE };
     if cluster.rank >= group.size {
@@ -121,12 +121,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         group.sync();
         return Outcome::LEFT_TO_THIS_BLOCK;
     }
-    let rows = &row.parameter.get().usual;
+    let rows = &row.parameter.get().fast;
     let row = row.with(rows).afresh();
     let decided = Decided { row, group, entries, tile, splitter, better, within };
     if IS_ASCENDING {
         decided.write_ascending(memory);
-    } else if row.has(UsualFlags::SORTED) {
+    } else if row.has(FastFlags::SORTED) {
         return decided.gather(&mut memory.counts, &mut memory.gathered, &mut of_block.for_sort);
     } else {
         decided.write_in_any_order(memory);

@@ -11,7 +11,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::select::serving::rank::{LANES_OF_ITEM, each_winner};
 use crate::select::serving::thread_index;
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 use core::array::from_fn;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -62,10 +62,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     unsafe fn write_better(&self, decided: Decided<'_>, listed: &mut Region<u32>) {
         // A loop for each case: together they would take more registers than there are.
-        if self.row.has(UsualFlags::MORE_OUTPUTS) {
+        if self.row.has(FastFlags::MORE_OUTPUTS) {
             return self.each_batch::<WITH_KEYS>(decided, |batch| {
                 let items = items_of(decided.splitter, batch, listed);
-                self.row.with(&self.row.parameter.get().usual).write_any(items);
+                self.row.with(&self.row.parameter.get().fast).write_any(items);
             });
         }
         self.each_batch::<AT_ONCE>(decided, |batch| {

@@ -1,5 +1,6 @@
-//! The end of both usual paths if the items are sorted by key. The blocks *gather* the keys that are better
-//! than the splitter in the leader, beside the splitter's own, and the leader sorts them.
+//! The end of the fast path, for short and long rows, if the items are sorted by key. The blocks *gather* the
+//! keys that are better than the splitter in the leader, beside the splitter's own, and the leader sorts
+//! them.
 //!
 //! An item is a word of 64 bits, as for [ranking](super::super::rank). Ties are selected by their preference,
 //! but sorted by their index. So the splitter's items have the former, and all others the latter.
@@ -21,7 +22,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::stages::sort::ITEMS;
-use cluster_topk_abi::params::{ServingParams, UsualFlags, UsualRows};
+use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
 use cluster_topk_abi::policy::ServingMemory;
 
 /// Up to so many items are sorted by comparing each with all others. For more, buckets take less time.
@@ -31,7 +32,7 @@ const LANES_OF_ITEM: u32 = 2;
 const AT_ONCE: u32 = 8 * LANES_OF_ITEM;
 const _: () = assert!(
     COMPARED + AT_ONCE <= ServingMemory::BEYOND_SELECTED
-        && UsualRows::RANKED <= ServingMemory::BEYOND_SELECTED
+        && FastRows::RANKED <= ServingMemory::BEYOND_SELECTED
 );
 
 /// The items that the leader gets.
@@ -98,25 +99,25 @@ impl Gathering {
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after a usual path has [gathered](Outcome::GATHERED) them.
+/// All threads of the block call it together, after the fast path has [gathered](Outcome::GATHERED) them.
 #[inline(always)]
 pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     notes: &SortNotes,
 ) {
     begin_stage!("sort");
-    let rows = &parameter.get().usual;
+    let rows = &parameter.get().fast;
     let memory = &mut SortMemory::new(rows);
     let gathering @ Gathering { better, count, wanted } = notes.gathering.load();
     // The order of the output then also says which of the splitter's items are selected.
-    let is_one_order = !rows.has.contains(UsualFlags::PREFER_LARGER_INDEX);
+    let is_one_order = !rows.has.contains(FastFlags::PREFER_LARGER_INDEX);
     if is_one_order & (better + count <= COMPARED) {
         write_by_ranks::<K, THREADS, IN_CLUSTER>(parameter, gathering, &notes.row, &memory.items);
     } else if better + count > 0 {
         write_by_buckets::<K, THREADS, IN_CLUSTER>(parameter, gathering, is_one_order, &notes.row, memory);
     }
     if better + wanted < rows.finished_below {
-        Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().usual, parameter, &notes.row)
+        Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().fast, parameter, &notes.row)
             .output()
             .finish(better + wanted);
     }
@@ -134,7 +135,7 @@ unsafe fn write_by_ranks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Note<NotedRow>,
     items: &Region<u64>,
 ) {
-    let rows = &parameter.get().usual;
+    let rows = &parameter.get().fast;
     let (list, all) = (items.get(), better + count);
     let index = thread_index();
     let helper = index % LANES_OF_ITEM;
@@ -171,7 +172,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Note<NotedRow>,
     memory: &mut SortMemory,
 ) {
-    let rows = &parameter.get().usual;
+    let rows = &parameter.get().fast;
     let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter, row);
     let mut unsorted = memory.items.get_mut().slice(0, better + count);
     if !is_one_order | (unsorted.len() > THREADS * ITEMS as u32) {
@@ -199,7 +200,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             if place < better + wanted {
                 let bits = key_of(value << lacking).to_bits() & u32::MAX << lacking;
                 let item = Item { nth: place, index, key: f32::from_bits(bits), is_there: true };
-                row.with(&parameter.get().usual).write_any([item]);
+                row.with(&parameter.get().fast).write_any([item]);
             }
         },
     );

@@ -13,7 +13,7 @@ use crate::primitives::ordered_key::Key;
 use crate::select::serving::counts::bucket_of;
 use crate::select::serving::memory::ClusterSums;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 
 /// A row is streamed at most so often: with the sample's bound, with a looser one, and with the exact one
 /// that the counts of too many candidates give.
@@ -99,7 +99,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let is_decided = (obstacles == 0)
                 & (bucket.index < BUCKETS)
                 & (most_kept <= room)
-                & (bucket.count <= UsualRows::RANKED);
+                & (bucket.count <= FastRows::RANKED);
             let verdict = if is_decided {
                 Verdict::DECIDED
             } else if obstacles != 0 {

@@ -1,4 +1,4 @@
-//! Which rows the usual paths of the serving kernel decide, by the stages that it begins.
+//! Which rows the fast path of the serving kernel decides, by the stages that it begins.
 
 use super::call::{Call, logits};
 use super::counts::{Work, counted, counting, stream};
@@ -29,7 +29,7 @@ fn paths(work: &Work) -> [bool; 2] {
 }
 
 /// Decodes and prefills, of short rows and with a long one among them.
-pub(super) fn usual_calls_take_a_usual_path() {
+pub(super) fn usual_calls_take_the_fast_path() {
     for forced in launches() {
         for (start, ordering) in [(None, Unsorted), (Some(3), Unsorted), (Some(69), SortedByIndex)] {
             for (lengths, is_long) in [([5000, 100, 8000], false), ([5000, 100, 39_001], true)] {
@@ -46,7 +46,7 @@ pub(super) fn usual_calls_take_a_usual_path() {
 }
 
 /// Some mislead the sample, and the last two crowd the splitter.
-pub(super) fn structured_keys_stay_on_the_usual_path() {
+pub(super) fn structured_keys_stay_on_the_fast_path() {
     const LEN: usize = 65_536;
     let sum = Cell::new(0.0);
     type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
@@ -73,7 +73,7 @@ pub(super) fn structured_keys_stay_on_the_usual_path() {
 }
 
 /// What Python's `topk`, torch's tensors and the sampler ask for, at an odd pitch in a slice of a buffer.
-pub(super) fn usual_forms_take_a_usual_path() {
+pub(super) fn usual_forms_take_the_fast_path() {
     let stream = &stream();
     for forced in launches() {
         let gpu = forced.into_iter().fold(counting(stream), Gpu::with_variant);
@@ -118,7 +118,7 @@ pub(super) fn usual_forms_take_a_usual_path() {
 }
 
 /// Each is read once, besides its sample and the keys among which ties are looked for.
-pub(super) fn usual_paths_take_long_plateaus() {
+pub(super) fn fast_path_takes_long_plateaus() {
     const LEN: usize = 1 << 17;
     type Keys = fn(usize, f32) -> f32;
     let all: [(&str, Keys); 5] = [

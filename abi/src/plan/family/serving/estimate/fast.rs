@@ -1,4 +1,4 @@
-//! The time of the usual paths, from the costs that are fitted to an H200.
+//! The time of the fast path, from the costs that are fitted to an H200.
 //!
 //! Rows are served in waves. In each, the blocks *stream* their keys, as fast as the memory, their rings and
 //! their instructions allow. Before and behind that they *select*, and read nothing.

@@ -8,10 +8,10 @@ use crate::primitives::region::Region;
 use crate::primitives::warp_inclusive_sum;
 use crate::select::serving::counts::sum_of_part;
 use crate::select::serving::group::Group;
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 
 pub(super) const BUCKETS: u32 = WARP * WARP;
-const _: () = assert!(BUCKETS == UsualRows::BUCKETS);
+const _: () = assert!(BUCKETS == FastRows::BUCKETS);
 
 /// A bucket, as a block of the group sees it.
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ impl Splitter {
 
     #[inline(always)]
     pub(super) fn can_be_ranked(self) -> bool {
-        self.count <= UsualRows::RANKED
+        self.count <= FastRows::RANKED
     }
 
     /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies

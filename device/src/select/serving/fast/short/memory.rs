@@ -8,7 +8,7 @@ use crate::arch::thread::{self, WARP};
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::memory::{Area, ClusterSums};
-use cluster_topk_abi::params::UsualRows;
+use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::policy::ServingMemory;
 
 pub(super) struct Memory {
@@ -62,7 +62,7 @@ impl Memory {
     ///
     /// The block is on this path.
     #[inline(always)]
-    pub(super) unsafe fn new<const THREADS: u32>(rows: &UsualRows) -> Self {
+    pub(super) unsafe fn new<const THREADS: u32>(rows: &FastRows) -> Self {
         Self::at(rows.list, rows.slots, rows.k, THREADS)
     }
 
@@ -87,9 +87,9 @@ impl Memory {
                 splitter: area.take(4),
             },
             plateau: area.take(4),
-            undecided: area.take(UsualRows::RANKED),
-            translated: area.take(UsualRows::RANKED),
-            has_won: area.take(UsualRows::RANKED),
+            undecided: area.take(FastRows::RANKED),
+            translated: area.take(FastRows::RANKED),
+            has_won: area.take(FastRows::RANKED),
             of_warps: area.take(WARP),
             list: Region::new(list, k),
             gathered: gathered_items(list, k),

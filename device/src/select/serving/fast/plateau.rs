@@ -8,7 +8,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::select::serving::group::Group;
 use crate::select::serving::{lane, thread_index};
-use cluster_topk_abi::params::UsualFlags;
+use cluster_topk_abi::params::FastFlags;
 
 /// What a block has found.
 #[derive(Clone, Copy)]
@@ -75,7 +75,7 @@ impl Share {
         let wanted = k.saturating_sub(all_better).min(all_ties);
         let missing = k.saturating_sub(all_better + wanted);
         // The selected ties are adjacent among all: the first ones, or the last.
-        let first = if row.has(UsualFlags::PREFER_LARGER_INDEX) { all_ties - wanted } else { 0 };
+        let first = if row.has(FastFlags::PREFER_LARGER_INDEX) { all_ties - wanted } else { 0 };
         let selected_before = |tie: u32| tie.saturating_sub(first).min(wanted);
         Self {
             is_right: (all_better <= k) & ((missing == 0) | is_worst),
