@@ -29,12 +29,18 @@ enum class Distribution {
     Window,
     PlateauZero,
     PlateauInf,
-    Peaked
+    Peaked,
+    OneNan,
+    OneInf,
+    Probabilities,
+    WholeNumbers,
+    Levels
 };
 inline const std::string DISTRIBUTIONS[] = {
     "normal",       "uniform-bits", "sorted",      "reversed",     "all-equal",   "clustered",
     "few-distinct", "masked",       "running-sum", "period-64",    "period-1024", "period-4096",
-    "period-520",   "ramp",         "window",      "plateau-zero", "plateau-inf", "peaked"};
+    "period-520",   "ramp",         "window",      "plateau-zero", "plateau-inf", "peaked",
+    "one-nan",      "one-inf",      "probabilities", "whole-numbers", "levels"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
 // said of the order.

@@ -136,6 +136,21 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
             case Distribution::Peaked:
                 value = float(-1.5 * log(uniform));
                 break;
+            case Distribution::OneNan:
+                value = at == length / 3 ? NAN : value;
+                break;
+            case Distribution::OneInf:
+                value = at == length / 3 ? INFINITY : value;
+                break;
+            case Distribution::Probabilities:
+                value = expf(3 * value - 4.5f) / length;
+                break;
+            case Distribution::WholeNumbers:
+                value = roundf(value);
+                break;
+            case Distribution::Levels:
+                value = normal_of(random_of(~(i - at % 256))) + 0.1f * value;
+                break;
             case Distribution::Normal:
             case Distribution::UniformBits:
             case Distribution::RunningSum:

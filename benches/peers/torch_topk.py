@@ -15,6 +15,7 @@ DISTRIBUTIONS = [
     *("normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"),
     *("running-sum", "period-64", "period-1024", "period-4096", "period-520"),
     *("ramp", "window", "plateau-zero", "plateau-inf", "peaked"),
+    *("one-nan", "one-inf", "probabilities", "whole-numbers", "levels"),
 ]
 
 parser = argparse.ArgumentParser()

@@ -47,11 +47,22 @@ pub enum Distribution {
     /// Exponential with a mean of 1.5 deviations. As logits these keys follow Zipf's law, as a model's do: a
     /// few tokens have nearly all of the probability.
     Peaked,
+    /// [`Normal`](Self::Normal), with a NaN behind the first third. Integers have a zero there.
+    OneNan,
+    /// The same with +∞, as for a forced token. Integers have their greatest there.
+    OneInf,
+    /// The softmax of three times [`Normal`](Self::Normal) keys, if their sum is the expected one.
+    Probabilities,
+    /// [`Normal`](Self::Normal), rounded to whole deviations.
+    WholeNumbers,
+    /// Each 256 keys scatter by a tenth of a deviation around a common [`Normal`](Self::Normal) level, as the
+    /// lists of a vector index do.
+    Levels,
 }
 
 impl Distribution {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 23] = [
         Self::Normal,
         Self::UniformBits,
         Self::Sorted,
@@ -70,6 +81,11 @@ impl Distribution {
         Self::PlateauZero,
         Self::PlateauInf,
         Self::Peaked,
+        Self::OneNan,
+        Self::OneInf,
+        Self::Probabilities,
+        Self::WholeNumbers,
+        Self::Levels,
     ];
 
     /// The name in tables.
@@ -94,6 +110,11 @@ impl Distribution {
             Self::PlateauZero => "plateau-zero",
             Self::PlateauInf => "plateau-inf",
             Self::Peaked => "peaked",
+            Self::OneNan => "one-nan",
+            Self::OneInf => "one-inf",
+            Self::Probabilities => "probabilities",
+            Self::WholeNumbers => "whole-numbers",
+            Self::Levels => "levels",
         }
     }
 
@@ -107,13 +128,17 @@ impl Distribution {
     #[must_use]
     pub fn segment<K: BenchKey>(self, segment: u64, length: usize) -> Vec<K> {
         let mut rng = SmallRng::seed_from_u64(segment);
-        let mut sum = 0.0;
+        let (mut sum, mut level) = (0.0, 0.0);
         let raised = |rng: &mut SmallRng, by: f64, holds: bool| {
             K::at_deviation(deviation(rng) + if holds { by } else { 0.0 })
         };
         let mut keys: Vec<K> = (0..length)
             .map(|i| match self {
-                Self::Normal | Self::Sorted | Self::Reversed => K::at_deviation(deviation(&mut rng)),
+                Self::OneNan if i == length / 3 => K::at_deviation(f64::NAN),
+                Self::OneInf if i == length / 3 => K::at_deviation(f64::INFINITY),
+                Self::Normal | Self::Sorted | Self::Reversed | Self::OneNan | Self::OneInf => {
+                    K::at_deviation(deviation(&mut rng))
+                }
                 Self::UniformBits => K::from_low_bits(rng.random()),
                 Self::AllEqual => K::at_deviation(1.0),
                 Self::Clustered => K::clustered(rng.random()),
@@ -132,6 +157,16 @@ impl Distribution {
                 Self::Ramp => raised(&mut rng, 8.0 * i as f64 / length as f64, true),
                 Self::Window => raised(&mut rng, 6.0, 16 * i / length == 8),
                 Self::Peaked => K::at_deviation(-1.5 * (1.0 - rng.random::<f64>()).ln()),
+                Self::Probabilities => {
+                    K::at_deviation((3.0 * deviation(&mut rng) - 4.5).exp() / length as f64)
+                }
+                Self::WholeNumbers => K::at_deviation(deviation(&mut rng).round()),
+                Self::Levels => {
+                    if i % 256 == 0 {
+                        level = deviation(&mut rng);
+                    }
+                    K::at_deviation(level + 0.1 * deviation(&mut rng))
+                }
                 Self::PlateauZero => {
                     let excess = deviation(&mut rng) - 3.0;
                     K::at_deviation(if excess > 0.0 { excess } else { 0.0 })
@@ -176,6 +211,13 @@ mod tests {
         assert!(places.iter().filter(|&i| places.contains(&(i + 1))).count() > 16, "{places:?}");
         assert_eq!(best(Distribution::PlateauZero).1, 0.0);
         assert_eq!(best(Distribution::PlateauInf).1, f32::NEG_INFINITY);
+        assert_eq!(best(Distribution::OneInf).0[0], LENGTH / 3);
+        assert_eq!(best(Distribution::WholeNumbers).1, 2.0);
+        let (places, _) = best(Distribution::Levels);
+        assert!(places.iter().filter(|&i| i / 256 == places[0] / 256).count() > 16, "{places:?}");
+        assert!(Distribution::OneNan.segment::<f32>(0, LENGTH)[LENGTH / 3].is_nan());
+        let sum: f32 = Distribution::Probabilities.segment::<f32>(0, LENGTH).iter().sum();
+        assert!((0.5..2.0).contains(&sum), "{sum}");
     }
 
     /// At the temperature and the top-p of the jobs.

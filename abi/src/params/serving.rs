@@ -91,9 +91,11 @@ pub struct ServingPlan {
     /// general path a turn from the end of each half, and on the fast path both turns behind the
     /// candidates.
     pub readers: u32,
-    /// The candidates of a split row that the workspace has room for: a multiple of 4, and at most the
-    /// capacity.
+    /// The candidates of a split row that its last block takes into its slots: at most the capacity. Its
+    /// slab of the workspace has room for so many.
     pub slab: u32,
+    /// The slab has room for so many more for each block of the row: at least `k`.
+    pub slab_of_part: u32,
     /// The buckets of the histogram: a power of two from 1,024 to 4,096.
     pub buckets: u32,
     /// For a row that one block streams.

@@ -73,6 +73,17 @@ def fill(rows: torch.Tensor, distribution: str) -> None:
             rows.normal_().masked_fill_(128 * at >= length, -torch.inf)
         case "peaked":
             rows.exponential_().mul_(1.5)
+        case "one-nan":
+            rows.normal_()[:, length // 3] = torch.nan
+        case "one-inf":
+            rows.normal_()[:, length // 3] = torch.inf
+        case "probabilities":
+            rows.copy_((3 * torch.randn(rows.shape, device=rows.device) - 4.5).exp() / length)
+        case "whole-numbers":
+            rows.normal_().round_()
+        case "levels":
+            levels = torch.randn((rows.shape[0], length // 256 + 1), device=rows.device)
+            rows.normal_(std=0.1).add_(levels[:, at // 256])
         case order:
             # One key from each of `length` equally likely intervals, in their order. In parts, for less memory.
             for part in rows.split(max(1, (1 << 26) // length)):

@@ -108,6 +108,26 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     index: impl Fn(u32) -> u32,
     ordered: impl Fn(u32, u32) -> W,
 ) -> Sorted<W, I> {
+    let network = || sort::<THREADS>(count, |low, high| items.exchange(low, high));
+    bucket_sort_or::<W, I, THREADS, ITEMS>(items, scratch, count, index_bits, index, ordered, network)
+}
+
+/// [`bucket_sort`] with another method than the network. If a bucket is too large, all threads call
+/// `sort_in_place` behind a barrier. It ends with one.
+///
+/// # Safety
+///
+/// As for [`bucket_sort`].
+#[inline(always)]
+pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const ITEMS: usize>(
+    items: Items<W, I>,
+    scratch: Scratch<W>,
+    count: u32,
+    index_bits: u32,
+    index: impl Fn(u32) -> u32,
+    ordered: impl Fn(u32, u32) -> W,
+    sort_in_place: impl FnOnce(),
+) -> Sorted<W, I> {
     const { assert!(THREADS.is_power_of_two() && ITEMS.is_power_of_two()) };
     let policy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
     let buckets = policy.buckets(count);
@@ -196,8 +216,7 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     block::sync();
     let is_sorted = total > 0xffff;
     if is_sorted {
-        // SAFETY: the sum, and so the branch, is the same in all threads.
-        unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
+        sort_in_place();
     }
     Sorted { items, starts, distribution, is_sorted }
 }

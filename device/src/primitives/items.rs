@@ -34,6 +34,13 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         Self { words, indices, of: core::marker::PhantomData }
     }
 
+    /// For ordered keys of 32 bits, each above its index.
+    #[cfg(target_arch = "nvptx64")]
+    #[inline(always)]
+    pub fn words(self) -> Shared<u64> {
+        self.words
+    }
+
     /// The items from number `first` on.
     #[cfg(feature = "cluster")]
     #[inline(always)]

@@ -2,10 +2,11 @@
 //! for each of its threads, and writes them to the output row.
 
 use crate::arch::{begin_stage, thread};
-use crate::primitives::bucket_sort::{Scratch, bucket_sort};
+use crate::primitives::bucket_sort::{Scratch, bucket_sort_or};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
+use crate::primitives::sort::sort;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
 
@@ -118,17 +119,38 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         ordered: impl Fn(u32, u32) -> W,
         each: impl Fn(u32, W, u32),
     ) {
+        let network = || sort::<THREADS>(count, |low, high| self.items.exchange(low, high));
+        self.sort_or(count, last, index, ordered, network, each);
+    }
+
+    /// [`sort`](Self::sort) with another method for keys that buckets do not spread. That sorts the buffer's
+    /// items in place, and ends with a barrier.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_sorted_of`](Self::write_sorted_of).
+    #[inline(always)]
+    pub unsafe fn sort_or(
+        &self,
+        count: u32,
+        last: u32,
+        index: impl Fn(u32) -> u32,
+        ordered: impl Fn(u32, u32) -> W,
+        sort_in_place: impl FnOnce(),
+        each: impl Fn(u32, W, u32),
+    ) {
         begin_stage!("order");
         let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
         let scratch = Scratch::of(Self::POLICY, &memory, self.start, count);
         let index = |at| index(at).min(last);
-        let sorted = bucket_sort::<W, u32, THREADS, ITEMS>(
+        let sorted = bucket_sort_or::<W, u32, THREADS, ITEMS>(
             self.items,
             scratch,
             count,
             last.bit_length(),
             index,
             ordered,
+            sort_in_place,
         );
         for own in strided(thread::index(), count, THREADS) {
             let (offset, ordered, index) = sorted.item(own);

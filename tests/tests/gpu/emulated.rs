@@ -56,6 +56,7 @@ const LONG: &[&str] = &[
     "small::draws_without_a_sort",
     "small::many_filters",
     "small::many_short_segments",
+    "small::many_split_rows",
     "small::whole_rows_with_",
     "streamed::",
     "tuning::",

@@ -19,6 +19,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("sanitized::long_rows", |device| in_every_launch(device.runner.gpu(), 0..2));
     tests.add("serving::long_rows", |device| in_every_launch(device.runner.gpu(), 2..6 * KINDS));
     tests.add_skippable("serving::long_rows_under_dependent_launch", under_dependent_launch);
+    tests.add("small::skewed_scores", |device| skewed(device.runner.gpu()));
     tests.add("small::a_nan_with_its_sign_behind_the_sample", nan_behind_the_sample);
     tests.add("small::a_nan_with_its_sign_is_lost_if_fma_keeps_it", nan_with_another_fma);
 }
@@ -117,6 +118,37 @@ fn in_every_launch(gpu: &Gpu, seeds: Range<u64>) {
             for seed in seeds.clone() {
                 let k = [2048, 512, 4096, 1, 2047][seed as usize % 5];
                 of_any_key(&gpu, first + seed, Shape { segments: 3, row, k });
+            }
+        }
+    }
+}
+
+/// Keys that buckets of equal width do not spread, in the selection or in the sort. The shorter rows fit the
+/// registers of a block, and of a cluster.
+fn skewed(gpu: &Gpu) {
+    fn select<K: TestKey>(gpu: &Gpu, seed: u64, shape: Shape, score: fn(usize, f32) -> f32) {
+        let mut case = Case::<K>::of_full_rows(seed, shape);
+        let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
+        let scores = normal(seed, shape.row).into_iter().enumerate();
+        case.keys = scores.map(|(index, normal)| of_score(sign * score(index, normal))).collect();
+        case.request.requirement.order = Some(Order::StableSorted);
+        assert!(run_case(gpu, &case).starts_with("serving"));
+    }
+    let scores: [fn(usize, f32) -> f32; 4] = [
+        |_, z| (3.0 * z).exp() / 1e4,
+        |i, z| if i == 1234 { 1.0 } else { z.exp() / 1e6 },
+        |i, z| if i == 1234 { f32::INFINITY } else { z },
+        |_, z| z.round(),
+    ];
+    let mut seed = 0;
+    for (gpu, short) in small_launches(gpu).iter().zip([4000, 8000, 4096]) {
+        for (score, row) in scores.into_iter().flat_map(|score| [(score, short), (score, 12_000)]) {
+            seed += 1;
+            let shape = Shape { segments: 1, row, k: [600, 1024, 333][seed as usize % 3] };
+            if seed % 5 == 0 {
+                select::<bf16>(gpu, seed, shape, score)
+            } else {
+                select::<f32>(gpu, seed, shape, score)
             }
         }
     }

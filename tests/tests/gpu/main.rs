@@ -59,6 +59,7 @@ mod skewed;
 mod slow;
 mod sparse;
 mod special;
+mod split_rows;
 mod streamed;
 mod streams;
 mod ties;
@@ -107,6 +108,7 @@ fn main() -> ExitCode {
     derived_lengths::add(&mut tests);
     serving::add(&mut tests);
     long_rows::add(&mut tests);
+    split_rows::add(&mut tests);
     ascending::add(&mut tests);
     prefill::add(&mut tests);
     fuzz::add(&mut tests);

@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     pub(crate) dtype: Option<Dtype>,
     /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered,
     /// few-distinct, masked, running-sum, period-64, period-1024, period-4096, period-520, ramp, window,
-    /// plateau-zero, plateau-inf, peaked or all.
+    /// plateau-zero, plateau-inf, peaked, one-nan, one-inf, probabilities, whole-numbers, levels or all.
     #[arg(long, default_values = ["normal"])]
     distribution: Vec<String>,
     /// How long the segments are; but for full ones, the GPU reads their lengths.

@@ -315,9 +315,12 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
             }
             // Only if lengths change do two threads claim the first job.
             if nth == 0 && own.claims.get_mut().fetch_add(0, 1) == 0 {
-                // This number grows from one split row to the next.
-                let slab = row.min(before.parts() / 2);
-                split.slab.get_mut().store(0, slab.min((thread::blocks() / 2).saturating_sub(1)));
+                // Both numbers grow from one split row to the next.
+                let slab = row.min(before.parts() / 2).min((thread::blocks() / 2).saturating_sub(1));
+                let first_part = before.parts().min(thread::blocks().saturating_sub(reader.size));
+                let plan = &self.params.plan;
+                split.slab.get_mut().store(0, slab);
+                split.first_entry.get_mut().store(0, slab * plan.slab + first_part * plan.slab_of_part);
                 own.begin(Job { row, extent, reader }, 0);
             }
             before.0 += jobs.0;

@@ -21,6 +21,7 @@
 use super::assign::Job;
 use super::fast::SortNotes;
 use super::general::Place;
+use super::split::trouble::Trouble;
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -151,7 +152,12 @@ impl BlockMemory {
                 done: area.take(1),
                 claims: area.take(1),
             },
-            split: SplitNotes { slab: area.take(1), tally: area.take(1) },
+            split: SplitNotes {
+                slab: area.take(1),
+                first_entry: area.take(1),
+                tally: area.take(1),
+                trouble: area.note(),
+            },
             place: Place::new(&mut area),
             for_sort: SortNotes::new(&mut area),
         }
@@ -192,10 +198,12 @@ pub(super) struct Jobs {
 
 /// Where a block hands over its part of a [split](super::split) row.
 pub(super) struct SplitNotes {
-    /// The number of its slab.
+    /// The number of its slab, and where that begins.
     pub(super) slab: Region<u32>,
+    pub(super) first_entry: Region<u32>,
     /// Which of the slab's tallies this launch uses.
     pub(super) tally: Region<u32>,
+    pub(super) trouble: Note<Trouble>,
 }
 
 /// Counts that are added up over the blocks of a cluster.

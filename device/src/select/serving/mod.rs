@@ -6,10 +6,13 @@
 //! the [`general`] one what that does not decide. The [`Outcome`] of a job only moves forwards:
 //!
 //! ```text
-//! OPEN ─► the fast path ──┬──────────────────────────────────────────────────────► DONE
-//!                         ├──► GATHERED ────────────► the leader sorts ──────────► DONE
-//!                         ├──► LEFT ────────────────► the general path ──────────► DONE
-//!                         └──► LEFT_TO_THIS_BLOCK ──► the same, without the other blocks of a split row
+//! outcome              what follows                  and then
+//! OPEN                 the fast path                 any below
+//! GATHERED             the leader sorts              DONE
+//! LEFT                 the general path              DONE, or trouble in a split row
+//! PART_IN_TROUBLE      its rescue of that part       DONE, or the last block goes on with the slab
+//! SLAB_IN_TROUBLE      its rescue of the slab        DONE, or LEFT_TO_THIS_BLOCK
+//! LEFT_TO_THIS_BLOCK   the general path, alone       DONE
 //! ```
 //!
 //! The other modules here are shared by the paths. [`memory`] says who owns which part of shared memory.
@@ -49,11 +52,33 @@ use crate::primitives::ordered_key::Key;
 use assign::{Job, Reader};
 use cluster_topk_abi::params::{FastFlags, ServingParams};
 use extent::Extent;
-use fast::Outcome;
 use memory::{BlockMemory, Jobs};
 
 /// Whether this build is of the ascending form.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
+
+/// How far a job has come. It is a word, since the compiler would test an `enum` with more instructions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Outcome(u32);
+
+impl Outcome {
+    /// The block has done its part.
+    const DONE: Self = Self(0);
+    /// The job is left to the general path.
+    const LEFT: Self = Self(1);
+    /// Likewise, but if the row is split, its other blocks are done.
+    const LEFT_TO_THIS_BLOCK: Self = Self(2);
+    /// The fast path is still to try it.
+    const OPEN: Self = Self(3);
+    /// The block has all items of the row, and sorts them.
+    const GATHERED: Self = Self(4);
+    /// The block cannot hand over its candidates of a split row, and has noted its
+    /// [`trouble`](split::trouble).
+    const PART_IN_TROUBLE: Self = Self(5);
+    /// It has noted the same, since it cannot select from the candidates of all. Unless the row is split,
+    /// that is [`LEFT_TO_THIS_BLOCK`](Self::LEFT_TO_THIS_BLOCK).
+    const SLAB_IN_TROUBLE: Self = Self(6);
+}
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
 ///
@@ -83,13 +108,15 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
                 fast::select::<K, THREADS, IN_CLUSTER>(parameter, job(&memory.jobs, own_extent), memory);
         }
         if !IS_ASCENDING && outcome == Outcome::GATHERED {
-            fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort);
-        } else if outcome != Outcome::DONE {
-            let mut job = job(&memory.jobs, Extent::UNKNOWN);
-            if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
-                job.reader = Reader::ALONE;
+            fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort, &mut memory.exchange);
+        } else {
+            while outcome != Outcome::DONE {
+                let mut job = job(&memory.jobs, Extent::UNKNOWN);
+                if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
+                    job.reader = Reader::ALONE;
+                }
+                outcome = general::select::<K, THREADS, IN_CLUSTER>(parameter, job, outcome, memory);
             }
-            general::select::<K, THREADS, IN_CLUSTER>(parameter, job, memory);
         }
         if !is_assigned() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
             return;

@@ -2,8 +2,14 @@
 
 use super::call::Call;
 use super::counts::stream;
-use cluster_topk_abi::plan::BlockSize::{T512, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode};
+use super::indexer::Indexer;
+use crate::kernels::divided;
+use crate::split_rows::{SHAPE, TROUBLES};
+use cluster_topk::requirement::OutputOrdering::{SortedByIndex, StableSorted};
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode, Variant};
+use cluster_topk_abi::scrambled;
+use std::cell::Cell;
 
 /// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would
 /// have there.
@@ -62,5 +68,86 @@ pub(super) fn no_keys_are_slow() {
             let normal = on_general_path.as_ref().filter(|_| has_left).unwrap_or(&normal);
             assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
         }
+    }
+}
+
+/// Bounds the instructions of the busiest block against those for normal keys, whichever path the keys take:
+/// by `most`, and by `most_of_common` for the scores that models often have.
+fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_common]: [f64; 2]) {
+    let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
+    let place = |index: usize| index as f32 / len as f32;
+    type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
+    let common: [(&str, Keys<'_>); 6] = [
+        ("probabilities", &|_, z| (3.0 * z - 4.5).exp() / len as f32),
+        ("one +∞", &|i, z| if i == len / 3 { f32::INFINITY } else { z }),
+        ("a ReLU", &|_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
+        ("a mask", &|_, z| if z > 3.0 { z } else { f32::NEG_INFINITY }),
+        ("padding", &|i, z| if i < len / 1024 { z } else { f32::NEG_INFINITY }),
+        ("one key", &|_, _| 1.0),
+    ];
+    let others: [(&str, Keys<'_>); 16] = [
+        ("ascending keys", &|i, _| place(i)),
+        ("descending keys", &|i, _| -place(i)),
+        ("a running sum", &|_, z| sum.replace(sum.get() + z)),
+        ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
+        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
+        ("whole numbers", &|_, z| z.round()),
+        ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
+        ("close keys", &|_, z| 1.0 + z / 1024.0),
+        ("runs with a common level", &|i, z| {
+            level.set(if i % 256 == 0 { z } else { level.get() });
+            level.get() + 0.1 * z
+        }),
+        ("a period of 64", &|i, z| if i % 64 == 37 { z + 10.0 } else { z }),
+        ("a period of 520", &|i, z| if i % 520 < 8 { z + 10.0 } else { z }),
+        ("a period of 1,024", &|i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
+        ("a period of 4,096", &|i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
+        ("a ramp", &|i, z| z + 8.0 * place(i)),
+        ("a window", &|i, z| if 16 * i / len == 8 { z + 6.0 } else { z }),
+        ("peaked logits", &|_, z| z * z),
+    ];
+    let mut cliffs = Vec::new();
+    for ordering in [StableSorted, SortedByIndex] {
+        let lengths = [len];
+        let call = Indexer { forced: Some(forced), ordering, ..Indexer::of(&lengths, len, k) };
+        let normal = call.work(|_, z| z);
+        for (all, most) in [(&common[..], most_of_common), (&others, most)] {
+            for (name, key) in all {
+                let work = call.work(key);
+                let factor = work.busiest / normal.busiest;
+                if factor > most {
+                    cliffs.push(format!("{name}, {ordering:?}: {factor:.2}, by {:?}", work.stages));
+                }
+            }
+        }
+    }
+    assert!(cliffs.is_empty(), "{cliffs:#?}");
+}
+
+pub(super) fn no_keys_are_a_cliff_for_a_block() {
+    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, [3.5, 1.7]);
+}
+
+/// Its registers hold the shorter row.
+pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
+    let forced = Variant::of(Family::ServingCluster(T512)).next().unwrap();
+    for len in [1 << 14, 1 << 17] {
+        no_keys_are_a_cliff(forced, len, 1024, [3.5, 1.7]);
+    }
+}
+
+/// The row has 32 blocks, so that it shows if it is left to one of them.
+pub(super) fn no_keys_are_a_cliff_for_a_divided_launch() {
+    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, [3.5, 1.7]);
+}
+
+pub(super) fn rows_in_trouble_are_rescued() {
+    for (name, key) in TROUBLES {
+        let call = Indexer {
+            forced: Some(divided(Family::Serving(T256))),
+            ..Indexer::of(&[SHAPE.row], SHAPE.row, SHAPE.k)
+        };
+        let work = call.work(key);
+        assert!(work.stages.contains("rescue"), "{name}: {work:?}");
     }
 }

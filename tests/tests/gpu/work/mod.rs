@@ -30,6 +30,10 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(lengths::short_rows_in_wide_buffers, "132");
     add!(lengths::ragged_segments_by_their_mean, "2");
     add!(hard_keys::no_keys_are_slow, "132");
+    add!(hard_keys::no_keys_are_a_cliff_for_a_block, "8");
+    add!(hard_keys::no_keys_are_a_cliff_for_a_cluster, "8");
+    add!(hard_keys::no_keys_are_a_cliff_for_a_divided_launch, "32");
+    add!(hard_keys::rows_in_trouble_are_rescued, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");

@@ -22,6 +22,9 @@ const STREAMING_BUCKETS: u32 = 1024;
 const LEAST_READERS: u32 = 24;
 /// If the keys of sorted items leave a block room for fewer warps that stream, it takes the general path.
 const LEAST_SORTING_READERS: u32 = 4;
+/// A block of a split row that has more candidates than its room in the slab reads its keys again. So that
+/// room suffices for a run of so many good keys.
+const LEAST_SLAB_OF_PART: u32 = 2048;
 /// The slots of a turn, which is what a warp reads at a time.
 const SLOTS_OF_TURN: u32 = ServingPlan::TURN_BYTES / 4;
 /// The capacity is a multiple of this, so that the rings at the end of both halves of the slots are aligned.
@@ -97,6 +100,7 @@ impl Layout<'_> {
             capacity,
             readers,
             slab: 0,
+            slab_of_part: 0,
             buckets,
             sample,
             shared_sample,
@@ -107,6 +111,7 @@ impl Layout<'_> {
             shape.blocks = one_wave.min(ServingPlan::MAX_BLOCKS);
             plan.assignment = Assignment::Divided;
             plan.slab = (2 * self.candidates_of_sample(shared_sample.step)).next_multiple_of(4).min(capacity);
+            plan.slab_of_part = demand.items().max(LEAST_SLAB_OF_PART);
         }
         Some((shape, plan))
     }

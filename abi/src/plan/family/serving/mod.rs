@@ -90,9 +90,9 @@ pub(super) fn launch(
     if is_divided {
         // Each split row has a slab for its candidates, and at least two blocks.
         let slabs = demand.num_segments.min((shape.blocks / 2).into());
-        let slab_bytes = 8 * u64::from(plan.slab);
+        let entries = slabs * u64::from(plan.slab) + u64::from(shape.blocks) * u64::from(plan.slab_of_part);
         launch.zeroed_bytes = ServingPlan::counter_bytes(slabs);
-        launch.workspace_bytes = launch.zeroed_bytes + slabs * slab_bytes;
+        launch.workspace_bytes = launch.zeroed_bytes + 8 * entries;
     }
     Some(launch)
 }
@@ -131,8 +131,8 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
     // A block lists its rows, and adds up the lengths of all in 32 bits.
     let listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
     let are_few = rows <= MAX_DIVIDED_ROWS.min(listed_rows) && rows * u64::from(demand.len()) < 1 << 41;
-    // It keeps the extent of each row in a slot meanwhile.
-    let have_slots = rows <= plan.capacity.into();
+    // It keeps the extent of each row in a slot meanwhile. In trouble it keeps its best items, and some more.
+    let have_slots = rows <= plan.capacity.into() && demand.items() < plan.capacity;
     let could_split = demand.len() > plan.alone_len && shape.blocks > 1;
     are_few && have_slots && could_split
 }

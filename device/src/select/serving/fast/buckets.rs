@@ -28,6 +28,16 @@ impl<const COUNT: u32> Buckets<COUNT> {
         Self { scale, offset: multiply_add(-top, scale, 1.0) }
     }
 
+    /// Finer ones, of which one of these fills the middle three quarters.
+    #[inline(always)]
+    pub(super) fn around(self, bucket: u32) -> Self {
+        let finer = 0.75 * Self::LAST;
+        let middle = multiply_add(bucket as f32, -1.0 / Self::LAST, 1.0);
+        let zoomed =
+            Self { scale: self.scale * finer, offset: multiply_add(self.offset - middle, finer, 0.5) };
+        if zoomed.scale < 1e38 { zoomed } else { self }
+    }
+
     #[inline(always)]
     pub(super) fn of_words([scale, offset]: [u32; 2]) -> Self {
         Self { scale: f32::from_bits(scale), offset: f32::from_bits(offset) }

@@ -2,6 +2,7 @@
 //! own.
 
 use super::row::NotedRow;
+use super::sample_sort::STEP;
 use super::sorted::Gathering;
 use crate::primitives::region::Region;
 use crate::select::serving::memory::{Area, Note};
@@ -42,6 +43,30 @@ pub(super) struct SortMemory {
     pub(super) items: Region<u64>,
     /// Where the slots begin, which take the buckets.
     slots: u32,
+    pub(super) by_sample: SampleSortMemory,
+}
+
+/// That of a [sample sort](super::sample_sort).
+pub(super) struct SampleSortMemory {
+    pub(super) sample: Region<u64>,
+    /// The same items in their order.
+    pub(super) bounds: Region<u64>,
+    /// For each bucket its size, and then where it ends and starts.
+    pub(super) starts: Region<u32>,
+}
+
+// SAFETY: no region is used.
+const _: SampleSortMemory = unsafe { SampleSortMemory::new() };
+
+impl SampleSortMemory {
+    /// # Safety
+    ///
+    /// As for [`SortMemory::new`].
+    #[inline(always)]
+    const unsafe fn new() -> Self {
+        let (mut area, most) = (Area::OF_PATH, 1024 * ITEMS as u32 / STEP);
+        Self { sample: area.take(most), bounds: area.take(most), starts: area.take(most + 1) }
+    }
 }
 
 impl SortMemory {
@@ -50,7 +75,11 @@ impl SortMemory {
     /// The fast path has gathered the items, and ended.
     #[inline(always)]
     pub(super) unsafe fn new(rows: &FastRows) -> Self {
-        Self { items: gathered_items(rows.list, rows.k), slots: rows.slots }
+        Self {
+            items: gathered_items(rows.list, rows.k),
+            slots: rows.slots,
+            by_sample: SampleSortMemory::new(),
+        }
     }
 
     /// The memory in which so many of the items are sorted by buckets.

@@ -13,9 +13,11 @@ mod memory;
 mod output;
 mod plateau;
 mod row;
+mod sample_sort;
 mod short;
 mod sorted;
 
+use super::Outcome;
 use super::assign::Job;
 use super::extent::Extent;
 use super::group::Group;
@@ -26,24 +28,8 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
 pub(super) use memory::SortNotes;
 use row::Row;
+pub(super) use row::ordered_of_signed;
 pub(super) use sorted::write_sorted;
-
-/// How the fast path has ended. It is a word, since the compiler would test an `enum` with more instructions.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Outcome(u32);
-
-impl Outcome {
-    /// The block has done its part.
-    pub(super) const DONE: Self = Self(0);
-    /// The job is left to the general path.
-    pub(super) const LEFT: Self = Self(1);
-    /// Likewise, but if the row is split, its other blocks are done.
-    pub(super) const LEFT_TO_THIS_BLOCK: Self = Self(2);
-    /// [`select`] is still to try it.
-    pub(super) const OPEN: Self = Self(3);
-    /// The block has all items of the row, and [`write_sorted`] follows.
-    pub(super) const GATHERED: Self = Self(4);
-}
 
 /// The call with the fewest instructions: a short row of a [direct](FastFlags::DIRECT) launch. A kernel has
 /// the path for short rows twice more for it, without what starts and jobs add: for rows with a head, and

@@ -12,7 +12,7 @@ use crate::arch::{Vec16, opaque};
 use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
-use crate::primitives::vectors::{bits_of, by_position, head_of, number_of};
+use crate::primitives::vectors::{bits_of, by_position, head_of, key_of_number, number_of};
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{FastFlags, FastRows, Flags, ServingParams};
 use core::marker::PhantomData;
@@ -30,6 +30,16 @@ pub(super) fn value_of(key: f32) -> u32 {
 #[inline(always)]
 pub(super) fn key_of(value: u32) -> f32 {
     f32::from_bits(ORDER.bits(!value))
+}
+
+/// The ordered key that the general path has for such a key, which is no NaN.
+#[inline(always)]
+pub(in super::super) fn ordered_of_signed<K: Key>(key: f32, params: &ServingParams) -> u32 {
+    let has = params.fast.has;
+    let number = if has.contains(FastFlags::SMALLEST) { -key } else { key };
+    params
+        .order
+        .ordered(bits_of(key_of_number::<K>(number, K::BYTES == 2 && has.contains(FastFlags::HALVES))))
 }
 
 /// What a [noted](Row::note) row keeps: its number, start, length and number in the row map.

@@ -6,13 +6,13 @@
 //! but sorted by their index. So the splitter's items have the former, and all others the latter.
 
 use super::super::group::Group;
-use super::super::memory::{Note, Noted};
+use super::super::memory::{Exchange, Note, Noted};
 use super::super::rank::each_winner;
 use super::super::thread_index;
-use super::Outcome;
 use super::memory::{SortMemory, SortNotes};
 use super::output::Item;
 use super::row::{NotedRow, Row, key_of};
+use super::{Outcome, sample_sort};
 use crate::arch::compare::count_if_less;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
@@ -104,6 +104,7 @@ impl Gathering {
 pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     notes: &SortNotes,
+    exchange: &mut Exchange,
 ) {
     begin_stage!("sort");
     let rows = &parameter.get().fast;
@@ -114,7 +115,14 @@ pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN
     if is_one_order & (better + count <= COMPARED) {
         write_by_ranks::<K, THREADS, IN_CLUSTER>(parameter, gathering, &notes.row, &memory.items);
     } else if better + count > 0 {
-        write_by_buckets::<K, THREADS, IN_CLUSTER>(parameter, gathering, is_one_order, &notes.row, memory);
+        write_by_buckets::<K, THREADS, IN_CLUSTER>(
+            parameter,
+            gathering,
+            is_one_order,
+            &notes.row,
+            memory,
+            exchange,
+        );
     }
     if better + wanted < rows.finished_below {
         Row::<K, THREADS, IN_CLUSTER>::noted(&parameter.get().fast, parameter, &notes.row)
@@ -171,6 +179,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     is_one_order: bool,
     row: &Note<NotedRow>,
     memory: &mut SortMemory,
+    exchange: &mut Exchange,
 ) {
     let rows = &parameter.get().fast;
     let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter, row);
@@ -191,11 +200,20 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     // the bits that a narrow key lacks.
     let lacking = if row.has_halves() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
-    memory.buffer::<THREADS>(unsorted.len()).sort(
+    let buffer = memory.buffer::<THREADS>(unsorted.len());
+    buffer.sort_or(
         unsorted.len(),
         row.len - 1,
         |at| halves.load(2 * at),
         |at, _| halves.load(2 * at + 1) >> lacking,
+        || {
+            sample_sort::sort::<THREADS>(
+                buffer.items.words(),
+                &mut memory.items,
+                &mut memory.by_sample,
+                exchange,
+            )
+        },
         |place, value, index| {
             if place < better + wanted {
                 let bits = key_of(value << lacking).to_bits() & u32::MAX << lacking;

@@ -5,18 +5,29 @@ use super::super::counts::bucket_of;
 use super::super::group::Group;
 use super::super::keys::Extremes;
 use super::super::memory::Exchange;
+use super::super::runs::RUN;
 use super::super::split::CandidateCounts;
+use super::super::split::trust::{LANES_OF_RUN, is_in_doubt};
 use super::buckets::Buckets;
 use super::memory::{Bound, Memory};
 use super::sample::Columns;
 use super::{ATTEMPTS, Row, thread_index};
+use crate::arch::float::reciprocal;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::Region;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::params::Sample;
 
 pub(super) const BUCKETS: u32 = 8 * WARP;
+
+/// Whether a bound can be used. Only the first sample of a split row is [doubted](is_in_doubt).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trust {
+    Trusted,
+    InDoubt,
+}
 
 /// The search for the item of a rank among the columns of a block.
 #[derive(Clone, Copy)]
@@ -55,7 +66,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     ///
     /// All threads of the block call it together.
     #[inline(always)]
-    pub(super) unsafe fn find_bound(&self, attempt: u32, memory: &mut Memory, exchange: &mut Exchange) {
+    pub(super) unsafe fn find_bound(
+        &self,
+        attempt: u32,
+        memory: &mut Memory,
+        exchange: &mut Exchange,
+    ) -> Trust {
         let start_stream = || self.afresh().start_stream(&mut memory.slots, &mut memory.edges);
         let mut columns = self.sample(self.planned_sample().step, attempt, start_stream);
         begin_stage!("bound");
@@ -97,12 +113,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             block::sync();
             let Vec16([least, greatest, rank, is_done]) = verdict.load16(0);
             if is_done != 0 {
-                return;
+                let is_checked = self.is_split() & (attempt == 0);
+                let is_in_doubt =
+                    is_checked && self.afresh().is_in_doubt(&columns, greatest, &mut memory.counts.pairs);
+                return if is_in_doubt { Trust::InDoubt } else { Trust::Trusted };
             }
             search = Search { least, greatest, rank, pass: opaque(search.pass + 1), ..search };
             extremes = Extremes::NONE;
             search.each_within(&columns, |value| extremes.add(value, 0));
         }
+    }
+
+    /// Whether the columns up to the value `greatest` cast doubt on the sample.
+    ///
+    /// # Safety
+    ///
+    /// That of [`is_in_doubt`].
+    #[inline(always)]
+    unsafe fn is_in_doubt(&self, columns: &Columns, greatest: u32, pairs: &mut Region<u32>) -> bool {
+        let passes = |nth: usize| columns.there >> nth & u32::from(columns.values[nth] <= greatest);
+        let of_row = self.window().len() as f32 * reciprocal((RUN * self.planned_sample().step) as f32);
+        let of_block = (THREADS / LANES_OF_RUN) as f32;
+        is_in_doubt((0..4).map(passes).sum(), if of_row < of_block { of_row } else { of_block }, pairs)
     }
 
     #[inline(always)]

@@ -22,9 +22,9 @@ const BUCKETS: u32 = WARP * WARP;
 
 /// How a row goes on after the first pass. It passes through shared memory, so it is a word.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Outcome(u32);
+pub(super) struct Verdict(u32);
 
-impl Outcome {
+impl Verdict {
     /// The leader can rank the keys of the splitter.
     pub(super) const DECIDED: Self = Self(0);
     /// The search needs more passes over the candidates.
@@ -38,7 +38,7 @@ impl Outcome {
 /// What the first pass has found.
 #[derive(Clone, Copy)]
 pub(super) struct FirstPass {
-    pub(super) outcome: Outcome,
+    pub(super) verdict: Verdict,
     pub(super) splitter: Splitter,
     /// The candidates in this block's slots.
     pub(super) kept: u32,
@@ -159,23 +159,23 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         }
         let words = first_pass.get_mut();
         if thread_index() < WARP {
-            let FirstPass { outcome, splitter, kept, selected } =
+            let FirstPass { verdict, splitter, kept, selected } =
                 self.afresh().judge(is_split, is_last_attempt, counts, &bound.buckets, exchange);
             if thread_index() == 0 {
                 words.store16(0, Vec16([splitter.least, splitter.greatest, splitter.count, splitter.rank]));
                 words.store16(4, Vec16([splitter.better_ahead, splitter.ahead, 0, 0]));
-                words.store16(8, Vec16([outcome.0, kept, selected, 0]));
+                words.store16(8, Vec16([verdict.0, kept, selected, 0]));
             }
         }
         block::sync();
         let Vec16([least, greatest, count, rank]) = words.load16(0);
         let Vec16([better_ahead, ahead, ..]) = if IN_CLUSTER { words.load16(4) } else { Vec16([0; 4]) };
-        let Vec16([outcome, kept, selected, _]) = words.load16(8);
+        let Vec16([verdict, kept, selected, _]) = words.load16(8);
         let splitter = Splitter { count, better_ahead, ahead, ..Splitter::among(least, greatest, rank) };
-        FirstPass { outcome: Outcome(outcome), splitter, kept, selected }
+        FirstPass { verdict: Verdict(verdict), splitter, kept, selected }
     }
 
-    /// The first pass. All blocks of the group come to the same outcome.
+    /// The first pass. All blocks of the group come to the same verdict.
     ///
     /// # Safety
     ///
@@ -195,13 +195,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         let of_group = self.group.kept(counter, exchange);
         let k = self.window().selected();
         let selected = k.min(of_group.all);
-        let fits = of_group.most <= if is_split { plan.slab } else { plan.candidates() };
+        let fits = is_split || of_group.most <= plan.candidates();
         let is_good = of_group.is_alike && fits && (of_group.all >= k || of_group.admits_all);
         let [least, greatest] = of_group.range;
 
-        let nothing = FirstPass { outcome: Outcome::DECIDED, splitter: Splitter::NONE, kept: 0, selected: 0 };
+        let nothing = FirstPass { verdict: Verdict::DECIDED, splitter: Splitter::NONE, kept: 0, selected: 0 };
         if !is_good && !is_last_attempt {
-            return FirstPass { outcome: Outcome::MISLED, ..nothing };
+            return FirstPass { verdict: Verdict::MISLED, ..nothing };
         }
         // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing
         // is selected.
@@ -210,14 +210,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         }
         if is_last_attempt {
             let splitter = Splitter::among(least, greatest, selected);
-            return FirstPass { outcome: Outcome::READ_AGAIN, splitter, kept: 0, selected };
+            return FirstPass { verdict: Verdict::READ_AGAIN, splitter, kept: 0, selected };
         }
 
         // The ordered keys behind all buckets, unless one of these has the k-th.
         let part = among_lanes(coarse.all, selected);
         let mut splitter = Splitter::among(greatest + 1, u32::MAX, selected - part.before);
         let mut better_ahead = if lane() < part.index { coarse.ahead } else { 0 };
-        let mut outcome = Outcome::UNDECIDED;
+        let mut verdict = Verdict::UNDECIDED;
         if part.index < WARP {
             let fine = self.group.sum_of_lane(counts.histogram.get().slice(WARP * part.index, WARP));
             let bucket = among_lanes(fine.all, splitter.rank);
@@ -231,12 +231,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
                 better_ahead += if lane() < bucket.index { fine.ahead } else { 0 };
             }
             if bucket.count <= ServingMemory::ranked(THREADS) {
-                outcome = Outcome::DECIDED;
+                verdict = Verdict::DECIDED;
             }
         }
         if IN_CLUSTER {
             splitter.better_ahead = warp::reduce_add(warp::ALL, better_ahead);
         }
-        FirstPass { outcome, splitter, kept: counter.load(0), selected }
+        FirstPass { verdict, splitter, kept: counter.load(0), selected }
     }
 }

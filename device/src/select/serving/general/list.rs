@@ -28,11 +28,8 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// That of a block that leaves the row to others.
-    pub(super) const NOTHING: Self = Self::decided(Part { first: 1, len: 0, all: 0 });
-
     #[inline(always)]
-    const fn decided(part: Part) -> Self {
+    pub(super) const fn decided(part: Part) -> Self {
         Self { part, undecided: 0, wanted: 0 }
     }
 

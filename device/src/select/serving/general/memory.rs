@@ -3,7 +3,7 @@
 use super::super::memory::{Area, ClusterSums, Note};
 use super::super::split::CandidateCounts;
 use super::buckets::Buckets;
-use super::{bound, place, thread_index};
+use super::{best, bound, place, thread_index};
 use crate::arch::Vec16;
 use crate::arch::thread::WARP;
 use crate::primitives::region::Region;
@@ -44,6 +44,21 @@ pub(super) struct Memory {
     pub(super) slots: Region<u32>,
     /// It overlays the slots once the items are listed.
     pub(super) ordering: Ordering,
+    pub(super) rescue: Rescue,
+}
+
+/// The memory of a [rescue](super::rescue), which needs no counts, slots or bound.
+pub(super) struct Rescue {
+    /// It overlays the slots.
+    pub(super) items: Region<u64>,
+    /// How many these are, with those that have found no place.
+    pub(super) count: Region<u32>,
+    /// The items of the present source.
+    pub(super) len: Region<u32>,
+    /// That of one digit of the items. It overlays the histogram of the counts.
+    pub(super) histogram: Region<u32>,
+    /// What the first warp tells the others.
+    pub(super) verdict: Region<u32>,
 }
 
 /// What each pass needs cleared.
@@ -56,6 +71,8 @@ pub(super) struct Counts {
     /// The keys that it has listed, and the items of the splitter that it has sent.
     pub(super) listed: Region<u32>,
     pub(super) sent: Region<u32>,
+    /// What shows whether the sample of a split row is [in doubt](super::super::split::trust).
+    pub(super) pairs: Region<u32>,
     /// The values that have no bucket. Nobody reads it.
     ignored: Region<u32>,
     /// All of these.
@@ -108,6 +125,7 @@ impl Memory {
                 kept: area.take_last(1),
                 listed: area.take_last(1),
                 sent: area.take_last(1),
+                pairs: area.take_last(1),
                 ignored: area.take_last(1),
                 all: area.with_histogram(buckets),
             },
@@ -129,6 +147,13 @@ impl Memory {
             list: Region::new(parts.list, (parts.slots - parts.list) / 4),
             slots: Region::new(parts.slots, 2 * capacity),
             ordering: Ordering(Region::new(parts.slots, (parts.bytes - parts.slots) / 4)),
+            rescue: Rescue {
+                items: Region::new(parts.slots, capacity),
+                count: area.take(1),
+                len: area.take(1),
+                histogram: Region::new(ServingMemory::HISTOGRAM, best::DIGITS),
+                verdict: area.take(4),
+            },
         }
     }
 }
@@ -145,11 +170,6 @@ impl Counts {
 }
 
 impl CandidateCounts for Counts {
-    #[inline(always)]
-    fn own_candidates(&self) -> u32 {
-        self.kept.get().load(0)
-    }
-
     #[inline(always)]
     fn clear<const THREADS: u32>(&mut self) {
         let all = self.all.get_mut();

@@ -9,6 +9,7 @@
 //!     keep and count the keys within the bound          stream, marks, edges
 //!     of a split row, the last block takes them all     split
 //!     one warp finds the splitter in their counts       candidates
+//! a split row in trouble is read exactly instead        rescue, best
 //! search, until the splitter has few keys               search, buckets
 //! list the keys that are better than the splitter       list
 //! write them, while the leader ranks the splitter's     write, ascending
@@ -17,6 +18,7 @@
 //! A *slot* holds an ordered key in shared memory.
 
 mod ascending;
+mod best;
 mod bound;
 mod buckets;
 mod candidates;
@@ -26,6 +28,7 @@ mod list;
 mod marks;
 mod memory;
 mod place;
+mod rescue;
 mod sample;
 mod search;
 mod split;
@@ -36,12 +39,13 @@ use super::assign::{Job, Reader};
 use super::group::Group;
 use super::memory::{BlockMemory, Exchange, SplitNotes};
 use super::split::CandidateCounts;
-use super::{IS_ASCENDING, lane, thread_index};
+use super::{IS_ASCENDING, Outcome, lane, thread_index};
 use crate::arch::parameter::Parameter;
-use crate::arch::{begin_stage, block, opaque, thread};
+use crate::arch::{begin_stage, block, copy, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
-use candidates::Outcome;
+use bound::Trust;
+use candidates::Verdict;
 use cluster_topk_abi::params::ServingParams;
 use core::marker::PhantomData;
 use fill::Slots;
@@ -51,7 +55,7 @@ pub(super) use memory::Place;
 use place::Method;
 use search::Splitter;
 
-/// Selects from the row of a job.
+/// Selects from the row of a job that has this `outcome` so far, and returns the next.
 ///
 /// # Safety
 ///
@@ -61,8 +65,9 @@ use search::Splitter;
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
+    outcome: Outcome,
     BlockMemory { exchange, split, place, .. }: &mut BlockMemory,
-) {
+) -> Outcome {
     begin_stage!("general");
     if thread_index() == 0 {
         place.remember::<K, THREADS, IN_CLUSTER>(&parameter.get(), job);
@@ -70,7 +75,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     block::sync();
     let (method, reader) = place.method_and_reader();
     if method == Method::NOTHING {
-        return;
+        return Outcome::DONE;
     }
     let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader, place);
     let memory = &mut Memory::new::<THREADS>(&row.params.plan);
@@ -78,10 +83,20 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if thread_index() >= THREADS - thread::WARP {
         row.afresh().prepare_write(&mut memory.destination);
     }
+    let is_in_trouble = (outcome == Outcome::PART_IN_TROUBLE) | (outcome == Outcome::SLAB_IN_TROUBLE);
     let listed = match method {
-        Method::FIRST_KEYS => row.afresh().list_first(&mut memory.list),
-        Method::HOLD => row.afresh().select_held(memory, exchange),
+        Method::FIRST_KEYS => Ok(row.afresh().list_first(&mut memory.list)),
+        Method::HOLD => Ok(row.afresh().select_held(memory, exchange)),
+        _ if row.is_split() & is_in_trouble => row.afresh().rescue(outcome, split, memory),
         _ => row.select_streamed(memory, exchange, split),
+    };
+    let listed = match listed {
+        Ok(listed) => listed,
+        Err(next) => {
+            // The next call overwrites the row's place.
+            block::sync();
+            return next;
+        }
     };
     if listed.has_work() {
         if IS_ASCENDING {
@@ -90,6 +105,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             row.afresh().write(listed, memory, exchange);
         }
     }
+    Outcome::DONE
 }
 
 /// A row, as a block of its group sees it.
@@ -110,6 +126,8 @@ struct Row<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
 /// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
 /// keys, one in some 10,000 does.
 const ATTEMPTS: u32 = 2;
+/// The attempt of a split row that replaces the first, if that sample is [in doubt](super::split::trust).
+const RESAMPLED: u32 = ATTEMPTS + 1;
 
 impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS, IN_CLUSTER> {
     /// The row of a block with this place among all that read it.
@@ -138,7 +156,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
         self.afresh().list(slots, splitter, k, memory)
     }
 
-    /// The same from keys that the slots do not hold.
+    /// The same from keys that the slots do not hold. A block of a split row may end otherwise.
     ///
     /// # Safety
     ///
@@ -148,39 +166,37 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
         mut self,
         memory: &mut Memory,
         exchange: &mut Exchange,
-        split: &SplitNotes,
-    ) -> Listed {
+        split: &mut SplitNotes,
+    ) -> Result<Listed, Outcome> {
         let mut attempt = 0;
         let first_pass = loop {
             let is_last_attempt = attempt == ATTEMPTS;
-            self.afresh().find_bound(attempt, memory, exchange);
+            if self.afresh().find_bound(attempt, memory, exchange) == Trust::InDoubt {
+                copy::wait::<0>();
+                block::sync();
+                attempt = opaque(RESAMPLED);
+                continue;
+            }
             self.afresh().filter(&memory.bound, &memory.edges, &mut memory.slots, &mut memory.counts);
-            let is_split = !IN_CLUSTER && self.split.size > 1;
-            if is_split
-                && !self.afresh().hand_over(
-                    split,
-                    &memory.bound.buckets,
-                    &mut memory.slots,
-                    &mut memory.counts,
-                )
-            {
-                return Listed::NOTHING;
+            let is_split = self.is_split();
+            if is_split {
+                self.afresh().hand_over(split, &memory.bound, &mut memory.slots, &mut memory.counts)?;
             }
             // The other blocks may have left, so a further attempt is this one's alone.
             self.split = Reader::ALONE;
             let first_pass = self.afresh().first_pass(is_split, is_last_attempt, memory, exchange);
-            if first_pass.outcome != Outcome::MISLED {
+            if first_pass.verdict != Verdict::MISLED {
                 break first_pass;
             }
             // The next attempt clears what peers may still be reading.
             self.group.sync();
             // Opaque, so that the loop is not unrolled.
-            attempt = opaque(attempt + 1);
+            attempt = opaque(if attempt == RESAMPLED { 1 } else { attempt + 1 });
         };
         let mut slots = Slots::of_candidates(first_pass.kept);
         let mut splitter = first_pass.splitter;
-        if first_pass.outcome != Outcome::DECIDED {
-            let reads_again = first_pass.outcome == Outcome::READ_AGAIN;
+        if first_pass.verdict != Verdict::DECIDED {
+            let reads_again = first_pass.verdict == Verdict::READ_AGAIN;
             if reads_again {
                 self.group.sync();
                 memory.counts.clear::<THREADS>();
@@ -189,7 +205,12 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
             slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots, &mut memory.slots) };
             splitter = self.afresh().search(slots, splitter, u32::from(!reads_again), memory, exchange);
         }
-        self.afresh().list(slots, splitter, first_pass.selected, memory)
+        Ok(self.afresh().list(slots, splitter, first_pass.selected, memory))
+    }
+
+    #[inline(always)]
+    fn is_split(&self) -> bool {
+        !IN_CLUSTER && self.split.size > 1
     }
 
     /// The block's place among all that read the row.

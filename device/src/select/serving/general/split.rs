@@ -1,20 +1,24 @@
-//! The candidates of a [split row](super::super::split). Like the slots, its slab has ordered keys in its
-//! first half, and their preferences in the second.
+//! The candidates of a [split row](super::super::split). Its slab has their ordered keys and preferences.
 
+use super::super::Outcome;
 use super::super::memory::{Note, SplitNotes};
-use super::super::split::{NOT_LAST, hand_over, slab};
+use super::super::split::{NOT_LAST, halves_of, hand_over, has_room, ordered_entry, slab};
 use super::buckets::Buckets;
 use super::candidates::Counter;
-use super::memory::Counts;
+use super::memory::{Bound, Counts};
 use super::{Row, thread_index};
-use crate::arch::copy;
+use crate::arch::block;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
+use core::array::from_fn;
+
+/// The entries that a thread loads at a time.
+const AT_ONCE: usize = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
-    /// Hands over this block's candidates. Returns true in the last block, which has then kept and counted
-    /// those of all, as if it had filtered alone.
+    /// Hands over this block's candidates. Only the last block goes on, which has then kept and counted those
+    /// of all, as if it had filtered alone.
     ///
     /// # Safety
     ///
@@ -22,27 +26,35 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     #[inline(always)]
     pub(super) unsafe fn hand_over(
         &self,
-        notes: &SplitNotes,
-        buckets: &Note<Buckets>,
+        notes: &mut SplitNotes,
+        bound: &Bound,
         region: &mut Region<u32>,
         counts: &mut Counts,
-    ) -> bool {
-        let plan = &self.params.plan;
-        let slots = region.get();
-        let slab = slab(&self.params, notes);
-        let put = |from: u32, to: u32| {
-            slab.store(to.into(), slots.load(from));
-            slab.store((plan.slab + to).into(), slots.load(plan.capacity + from));
-        };
-        let all = hand_over::<THREADS>(&self.params, self.split.size, notes, counts, put);
-        if all <= plan.slab {
-            self.afresh().take_over(all, notes, buckets, region, &mut counts.histogram);
+    ) -> Result<(), Outcome> {
+        let (plan, parts) = (&self.params.plan, self.split.size);
+        block::sync();
+        let kept = counts.kept.get().load(0);
+        let mut trouble = Outcome::PART_IN_TROUBLE;
+        if has_room(plan, parts, kept) {
+            let slots = region.get();
+            let entry = |at| ordered_entry(slots.load(at), slots.load(plan.capacity + at));
+            let all = hand_over::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
+            if all == NOT_LAST {
+                return Err(Outcome::DONE);
+            }
+            if all <= plan.slab {
+                self.afresh().take_over(all, notes, &bound.buckets, region, &mut counts.histogram);
+                return Ok(());
+            }
+            trouble = Outcome::SLAB_IN_TROUBLE;
         }
-        all != NOT_LAST
+        if thread_index() == 0 {
+            notes.trouble.store(self.afresh().trouble(bound));
+        }
+        Err(trouble)
     }
 
-    /// Copies the `all` candidates of the slab to the slots, and counts them. All loads are in flight
-    /// together.
+    /// Copies the `all` candidates of the slab to the slots, and counts them.
     ///
     /// # Safety
     ///
@@ -56,26 +68,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         slots: &mut Region<u32>,
         histogram: &mut Region<u32>,
     ) {
-        let plan = &self.params.plan;
         let slots = slots.get_mut();
-        let slab = slab(&self.params, notes);
-        let in_vectors = all - all % 4;
-        let fours = || strided(4 * thread_index(), in_vectors, 4 * THREADS);
-        for at in fours() {
-            copy::start(slots.slice(at, 4), slab.slice(at.into(), 4));
-            copy::start(slots.slice(plan.capacity + at, 4), slab.slice((plan.slab + at).into(), 4));
-        }
-        copy::commit();
+        let slab = slab(&self.params, self.split.size, notes);
         let counter = Counter::new(buckets, histogram);
-        let single = in_vectors + thread_index();
-        if single < all {
-            let ordered = slab.load_once(single.into());
-            let preference = slab.load_once((plan.slab + single).into());
-            slots.store(single, ordered);
-            slots.store(plan.capacity + single, preference);
-            counter.count(ordered);
+        for first in strided(thread_index(), all, AT_ONCE as u32 * THREADS) {
+            let places: [u32; AT_ONCE] = from_fn(|nth| first + nth as u32 * THREADS);
+            let entries = places.map(|at| slab.load_once_below(at.into(), at, all, 0));
+            for nth in 0..AT_ONCE {
+                if places[nth] < all {
+                    let (ordered, preference, _) = halves_of(entries[nth]);
+                    slots.store(places[nth], ordered);
+                    slots.store(self.params.plan.capacity + places[nth], preference);
+                    counter.count(ordered);
+                }
+            }
         }
-        copy::wait::<0>();
-        fours().for_each(|at| slots.load16(at).0.into_iter().for_each(|ordered| counter.count(ordered)));
     }
 }

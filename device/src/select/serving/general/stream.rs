@@ -4,7 +4,8 @@
 
 use super::super::keys::{BATCH, each_bit};
 use super::super::ring::{TURN, WORDS_OF_LANE, request};
-use super::super::runs::drawn;
+use super::super::split::place_in_round;
+use super::super::split::trouble::{Pieces, Trouble};
 use super::candidates::Keeper;
 use super::fill::Vectors;
 use super::marks::KeyTest;
@@ -27,13 +28,25 @@ const WITHOUT_TIES: u32 = 4;
 const CUTOFF_AND_TURNS: u32 = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
-    /// The first vector of the block's turn `nth`. The order of the blocks changes, so that no period of the
-    /// keys puts the best ones into one block.
+    /// The first vector of the block's turn `nth`.
     #[inline(always)]
     fn turn(&self, nth: u32) -> u32 {
-        let reader = self.reader();
-        let place = reader.rank + drawn(nth.wrapping_mul(0x9E37_79B1), reader.size);
-        TURN * (nth * reader.size + place.min(place.wrapping_sub(reader.size)))
+        TURN * (nth * self.reader().size + place_in_round(self.reader(), nth))
+    }
+
+    /// What a block of a split row notes if it cannot go on.
+    #[inline(always)]
+    pub(super) fn trouble(&self, bound: &Bound) -> Trouble {
+        let Vec16([ordered, preference, ..]) = bound.cutoff.get().load16(CUTOFF_AND_TURNS);
+        let (head, count) = (self.vectors().head, self.vectors().count);
+        let pieces = if count == 0 {
+            // Those of `each_loose`.
+            Pieces { first: 0, end: self.window().len(), shift: WARP.ilog2(), period: 1 }
+        } else {
+            let keys = Vectors::<K>::KEYS;
+            Pieces { first: head, end: head + count * keys, shift: (TURN * keys).ilog2(), period: u32::MAX }
+        };
+        Trouble { cutoff: Cutoff { ordered, preference }, is_above_plateau: false, pieces }
     }
 
     /// This lane's first vector in each buffer of its warp's ring.

@@ -67,6 +67,8 @@ pub(super) struct Counts {
     pub(super) won_ahead: Region<u32>,
     /// For each chunk of the bitmap, the bits before it.
     pub(super) before_chunk: Region<u32>,
+    /// What shows whether the sample of a split row is [in doubt](crate::select::serving::split::trust).
+    pub(super) pairs: Region<u32>,
     /// A count that nobody reads.
     unread: Region<u32>,
     /// All of these.
@@ -135,6 +137,7 @@ impl Memory {
                 listed: area.take_last(1),
                 won_ahead: area.take_last(1),
                 sent: area.take_last(1),
+                pairs: area.take_last(1),
                 unread: area.take_last(1),
                 all: area.with_histogram(BUCKETS),
             },
@@ -193,12 +196,6 @@ impl Counts {
 }
 
 impl CandidateCounts for Counts {
-    #[inline(always)]
-    fn own_candidates(&self) -> u32 {
-        let [kept, obstacles] = [&self.kept, &self.obstacles].map(|counter| counter.get().load(0));
-        if obstacles == 0 { kept } else { u32::MAX }
-    }
-
     #[inline(always)]
     fn clear<const THREADS: u32>(&mut self) {
         clear(&mut self.all);

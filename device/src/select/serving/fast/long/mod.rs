@@ -4,6 +4,7 @@
 //! ```text
 //! load the sample, and behind it the first turns        sample, stream
 //! one warp finds the bound in the sample's counts       sample
+//! if that is of no use, all look for a better one       retry, plateau
 //! keep and count the keys within the bound              stream
 //! of a split row, the last block takes them all         split
 //! one warp finds the splitter in the group's counts     verdict
@@ -24,16 +25,17 @@ mod gather;
 mod memory;
 mod narrow;
 mod plateau;
+mod retry;
 mod sample;
 mod split;
 mod stream;
 mod verdict;
 
-use super::super::IS_ASCENDING;
 use super::super::assign::Reader;
 use super::super::group::Group;
 use super::super::memory::BlockMemory;
 use super::super::split::CandidateCounts;
+use super::super::{IS_ASCENDING, thread_index};
 use super::Outcome;
 use super::row::Row;
 use crate::arch::{block, copy, opaque};
@@ -78,13 +80,11 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     long.prefetch_entries();
     long.prefetch_edges();
     let columns = long.find_bound(sample, &mut memory.bound, &mut memory.counts.obstacles, of_block);
-    if !memory.bound.filter.load().is_open {
-        long.look_for_plateau(
-            columns,
-            &mut memory.bound,
-            &mut memory.counts.obstacles,
-            &mut of_block.exchange,
-        );
+    let filter = memory.bound.filter.load();
+    if !filter.is_open || long.is_split() && long.is_in_doubt(columns, filter, &mut memory.counts.pairs) {
+        let rows = &row.parameter.get().fast;
+        let long = LongRow { row: row.with(rows).afresh(), reader };
+        long.retry_bound(columns, &mut memory.bound, &mut memory.counts.obstacles, &mut of_block.exchange);
         if !IN_CLUSTER && !memory.bound.filter.load().is_open {
             copy::wait::<0>();
             return Outcome::LEFT;
@@ -100,7 +100,20 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         (verdict, splitter) = long.add_ties(splitter, memory, &mut of_block.exchange);
     }
     if verdict != Verdict::DECIDED {
-        return if verdict == Verdict::HANDED_OVER { Outcome::DONE } else { Outcome::LEFT_TO_THIS_BLOCK };
+        if IN_CLUSTER {
+            return Outcome::LEFT_TO_THIS_BLOCK;
+        }
+        if verdict == Verdict::HANDED_OVER {
+            return Outcome::DONE;
+        }
+        if thread_index() == 0 {
+            of_block.split.trouble.store(long.trouble(&memory.bound));
+        }
+        return if verdict == Verdict::IN_TROUBLE {
+            Outcome::PART_IN_TROUBLE
+        } else {
+            Outcome::SLAB_IN_TROUBLE
+        };
     }
     if IS_ASCENDING {
         long.write_ascending(splitter, memory);
@@ -155,7 +168,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     ) {
                         Candidates::AllHere => self.reader = Reader::ALONE,
                         Candidates::Elsewhere => return (Verdict::HANDED_OVER, Splitter::NONE),
-                        Candidates::Incomplete => return (Verdict::HOPELESS, Splitter::NONE),
+                        Candidates::InSlab => return (Verdict::HOPELESS, Splitter::NONE),
+                        Candidates::InTrouble => return (Verdict::IN_TROUBLE, Splitter::NONE),
                     }
                 } else {
                     room = self.row.rows.long.room;

@@ -2,48 +2,54 @@
 //!
 //! The bound is then raised just above the plateau. If fewer than `k` keys pass, all of them are selected,
 //! and each block reads its keys again, from the preferred end on, until it has the ties that are wanted.
-//! These are a large part of the row, so that is soon.
+//! These are a large part of the row, so that is soon. The last block of a split row would read alone, so
+//! there the blocks make sure of that first.
 
 use super::super::plateau::{Found, Share};
 use super::super::row::{key_of, value_of};
 use super::LongRow;
 use super::filter::{Candidate, Filter};
 use super::memory::{Bound, Memory};
-use super::sample::{Columns, Sampled};
+use super::sample::{Columns, Sampled, safe_rank};
 use super::verdict::{Splitter, Verdict};
 use crate::arch::compare::highest_bit;
+use crate::arch::float::reciprocal;
 use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
-use crate::primitives::strided;
+use crate::primitives::{Bucket, strided};
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
 use crate::select::serving::memory::Exchange;
+use crate::select::serving::runs::drawn;
+use crate::select::serving::split::trouble::NEAR_KEYS_OF_THREAD;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::FastFlags;
+use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 
 /// The keys that a thread reads at a time in the search for ties.
 const AT_ONCE: usize = 12;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Opens the filter for the keys above a plateau, if the sample has one in the bucket of its bound.
+    /// Whether the sample has a plateau in the `bucket` of its bound. Then it opens the `filter` for the keys
+    /// above, unless the row is split and the ties are too far apart.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, behind [`find_bound`](Self::find_bound).
+    /// All threads of the block call it together, once the sample is counted. It has no NaN.
     #[inline(always)]
-    pub(super) unsafe fn look_for_plateau(
+    pub(super) unsafe fn take_plateau(
         &self,
         columns: Columns,
+        (filter, bucket): (Filter, Bucket),
         bound: &mut Bound,
         obstacles: &mut Region<u32>,
         exchange: &mut Exchange,
-    ) {
+    ) -> bool {
         begin_stage!("plateau");
         let sampled = bound.sampled.load();
-        let (filter, bucket) = sampled.filter(sampled.safe_rank(), &bound.histogram);
         let [first, second] = columns.map(|key| sampled.buckets().bucket(key) == bucket.index);
         // Each lane shows a column of the bucket. A warp names the last one if most show the same.
         let shown = value_of(if first { columns[0] } else { columns[1] });
@@ -56,12 +62,33 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
         // If no warp has named a key, this is a NaN. No bound lies above +∞.
         let plateau = key_of(best);
-        if (thread_index() == 0) & (plateau < f32::INFINITY) & !sampled.top.is_nan() {
+        let opens = plateau < f32::INFINITY && (!self.is_split() || self.has_ties_nearby(plateau, exchange));
+        if opens & (thread_index() == 0) {
             bound.filter.store(Filter::new(key_of(best - 1), filter.buckets));
             bound.sampled.store(Sampled { plateau, ..sampled });
             obstacles.get_mut().store(0, 0);
         }
         block::sync();
+        !plateau.is_nan()
+    }
+
+    /// Whether the row needs no ties, or a sample of single keys shows `k` of them near its preferred end.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together.
+    #[inline(always)]
+    unsafe fn has_ties_nearby(&self, plateau: f32, exchange: &mut Exchange) -> bool {
+        let row = &self.row;
+        if (plateau == f32::NEG_INFINITY) & row.has(FastFlags::SKIPS_WORST) {
+            return true;
+        }
+        let step = (row.len / THREADS).min(NEAR_KEYS_OF_THREAD);
+        let nth = thread_index() * step + drawn(scrambled(thread_index()), step);
+        let [key] = row.load_signed([row.preference().index_of(nth)]);
+        #[allow(clippy::float_cmp, reason = "ties are exact")]
+        let (_, ties) = exchange.team::<THREADS>().sums((key == plateau).into());
+        ties >= safe_rank(row.rows.k as f32 * reciprocal(step as f32))
     }
 
     /// Adds the selected ties to the candidates, which are too few. Returns a splitter behind them all.

@@ -27,6 +27,9 @@ use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 
 const COLUMNS: usize = 2;
+/// With a bound from this bucket on, a few great keys have stretched the range, as among probabilities. Most
+/// candidates would share a bucket.
+pub(super) const STEEP: u32 = BUCKETS - BUCKETS / 16;
 
 /// The best key of each of a thread's columns, or a NaN.
 pub(super) type Columns = [f32; COLUMNS];
@@ -69,6 +72,15 @@ impl Noted for Sampled {
     }
 }
 
+/// The rank of the sampled key that bounds the `k` best, of which a sample has so many in the `mean`. That
+/// count is Poisson's, and the rank has four standard deviations to spare.
+#[inline(always)]
+pub(super) fn safe_rank(mean: f32) -> u32 {
+    // Half of the exponent gives a root that is at most 6 % too great.
+    let root = f32::from_bits((mean.to_bits() + 1f32.to_bits()) >> 1);
+    multiply_add(root, 4.0, mean + (5.0 + ROUNDING)).to_bits() - ROUNDING.to_bits()
+}
+
 impl Sampled {
     /// The word of the plateau, which peers read.
     pub(super) const PLATEAU: u32 = 3;
@@ -76,15 +88,6 @@ impl Sampled {
     #[inline(always)]
     pub(super) fn buckets(self) -> Buckets {
         Buckets::below(self.top, self.top - self.least, 1.0)
-    }
-
-    /// The rank of the sampled key that bounds the `k` best. Their count in a sample is Poisson's, and the
-    /// rank has four standard deviations to spare.
-    #[inline(always)]
-    pub(super) fn safe_rank(self) -> u32 {
-        // Half of the exponent gives a root that is at most 6 % too great.
-        let root = f32::from_bits((self.mean.to_bits() + 1f32.to_bits()) >> 1);
-        multiply_add(root, 4.0, self.mean + (5.0 + ROUNDING)).to_bits() - ROUNDING.to_bits()
     }
 
     /// The filter for the keys up to the sampled one of `rank`, and that one's bucket.
@@ -127,13 +130,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         Round { keys: load_four(self.row.keys(), at, self.sampled_end()), is_there: at < self.sampled_end() }
     }
 
+    /// One of so many keys is sampled.
+    #[inline(always)]
+    pub(super) fn step(&self) -> u32 {
+        let long = &self.row.rows.long;
+        let planned = if self.reader.size > 1 { long.shared_step } else { long.step };
+        planned.min(self.row.end() / (4 * THREADS))
+    }
+
     /// Starts the loads of the first rounds. Every thread has keys in the very first.
     #[inline(always)]
     pub(super) fn load_sample(&self) -> Sample {
         begin_stage!("long");
-        let long = &self.row.rows.long;
-        let planned = if self.reader.size > 1 { long.shared_step } else { long.step };
-        let step = planned.min(self.row.end() / (4 * THREADS));
+        let step = self.step();
         let mut rounds = [Round { keys: Vec16([0; 4]), is_there: false }; ROUNDS];
         rounds[0] = self.load_round(0, step);
         if self.has_round(1, step) {
@@ -178,7 +187,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together.
     #[inline(always)]
-    unsafe fn range(&self, [first, second]: Columns, exchange: &mut Exchange) -> [f32; 2] {
+    pub(super) unsafe fn range(&self, [first, second]: Columns, exchange: &mut Exchange) -> [f32; 2] {
         let huge = self.row.huge();
         let top = max_or_nan(first, second);
         let top = if top >= huge { -huge } else { top };
@@ -190,8 +199,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)))
     }
 
-    /// Counts the sample, stores the [`Filter`], and notes the row. Notes an obstacle if the sample has a
-    /// NaN, or shows that no bound leaves few keys.
+    /// Finds the bound of the first sample, and notes the row.
     ///
     /// # Safety
     ///
@@ -205,35 +213,60 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         of_block: &mut BlockMemory,
     ) -> Columns {
         begin_stage!("bound");
-        let rows = self.row.rows;
         let step = sample.step;
         let columns = self.columns(sample);
-        let [least, top] = self.range(columns, &mut of_block.exchange);
+        let range = self.range(columns, &mut of_block.exchange);
+        self.count_sample(columns, range, [step, STEEP], bound, obstacles);
+        if thread_index() == 0 {
+            self.row.note(&mut of_block.for_sort.row);
+        }
+        block::sync();
+        columns
+    }
+
+    /// Counts a sample of this `step` over a range, and stores the [`Filter`]. That is closed, with an
+    /// obstacle, if the sample has a NaN, or its bound leaves too many keys, or lies in bucket `too_far` or
+    /// behind.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, between two barriers. The histogram is clear.
+    #[inline(always)]
+    pub(super) unsafe fn count_sample(
+        &self,
+        columns: Columns,
+        [least, top]: [f32; 2],
+        [step, too_far]: [u32; 2],
+        bound: &mut Bound,
+        obstacles: &mut Region<u32>,
+    ) {
         let mut sampled = Sampled { least, top, mean: 0.0, plateau: f32::NAN };
         let buckets = sampled.buckets();
         let histogram = bound.histogram.get_mut();
         columns.into_iter().for_each(|key| histogram.add(buckets.bucket(key), 1));
         block::sync();
         if thread_index() < WARP {
-            sampled.mean = rows.k as f32 * reciprocal(step as f32);
-            let (filter, bucket) = sampled.filter(sampled.safe_rank(), &bound.histogram);
+            sampled.mean = self.row.rows.k as f32 * reciprocal(step as f32);
+            let (filter, bucket) = sampled.filter(safe_rank(sampled.mean), &bound.histogram);
             sampled.plateau = if filter.admits_all_others() { f32::NEG_INFINITY } else { f32::NAN };
-            let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS as u32 * THREADS / 4;
-            let room = if self.is_split() {
-                self.row.parameter.get().plan.slab
-            } else {
-                rows.long.room * self.reader.size
-            };
-            let overflows = (bucket.before + bucket.count) * step > room;
-            let is_obstacle = top.is_nan() | is_plateau | overflows;
+            let is_obstacle = top.is_nan() | self.is_crowded(bucket, step) | (bucket.index >= too_far);
             if thread_index() == 0 {
                 bound.filter.store(Filter { is_open: !is_obstacle, ..filter });
                 bound.sampled.store(sampled);
-                self.row.note(&mut of_block.for_sort.row);
                 obstacles.get_mut().store(0, is_obstacle.into());
             }
         }
-        block::sync();
-        columns
+    }
+
+    /// Whether a bound in this bucket of a sample leaves too many keys.
+    #[inline(always)]
+    pub(super) fn is_crowded(&self, bucket: Bucket, step: u32) -> bool {
+        let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS as u32 * THREADS / 4;
+        let room = if self.is_split() {
+            self.row.parameter.get().plan.slab
+        } else {
+            self.row.rows.long.room * self.reader.size
+        };
+        is_plateau | ((bucket.before + bucket.count) * step > room)
     }
 }

@@ -17,7 +17,8 @@ use crate::primitives::vectors::{bits_of, key_of_vector, number_of};
 use crate::select::serving::keys::{BATCH, each_bit};
 use crate::select::serving::memory::Note;
 use crate::select::serving::ring::{TURN, WORDS_OF_LANE, copy_turn, each_vector, vector};
-use crate::select::serving::runs::drawn;
+use crate::select::serving::split::place_in_round;
+use crate::select::serving::split::trouble::Pieces;
 use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::{FastFlags, LongRows, ServingPlan};
 use core::array::from_fn;
@@ -74,10 +75,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let first = rank * self.share();
             (first + warp * TURN, readers * TURN, self.vectors().min(first + self.share()))
         } else {
-            // Each team has another order of the blocks, so that no period puts the best keys into one.
             let (team, in_team) = (warp / LongRows::TEAM, warp % LongRows::TEAM);
-            let place = rank + drawn(team.wrapping_mul(0x9E37_79B1), size);
-            let place = place.min(place.wrapping_sub(size));
+            let place = place_in_round(self.reader, team);
             (((team * size + place) * LongRows::TEAM + in_team) * TURN, readers * size * TURN, self.vectors())
         };
         let ring = rings
@@ -85,6 +84,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             .slice(warp * (ServingPlan::RING_BYTES / 4) + 4 * lane(), 4 * TURN + WORDS_OF_LANE);
         let buffers = [0, 4 * TURN].map(|first| ring.slice(first, WORDS_OF_LANE));
         Turns { first: if warp < readers { first } else { end }, stride, end, buffers }
+    }
+
+    /// The pieces that the [turns](Self::turns) of a split row make: one for each team.
+    #[inline(always)]
+    pub(super) fn pieces(&self) -> Pieces {
+        Pieces {
+            first: self.row.head.wrapping_neg(),
+            end: self.row.len,
+            shift: (LongRows::TEAM * TURN * Self::PER_VECTOR).ilog2(),
+            period: self.row.rows.long.readers / LongRows::TEAM,
+        }
     }
 
     /// Fills the rings.

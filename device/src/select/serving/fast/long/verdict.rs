@@ -4,7 +4,7 @@
 use super::LongRow;
 use super::filter::{BUCKETS, Filter};
 use super::memory::{Bound, Counts, Memory};
-use super::sample::Sampled;
+use super::sample::{Sampled, safe_rank};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
@@ -38,6 +38,8 @@ impl Verdict {
     pub(super) const HANDED_OVER: Self = Self(4);
     /// There are too few candidates, but the first bound lay just above a [plateau](super::plateau).
     pub(super) const ON_PLATEAU: Self = Self(5);
+    /// The block cannot hand over its candidates of a split row.
+    pub(super) const IN_TROUBLE: Self = Self(6);
 }
 
 /// The bucket of the k-th key, as a block of the group sees it.
@@ -185,7 +187,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
         let filter = if are_too_few {
             let sampled = bound.sampled.load();
-            sampled.filter((2 * sampled.safe_rank()).wrapping_shl(pass), &bound.histogram).0
+            sampled.filter((2 * safe_rank(sampled.mean)).wrapping_shl(pass), &bound.histogram).0
         } else {
             let buckets = bound.filter.load().buckets;
             Filter::new(buckets.floor(splitter.index), buckets)

@@ -1,4 +1,4 @@
-//! The fast path for a row that fits the registers of its group. One pass decides it.
+//! The fast path for a row that fits the registers of its group. One pass mostly decides it.
 //!
 //! ```text
 //! load keys, length and page entries, all at once       tile, entries
@@ -21,19 +21,23 @@ mod tile;
 use super::super::IS_ASCENDING;
 use super::super::extent::{Extent, StoredLength};
 use super::super::group::Group;
+use super::super::keys::Extremes;
 use super::super::memory::{BlockMemory, Exchange};
 use super::Outcome;
 use super::output::LOST_KEY;
 use super::row::Row;
-use crate::arch::{block, thread};
+use crate::arch::{block, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{FastFlags, FastRows};
 use entries::Entries;
 use memory::Memory;
-use splitter::Splitter;
+use splitter::{BUCKETS, Splitter};
 use tile::Tile;
+
+/// The most times that the keys are counted again, in finer buckets.
+const RECOUNTS: u32 = 2;
 
 /// The keys that the registers of a block hold.
 #[inline(always)]
@@ -170,12 +174,14 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     memory: &mut Memory,
     exchange: &mut Exchange,
 ) -> (Splitter, [u32; 2]) {
-    let (buckets, has_nan) = tile.buckets(group, row.huge(), exchange);
+    let (mut buckets, has_nan) = tile.buckets(group, row.huge(), exchange);
     if has_nan {
         return (Splitter::NONE, [0; 2]);
     }
-    let mut within = 0;
-    if row.len > row.rows.k {
+    let mut named = Extremes::NONE;
+    let mut recounts = 0;
+    #[allow(clippy::while_immutable_condition, reason = "a row without a choice skips the loop")]
+    while row.len > row.rows.k {
         tile.count(buckets, &mut memory.counts.histogram);
         let splitter =
             Splitter::find(group, row.rows.k, spare_vectors, &memory.counts.histogram, &mut memory.search);
@@ -183,8 +189,18 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         if splitter.can_be_ranked() {
             return (splitter, marks);
         }
-        within = marks[1];
+        // The peers have read this block's counts once they have named their keys.
+        named = plateau::named_keys(tile, marks[1], group, exchange);
+        if (named.least == named.biased) | (splitter.bucket == BUCKETS - 1) | (recounts == RECOUNTS) {
+            break;
+        }
+        // A few great keys have stretched the range, as among probabilities.
+        buckets = buckets.around(splitter.bucket);
+        memory.counts.clear::<THREADS>();
+        block::sync();
+        // Opaque, so that the loop is not unrolled.
+        recounts = opaque(recounts + 1);
     }
-    let (splitter, selected) = plateau::select(row, tile, within, group, exchange, &mut memory.plateau);
+    let (splitter, selected) = plateau::select(row, tile, named, group, exchange, &mut memory.plateau);
     (splitter, [selected, 0])
 }

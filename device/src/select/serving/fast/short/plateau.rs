@@ -22,7 +22,7 @@ use cluster_topk_abi::params::{FastFlags, FastRows};
 /// A splitter without keys, and the marks of the selected keys. [`Splitter::NONE`] if the k-th key is
 /// another one.
 ///
-/// `within` marks the splitter's keys.
+/// The plateau is the key that all have [`named`](named_keys), or else −∞.
 ///
 /// # Safety
 ///
@@ -31,7 +31,7 @@ use cluster_topk_abi::params::{FastFlags, FastRows};
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Row<'_, K, THREADS, IN_CLUSTER>,
     tile: &Tile<K>,
-    within: u32,
+    named: Extremes,
     group: Group<THREADS, IN_CLUSTER>,
     exchange: &mut Exchange,
     record: &mut Region<u32>,
@@ -39,7 +39,6 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     begin_stage!("plateau");
     let is_reversed = row.has(FastFlags::PREFER_LARGER_INDEX);
     let worst = value_of(f32::NEG_INFINITY);
-    let named = if row.len > row.rows.k { named_keys(tile, within, group, exchange) } else { Extremes::NONE };
     let plateau = if named.least == named.biased { named.least } else { worst };
     let is_worst = plateau == worst;
     let [better, ties] = tile.compared(plateau);
@@ -86,7 +85,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ///
 /// All threads of the group call it together.
 #[inline(always)]
-unsafe fn named_keys<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+pub(super) unsafe fn named_keys<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     tile: &Tile<K>,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
