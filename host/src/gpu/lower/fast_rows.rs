@@ -22,7 +22,7 @@ impl DeviceCall {
         // With starts the kernel checks where each row ends.
         let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_size };
 
-        self.obstacle_to_fast_path(shape, reached_in_last_row).or(Obstacle::first([
+        self.obstacle_to_both_kernels(shape, reached_in_last_row).or(Obstacle::first([
             (
                 self.eligible.skipped == 0 || self.direction == Direction::Largest,
                 "`skip_negative_infinity`",
@@ -45,9 +45,9 @@ impl DeviceCall {
         ]))
     }
 
-    /// What rules out the fast path and the prefill kernel alike. The kernel reads so many keys of the last
-    /// row without a check.
-    pub(super) fn obstacle_to_fast_path(
+    /// What rules out the fast path of the serving kernel and the prefill kernel alike. The kernel reads so
+    /// many keys of the last row without a check.
+    pub(super) fn obstacle_to_both_kernels(
         &self,
         shape: &DeviceShape,
         reached_in_last_row: u64,

@@ -7,7 +7,7 @@ impl DeviceCall {
     /// What keeps it from having [`PrefillRows`](cluster_topk_abi::params::PrefillRows), or which of its
     /// options or outputs the kernel lacks.
     pub(in crate::gpu) fn obstacle_to_prefill(&self, shape: &DeviceShape) -> Option<Obstacle> {
-        self.obstacle_to_fast_path(shape, 0).or(Obstacle::first([
+        self.obstacle_to_both_kernels(shape, 0).or(Obstacle::first([
             (self.eligible.skipped == 0, "`skip_negative_infinity`", "a call without it"),
             (!self.contract.is_sorted(), "the order", "unsorted items, or items sorted by index"),
         ]))
