@@ -25,8 +25,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         begin_stage!("list");
         let Self { row, group, entries, splitter, .. } = *self;
         let thread_index = thread::index();
-        let index_of =
-            |thread_index, bit| entries.first_index.wrapping_add(Tile::<K>::place(thread_index, bit));
+        let index_of = |thread_index, bit| {
+            entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread_index, bit))
+        };
         let list = list.get_mut();
         let mut next =
             if self.better == 0 { 0 } else { counts.listed.get_mut().fetch_add(0, self.better.count_ones()) };

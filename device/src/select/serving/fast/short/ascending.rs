@@ -1,15 +1,15 @@
-//! The ascending form's end of the path for a row in registers. Blocks, warps and vectors hold adjacent keys,
-//! so sums over the marks give each item its place, and nothing is sorted.
+//! The ascending form's end of the path for a row in registers. Each block holds adjacent keys, so sums
+//! over the marks give each item its place, and nothing is sorted.
 
 use super::super::output::LOST_KEY;
 use super::Decided;
 use super::memory::{Counts, Memory};
+use super::places::Places;
 use super::tile::Tile;
-use crate::arch::thread::{self, WARP};
-use crate::arch::{begin_stage, block, opaque, warp};
+use crate::arch::{begin_stage, block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
-use crate::primitives::{strided, warp_inclusive_sum};
+use crate::primitives::strided;
 use crate::select::serving::keys::each_bit;
 use crate::select::serving::rank::each_rank;
 
@@ -57,7 +57,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             first_place = splitter.ahead + counts.sent.get_mut().fetch_add(0, within.count_ones());
             let mut place = first_place;
             each_bit(within, |bit| {
-                let index = entries.first_index.wrapping_add(Tile::<K>::place(thread::index(), bit));
+                let index = entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread::index(), bit));
                 group.send_to_all(undecided, place, row.item(self.tile.ordered(bit), index));
                 place += 1;
             });
@@ -107,44 +107,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         entries: &Region<u32>,
     ) {
         begin_stage!("order");
-        let lane = thread::index() % WARP;
-        let warp_index = thread::index() / WARP;
-        // One sum over the lanes counts the items of all vectors. Each has a field as wide as its marks.
-        let bits = 2 * K::PER_VEC16 as u32;
-        let vectors = || (0..32 / bits).map(|nth| nth * bits);
-        let field = |word: u32, shift: u32| word >> shift & !(u32::MAX << bits);
-        let own = vectors().map(|shift| field(selected, shift).count_ones() << shift).sum();
-        // Opaque, or the compiler would add it up again for each vector.
-        let through = opaque(warp_inclusive_sum(own));
-        let totals = warp::shuffle(warp::ALL, through, WARP - 1);
-        let of_warp: u32 = vectors().map(|shift| field(totals, shift)).sum();
-
-        let of_warps = of_warps.get_mut();
-        if lane == 0 {
-            of_warps.store(warp_index, of_warp);
-        }
+        let Places { before, all } = Places::of::<K, THREADS>(selected, of_warps);
+        let list = list.get_mut();
+        self.tile.each_vector(|numbers| {
+            let of_key = |nth: usize| 3 << (2 * nth);
+            if selected & numbers.clone().map(of_key).sum::<u32>() != 0 {
+                let mut place = before[numbers.start / K::PER_VEC16];
+                for nth in numbers {
+                    if selected & of_key(nth) != 0 {
+                        list.store(place, Tile::<K, THREADS>::place(thread::index(), 2 * nth as u32));
+                        place += 1;
+                    }
+                }
+            }
+        });
         block::sync();
-        let in_front = warp::reduce_add(warp::ALL, of_warps.load_below(lane, lane, warp_index, 0));
-
-        // Each warp lists its items in their order, and writes them side by side.
-        let list = list.get_mut().slice(in_front, of_warp);
-        // The list has twice the place of each key in the block, plus whichever of its two bits is set.
-        let mut start = 0;
-        for shift in vectors() {
-            let mut end = start + field(through, shift);
-            let of_vector = 2 * Tile::<K>::place(thread::index(), shift);
-            each_bit(field(selected, shift), |bit| {
-                end -= 1;
-                list.store(end, of_vector + bit);
-            });
-            start += field(totals, shift);
-        }
-        warp::sync(warp::ALL);
         begin_stage!("write");
-        let output = self.row.output();
-        for nth in strided(lane, of_warp, WARP) {
-            let index = self.entries.first_index.wrapping_add(list.load(nth) / 2);
-            output.write(ahead + in_front + nth, index, self.entries.translated(index, entries), LOST_KEY);
+        if thread::index() < all {
+            let output = self.row.output();
+            for nth in strided(thread::index(), all, THREADS) {
+                let index = self.entries.first_index.wrapping_add(list.load(nth));
+                output.write(ahead + nth, index, self.entries.translated(index, entries), LOST_KEY);
+            }
         }
     }
 }

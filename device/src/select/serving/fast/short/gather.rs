@@ -31,7 +31,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             count: splitter.count,
             wanted: splitter.rank,
         };
-        let index_of = |bit| entries.first_index.wrapping_add(Tile::<K>::place(thread::index(), bit));
+        let index_of =
+            |bit| entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread::index(), bit));
         if better != 0 {
             let in_block = counts.listed.get_mut().fetch_add(0, better.count_ones());
             let mut next = splitter.count + splitter.better_ahead + in_block;

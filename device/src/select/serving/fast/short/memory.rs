@@ -22,8 +22,9 @@ pub(super) struct Memory {
     pub(super) translated: Region<u32>,
     /// For each of these, whether it is selected, in the ascending form.
     pub(super) has_won: Region<u32>,
-    /// For each warp, its selected keys, in the ascending form.
+    /// For each warp, its selected keys, in the ascending form, and its ties of a plateau.
     pub(super) of_warps: Region<u32>,
+    pub(super) of_warps_with_ties: Region<u32>,
     /// The list: the places of the block's selected keys, or else the items that the leader sorts.
     pub(super) list: Region<u32>,
     pub(super) gathered: Region<u64>,
@@ -91,6 +92,7 @@ impl Memory {
             translated: area.take(FastRows::RANKED),
             has_won: area.take(FastRows::RANKED),
             of_warps: area.take(WARP),
+            of_warps_with_ties: area.take(WARP),
             list: Region::new(list, k),
             gathered: gathered_items(list, k),
             entries: Region::new(slots, threads),

@@ -14,6 +14,7 @@ mod ascending;
 mod entries;
 mod gather;
 mod memory;
+mod places;
 mod plateau;
 mod splitter;
 mod tile;
@@ -58,7 +59,7 @@ struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     row: Row<'p, K, THREADS, IN_CLUSTER>,
     group: Group<THREADS, IN_CLUSTER>,
     entries: Entries,
-    tile: Tile<K>,
+    tile: Tile<K, THREADS>,
     splitter: Splitter,
     /// The [marks](Tile::marks) of this thread's keys that are better than the splitter, and of those in it.
     better: u32,
@@ -88,7 +89,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let is_early = rows.early_len != 0;
 
     let stored_length = StoredLength::load(rows, row.number, is_early);
-    let vectors = Tile::<K>::load(&row, first_position);
+    let vectors = Tile::<K, THREADS>::load(&row, first_position);
     let entries = Entries::of(&row, first_index);
     let own_entry = entries.load_own(row.len.min(first_index.wrapping_add(held)));
     if is_early {
@@ -117,7 +118,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
 
     memory.counts.clear::<THREADS>();
-    let tile = Tile::<K>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
+    let tile =
+        Tile::<K, THREADS>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
     let (splitter, [better, within]) =
         decide(&row, group, &tile, spare_vectors, memory, &mut of_block.exchange);
     if !splitter.can_be_ranked() {
@@ -169,7 +171,7 @@ unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Row<'_, K, THREADS, IN_CLUSTER>,
     group: Group<THREADS, IN_CLUSTER>,
-    tile: &Tile<K>,
+    tile: &Tile<K, THREADS>,
     spare_vectors: u32,
     memory: &mut Memory,
     exchange: &mut Exchange,
@@ -201,6 +203,6 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         // Opaque, so that the loop is not unrolled.
         recounts = opaque(recounts + 1);
     }
-    let (splitter, selected) = plateau::select(row, tile, named, group, exchange, &mut memory.plateau);
+    let (splitter, selected) = plateau::select(row, tile, named, group, exchange, memory);
     (splitter, [selected, 0])
 }

@@ -7,17 +7,16 @@
 use super::super::plateau::{Found, Share};
 use super::super::row::{Row, value_of};
 use super::keys_of_block;
+use super::memory::Memory;
+use super::places::Places;
 use super::splitter::Splitter;
 use super::tile::Tile;
-use crate::arch::thread::WARP;
-use crate::arch::{begin_stage, opaque, warp};
+use crate::arch::{begin_stage, warp};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
 use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
 use crate::select::serving::memory::Exchange;
-use crate::select::serving::thread_index;
-use cluster_topk_abi::params::{FastFlags, FastRows};
+use cluster_topk_abi::params::FastFlags;
 
 /// A splitter without keys, and the marks of the selected keys. [`Splitter::NONE`] if the k-th key is
 /// another one.
@@ -30,11 +29,11 @@ use cluster_topk_abi::params::{FastFlags, FastRows};
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &Row<'_, K, THREADS, IN_CLUSTER>,
-    tile: &Tile<K>,
+    tile: &Tile<K, THREADS>,
     named: Extremes,
     group: Group<THREADS, IN_CLUSTER>,
     exchange: &mut Exchange,
-    record: &mut Region<u32>,
+    Memory { plateau: record, of_warps_with_ties: of_warps, .. }: &mut Memory,
 ) -> (Splitter, u32) {
     begin_stage!("plateau");
     let is_reversed = row.has(FastFlags::PREFER_LARGER_INDEX);
@@ -43,37 +42,28 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let is_worst = plateau == worst;
     let [better, ties] = tile.compared(plateau);
     let ties = if is_worst & row.has(FastFlags::SKIPS_WORST) { 0 } else { ties };
-    let of_warp = group.rank * keys_of_block(THREADS) + thread_index() / WARP * keys_of_block(WARP);
-    let before = |position: u32| Tile::<K>::before(position.saturating_sub(of_warp));
+    let first = group.rank * keys_of_block(THREADS);
+    let before = |position: u32| Tile::<K, THREADS>::before(position.saturating_sub(first));
     let ties = ties & before(row.end()) & !before(row.head);
-    // One sum counts both: the better keys in the high half of a word, and the ties in the low one.
-    let (before, of_block) = exchange.team::<THREADS>().sums(better.count_ones() << 16 | ties.count_ones());
-    let before = warp::shuffle(warp::ALL, before, 0) & 0xffff;
-    let of_warp = warp::reduce_add(warp::ALL, ties.count_ones());
-    let before = if is_reversed { (of_block & 0xffff) - before - of_warp } else { before };
+    let (_, better_of_block) = exchange.team::<THREADS>().sums(better.count_ones());
+    let places = Places::of::<K, THREADS>(ties, of_warps);
 
-    let share =
-        Share::of(row, group, Found { better: of_block >> 16, ties: of_block & 0xffff, is_worst }, record);
+    let share = Share::of(row, group, Found { better: better_of_block, ties: places.all, is_worst }, record);
     if !share.is_right {
         return (Splitter::NONE, 0);
     }
-    let taken = match share.ties.saturating_sub(before) {
-        0 => 0,
-        left if left >= of_warp => ties,
-        left => {
-            // One warp of the group finds the place in front of which it has so many ties.
-            let in_front = if is_reversed { of_warp - left } else { left };
-            let mut place = 0;
-            let mut distance = WARP * FastRows::KEYS_OF_THREAD / 2;
-            while distance > 0 {
-                let count =
-                    warp::reduce_add(warp::ALL, (ties & Tile::<K>::before(place + distance)).count_ones());
-                place += if count <= in_front { distance } else { 0 };
-                distance = opaque(distance / 2);
+    // The selected ties are the block's first ones, or its last.
+    let skipped = if is_reversed { places.all - share.ties } else { 0 };
+    let mut taken = 0;
+    if share.ties > 0 {
+        tile.each_vector(|numbers| {
+            let mut place = places.before[numbers.start / K::PER_VEC16].wrapping_sub(skipped);
+            for bit in numbers.map(|nth| 1 << (2 * nth)) {
+                taken |= if place < share.ties { ties & bit } else { 0 };
+                place = place.wrapping_add(u32::from(ties & bit != 0));
             }
-            ties & (Tile::<K>::before(place) ^ if is_reversed { u32::MAX } else { 0 })
-        }
-    };
+        });
+    }
     let splitter = Splitter { count: 0, better_ahead: share.ahead, missing: share.missing, ..Splitter::NONE };
     (splitter, better | taken)
 }
@@ -86,7 +76,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 /// All threads of the group call it together.
 #[inline(always)]
 pub(super) unsafe fn named_keys<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    tile: &Tile<K>,
+    tile: &Tile<K, THREADS>,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
     exchange: &mut Exchange,

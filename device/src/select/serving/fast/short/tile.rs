@@ -1,5 +1,7 @@
-//! The keys that a thread holds, as `f32` of which the largest are the best. A warp holds adjacent keys, so
-//! only one warp meets the end of a row.
+//! The keys that a thread holds, as `f32` of which the largest are the best.
+//!
+//! The threads of a block hold adjacent vectors, and then the next ones. So a short row has one vector in
+//! each of many threads, whatever its bound is, and a warp skips the vectors that lie behind the row.
 
 use super::super::buckets::ROUNDING;
 use super::super::row::{ORDER, Row, key_of};
@@ -17,29 +19,53 @@ use crate::select::serving::memory::Exchange;
 use cluster_topk_abi::params::{FastFlags, FastRows};
 use core::array::from_fn;
 use core::marker::PhantomData;
+use core::ops::Range;
 
 const KEYS: usize = FastRows::KEYS_OF_THREAD as usize;
 
 type Buckets = super::super::buckets::Buckets<BUCKETS>;
 
-/// A thread's keys. Those outside the row are −∞, if its warp has any.
-pub(super) struct Tile<K> {
+/// A thread's keys. Those outside the row are −∞, in the vectors of which its warp has any key.
+pub(super) struct Tile<K, const THREADS: u32> {
     keys: [f32; KEYS],
-    /// Whether its warp has any of the row.
-    has_keys: bool,
+    /// How far the row ends behind its warp's first key.
+    left: u32,
     of: PhantomData<K>,
 }
 
-impl<K: Key> Tile<K> {
+impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
     const PER_VECTOR: u32 = K::PER_VEC16 as u32;
+    pub(super) const VECTORS: usize = KEYS / K::PER_VEC16;
+    /// The keys of one vector of all lanes, and of all threads.
+    const OF_WARP: u32 = WARP * Self::PER_VECTOR;
+    const OF_BLOCK: u32 = THREADS * Self::PER_VECTOR;
 
     /// The place in its block of the key of thread `thread_index` that has this `bit` of the
     /// [marks](Self::marks).
     #[inline(always)]
     pub(super) fn place(thread_index: u32, bit: u32) -> u32 {
         let nth = bit / 2;
-        (thread_index / WARP * WARP * KEYS as u32 + thread_index % WARP * Self::PER_VECTOR)
-            + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
+        thread_index * Self::PER_VECTOR + (nth / Self::PER_VECTOR * Self::OF_BLOCK + nth % Self::PER_VECTOR)
+    }
+
+    /// Whether a row that ends so many keys behind the block's first does so in a vector of this warp.
+    #[inline(always)]
+    fn meets_end(len: u32) -> bool {
+        // The bits of the vector's number are ignored.
+        len.wrapping_sub(thread::warp_index() * Self::OF_WARP)
+            & !((Self::VECTORS as u32 - 1) * Self::OF_BLOCK)
+            < Self::OF_WARP
+    }
+
+    /// Calls `each` with the numbers of the keys of each vector of which the warp has any key.
+    #[inline(always)]
+    pub(super) fn each_vector(&self, mut each: impl FnMut(Range<usize>)) {
+        for nth in 0..Self::VECTORS {
+            if self.left <= nth as u32 * Self::OF_BLOCK {
+                return;
+            }
+            each(nth * K::PER_VEC16..(nth + 1) * K::PER_VEC16);
+        }
     }
 
     /// Starts the loads of a block whose keys begin with position `first` of a row. It loads the vectors that
@@ -49,7 +75,7 @@ impl<K: Key> Tile<K> {
     ///
     /// All lanes of the warp call it together.
     #[inline(always)]
-    pub(super) unsafe fn load<const THREADS: u32, const IN_CLUSTER: bool>(
+    pub(super) unsafe fn load<const IN_CLUSTER: bool>(
         row: &Row<'_, K, THREADS, IN_CLUSTER>,
         first: u32,
     ) -> [Vec16; 4] {
@@ -57,35 +83,29 @@ impl<K: Key> Tile<K> {
         let own = first + Self::place(thread::index(), 0);
         let lacks_head = row.has(FastFlags::DIRECT | FastFlags::UNALIGNED) && keys.elements_to_align16() != 0;
         let has_edge = || {
-            let of_warp = first + thread::warp_index() * WARP * KEYS as u32;
+            let of_warp = first + thread::warp_index() * Self::OF_WARP;
             // The lanes agree, but the assembler computes no vote ahead of its branch.
-            warp::ballot(warp::ALL, (of_warp < row.head) | (end.wrapping_sub(of_warp) < WARP * KEYS as u32))
-                != 0
+            warp::ballot(warp::ALL, (of_warp < row.head) | Self::meets_end(end.wrapping_sub(first))) != 0
         };
         if lacks_head || row.has(FastFlags::CUT_VECTORS) && has_edge() {
             return Self::load_singly(row, opaque(own));
         }
         let keys = keys.slice(own.into(), u64::MAX);
-        from_fn(|nth| match nth as u32 * WARP * Self::PER_VECTOR {
-            ahead if ahead < WARP * KEYS as u32 => keys.load16_once_below(ahead.into(), own + ahead, end),
+        from_fn(|nth| match nth as u32 * Self::OF_BLOCK {
+            ahead if nth < Self::VECTORS => keys.load16_once_below(ahead.into(), own + ahead, end),
             _ => Vec16([0; 4]),
         })
     }
 
     /// The keys of a row by their positions. They are not aligned if it lacks its head.
     #[inline(always)]
-    fn by_position<const THREADS: u32, const IN_CLUSTER: bool>(
-        row: &Row<'_, K, THREADS, IN_CLUSTER>,
-    ) -> Global<K> {
+    fn by_position<const IN_CLUSTER: bool>(row: &Row<'_, K, THREADS, IN_CLUSTER>) -> Global<K> {
         row.keys_by_index().slice(u64::from(row.head).wrapping_neg(), u64::MAX)
     }
 
     /// [Loads](Self::load) key by key, for a thread whose first one has position `own`.
     #[inline(always)]
-    fn load_singly<const THREADS: u32, const IN_CLUSTER: bool>(
-        row: &Row<'_, K, THREADS, IN_CLUSTER>,
-        own: u32,
-    ) -> [Vec16; 4] {
+    fn load_singly<const IN_CLUSTER: bool>(row: &Row<'_, K, THREADS, IN_CLUSTER>, own: u32) -> [Vec16; 4] {
         let own_keys = Self::by_position(row).slice(own.into(), u64::MAX);
         let keys: [K; KEYS] = from_fn(|nth| {
             let ahead = Self::place(0, 2 * nth as u32);
@@ -114,8 +134,7 @@ impl<K: Key> Tile<K> {
             keys = keys.map(|key| f32::from_bits(key.to_bits() ^ sign));
         }
         let thread_index = thread::index();
-        let first = thread::warp_index() * WARP * KEYS as u32;
-        if len > first && len < first + WARP * KEYS as u32 {
+        if Self::meets_end(len) && !len.is_multiple_of(Self::OF_WARP) {
             let left = opaque(len.saturating_sub(Self::place(thread_index, 0)));
             keys = from_fn(
                 |nth| if Self::place(0, 2 * nth as u32) < left { keys[nth] } else { f32::NEG_INFINITY },
@@ -127,7 +146,7 @@ impl<K: Key> Tile<K> {
                 if nth < K::PER_VEC16 - 1 && (nth as u32) < head { f32::NEG_INFINITY } else { keys[nth] }
             });
         }
-        Self { keys, has_keys: first < len, of: PhantomData }
+        Self { keys, left: len.saturating_sub(thread::warp_index() * Self::OF_WARP), of: PhantomData }
     }
 
     /// Divides the range of the group's keys. Also says whether a key is a NaN.
@@ -139,19 +158,25 @@ impl<K: Key> Tile<K> {
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    pub(super) unsafe fn buckets<const THREADS: u32, const IN_CLUSTER: bool>(
+    pub(super) unsafe fn buckets<const IN_CLUSTER: bool>(
         &self,
         group: Group<THREADS, IN_CLUSTER>,
         huge: f32,
         exchange: &mut Exchange,
     ) -> (Buckets, bool) {
         let mut extremes = Extremes::NONE;
-        if self.has_keys {
-            let greatest = self.keys.into_iter().fold(-huge, max_or_nan);
+        if self.left > 0 {
+            let (mut least, mut greatest) = (huge, -huge);
+            self.each_vector(|numbers| {
+                for nth in numbers {
+                    greatest = max_or_nan(greatest, self.keys[nth]);
+                    #[allow(clippy::disallowed_methods, reason = "the greatest keeps a NaN")]
+                    if nth.is_multiple_of(5) {
+                        least = least.min(if self.keys[nth] > -huge { self.keys[nth] } else { huge });
+                    }
+                }
+            });
             let greatest = if greatest >= huge { -huge } else { greatest };
-            let some = [0, 5, 10, 15].map(|nth| if self.keys[nth] > -huge { self.keys[nth] } else { huge });
-            #[allow(clippy::disallowed_methods, reason = "the greatest keeps a NaN")]
-            let least = some.into_iter().fold(huge, f32::min);
             // Opaque, so that this stays a branch.
             let [least, biased] = [least, greatest].map(|key| ORDER.ordered(opaque(key.to_bits())));
             extremes = Extremes { least, biased };
@@ -169,32 +194,34 @@ impl<K: Key> Tile<K> {
     /// A barrier has followed its clearing.
     #[inline(always)]
     pub(super) unsafe fn count(&self, buckets: Buckets, histogram: &mut Region<u32>) {
-        if self.has_keys {
-            // So the bits of a rounded bucket are its index.
-            let first = ROUNDING.to_bits();
-            let counts = histogram.get_mut().slice(first.wrapping_neg(), first + BUCKETS);
-            self.keys.into_iter().for_each(|key| counts.add(buckets.rounded(key).to_bits(), 1));
-        }
+        // So the bits of a rounded bucket are its index.
+        let first = ROUNDING.to_bits();
+        let counts = histogram.get_mut().slice(first.wrapping_neg(), first + BUCKETS);
+        self.each_vector(|numbers| {
+            numbers.for_each(|nth| counts.add(buckets.rounded(self.keys[nth]).to_bits(), 1))
+        });
     }
 
     /// The keys of better buckets than `splitter`, and those of that one. Key `n` has bit `2n + 1` of the
     /// former or bit `2n` of the latter.
     #[inline(always)]
     pub(super) fn marks(&self, buckets: Buckets, splitter: u32) -> [u32; 2] {
-        if !self.has_keys {
+        if self.left == 0 {
             return [0; 2];
         }
         // The buckets are computed again: there are no registers to keep them in.
         let buckets = buckets.afresh();
         // Floats are exact here, and have units of twice the integers' rate. A key gives 1, ½ or 0.
         let middle = multiply_add(f32::from_bits(ROUNDING.to_bits() + splitter), 0.5, 0.5);
-        let [low, high] = [0, KEYS / 2].map(|first| {
-            let mark =
-                |nth: usize| multiply_add_saturated(buckets.rounded(self.keys[first + nth]), -0.5, middle);
-            (0..KEYS / 2)
-                .fold(ROUNDING, |sum, nth| multiply_add(mark(nth), (2 << (2 * nth)) as f32, sum))
-                .to_bits()
+        let mut halves = [ROUNDING; 2];
+        self.each_vector(|numbers| {
+            for nth in numbers {
+                let mark = multiply_add_saturated(buckets.rounded(self.keys[nth]), -0.5, middle);
+                let (half, in_half) = (nth / (KEYS / 2), nth % (KEYS / 2));
+                halves[half] = multiply_add(mark, (2 << (2 * in_half)) as f32, halves[half]);
+            }
         });
+        let [low, high] = halves.map(f32::to_bits);
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| (high << 16 | low & 0xffff) & bits)
     }
 
@@ -202,21 +229,19 @@ impl<K: Key> Tile<K> {
     /// that equal it.
     #[inline(always)]
     pub(super) fn compared(&self, ordered: u32) -> [u32; 2] {
-        if !self.has_keys {
-            return [0; 2];
-        }
         let other = key_of(ordered);
         #[allow(clippy::float_cmp, reason = "ties are exact")]
         let mark = |key: f32| if key > other { 2 } else { u32::from(key == other) };
-        let marks = (0..KEYS).fold(0, |marks, nth| marks | mark(self.keys[nth]) << (2 * nth));
+        let mut marks = 0;
+        self.each_vector(|numbers| numbers.for_each(|nth| marks |= mark(self.keys[nth]) << (2 * nth)));
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| marks & bits)
     }
 
-    /// The marks of this thread's keys that lie before key `place` of its warp.
+    /// The marks of this thread's keys that lie before key `place` of its block.
     #[inline(always)]
     pub(super) fn before(place: u32) -> u32 {
-        let left = place.saturating_sub(thread::lane() * Self::PER_VECTOR);
-        let turn = WARP * Self::PER_VECTOR;
+        let left = place.saturating_sub(thread::index() * Self::PER_VECTOR);
+        let turn = Self::OF_BLOCK;
         !u32::MAX.unbounded_shl(2 * (left / turn * Self::PER_VECTOR + (left % turn).min(Self::PER_VECTOR)))
     }
 
