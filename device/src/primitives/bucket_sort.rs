@@ -109,11 +109,27 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     ordered: impl Fn(u32, u32) -> W,
 ) -> Sorted<W, I> {
     let network = || sort::<THREADS>(count, |low, high| items.exchange(low, high));
-    bucket_sort_or::<W, I, THREADS, ITEMS>(items, scratch, count, index_bits, index, ordered, network)
+    bucket_sort_or::<W, I, THREADS, ITEMS>(
+        items,
+        scratch,
+        count,
+        index_bits,
+        index,
+        ordered,
+        Otherwise { is_wanted: |_, _| false, sort: network },
+    )
 }
 
-/// [`bucket_sort`] with another method than the network. If a bucket is too large, all threads call
-/// `sort_in_place` behind a barrier. It ends with one.
+/// The method for keys that buckets do not spread.
+#[derive(Clone, Copy, Debug)]
+pub struct Otherwise<P, S> {
+    /// Whether the least and the greatest ordered key already show that. All threads must agree.
+    pub is_wanted: P,
+    /// Sorts the items in place. All threads call it behind a barrier, and it ends with one.
+    pub sort: S,
+}
+
+/// [`bucket_sort`] with another method than the network.
 ///
 /// # Safety
 ///
@@ -126,7 +142,7 @@ pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const
     index_bits: u32,
     index: impl Fn(u32) -> u32,
     ordered: impl Fn(u32, u32) -> W,
-    sort_in_place: impl FnOnce(),
+    otherwise: Otherwise<impl FnOnce(W, W) -> bool, impl FnOnce()>,
 ) -> Sorted<W, I> {
     const { assert!(THREADS.is_power_of_two() && ITEMS.is_power_of_two()) };
     let policy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
@@ -155,68 +171,81 @@ pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const
     let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
 
     let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
-    // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
-    // segment.
-    if distribution.uses_indices() && count > COUNTED {
-        let (mut first, mut last) = (u32::MAX, 0);
+    let mut is_sorted = (otherwise.is_wanted)(least, greatest);
+    if is_sorted {
         for (item, own) in held.iter().enumerate() {
-            if item as u32 * THREADS + thread::index() < count {
-                (first, last) = (first.min(own.index), last.max(own.index));
+            let at = item as u32 * THREADS + thread::index();
+            if at < count {
+                items.set(at, own.ordered, own.index);
             }
         }
-        // SAFETY: the branch is the same in all threads. Others may still read the extremes of the keys.
+        block::sync();
+    } else {
+        // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
+        // segment.
+        if distribution.uses_indices() && count > COUNTED {
+            let (mut first, mut last) = (u32::MAX, 0);
+            for (item, own) in held.iter().enumerate() {
+                if item as u32 * THREADS + thread::index() < count {
+                    (first, last) = (first.min(own.index), last.max(own.index));
+                }
+            }
+            // SAFETY: the branch is the same in all threads. Others may still read the extremes of the keys.
+            unsafe { block::sync() };
+            let (first, last) =
+                block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0));
+            distribution = Distribution::of_indices(least, greatest, (first.low(), last.low()), buckets);
+        }
+        for (item, own) in held.iter_mut().enumerate() {
+            if item as u32 * THREADS + thread::index() < count {
+                own.within = starts.fetch_add(distribution.bucket(own.ordered, own.index), 1);
+            }
+        }
+        // SAFETY: the branches above have ended.
         unsafe { block::sync() };
-        let (first, last) = block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0));
-        distribution = Distribution::of_indices(least, greatest, (first.low(), last.low()), buckets);
-    }
-    for (item, own) in held.iter_mut().enumerate() {
-        if item as u32 * THREADS + thread::index() < count {
-            own.within = starts.fetch_add(distribution.bucket(own.ordered, own.index), 1);
+        let (first, behind) =
+            (thread::index() * buckets / THREADS, (thread::index() + 1) * buckets / THREADS);
+        // A thread has at most as many buckets as items.
+        let mut sizes = [0u32; ITEMS];
+        for (nth, size) in sizes.iter_mut().enumerate() {
+            let bucket = first + nth as u32;
+            if bucket < behind {
+                *size = starts.load(bucket);
+            }
         }
-    }
-    // SAFETY: the branches above have ended.
-    unsafe { block::sync() };
-    let (first, behind) = (thread::index() * buckets / THREADS, (thread::index() + 1) * buckets / THREADS);
-    // A thread has at most as many buckets as items.
-    let mut sizes = [0u32; ITEMS];
-    for (nth, size) in sizes.iter_mut().enumerate() {
-        let bucket = first + nth as u32;
-        if bucket < behind {
-            *size = starts.load(bucket);
+        // For 4,096 items the network takes about as many instructions as counting in buckets of 256.
+        let counted = (count / 16).clamp(COUNTED, 2 * COUNTED);
+        let (mut sum, mut has_large) = (0u32, 0u32);
+        for &size in &sizes {
+            sum += size;
+            has_large |= u32::from(size > counted);
         }
-    }
-    // For 4,096 items the network takes about as many instructions as counting in buckets of 256.
-    let counted = (count / 16).clamp(COUNTED, 2 * COUNTED);
-    let (mut sum, mut has_large) = (0u32, 0u32);
-    for &size in &sizes {
-        sum += size;
-        has_large |= u32::from(size > counted);
-    }
-    // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
-    const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
-    let (before, total) = block_exclusive_sum::<THREADS>(sums, sum + (has_large << 16));
-    let mut start = before & 0xffff;
-    for (nth, &size) in sizes.iter().enumerate() {
-        let bucket = first + nth as u32;
-        if bucket < behind {
-            starts.store(bucket, start);
+        // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
+        const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
+        let (before, total) = block_exclusive_sum::<THREADS>(sums, sum + (has_large << 16));
+        let mut start = before & 0xffff;
+        for (nth, &size) in sizes.iter().enumerate() {
+            let bucket = first + nth as u32;
+            if bucket < behind {
+                starts.store(bucket, start);
+            }
+            start += size;
         }
-        start += size;
-    }
-    if thread::index() == 0 {
-        starts.store(buckets, count);
-    }
-    block::sync();
-    for (item, own) in held.iter().enumerate() {
-        if item as u32 * THREADS + thread::index() < count {
-            let start = starts.load(distribution.bucket(own.ordered, own.index));
-            items.set(start + own.within, own.ordered, own.index);
+        if thread::index() == 0 {
+            starts.store(buckets, count);
         }
+        block::sync();
+        for (item, own) in held.iter().enumerate() {
+            if item as u32 * THREADS + thread::index() < count {
+                let start = starts.load(distribution.bucket(own.ordered, own.index));
+                items.set(start + own.within, own.ordered, own.index);
+            }
+        }
+        block::sync();
+        is_sorted = total > 0xffff;
     }
-    block::sync();
-    let is_sorted = total > 0xffff;
     if is_sorted {
-        sort_in_place();
+        (otherwise.sort)();
     }
     Sorted { items, starts, distribution, is_sorted }
 }

@@ -2,7 +2,7 @@
 //! for each of its threads, and writes them to the output row.
 
 use crate::arch::{begin_stage, thread};
-use crate::primitives::bucket_sort::{Scratch, bucket_sort_or};
+use crate::primitives::bucket_sort::{Otherwise, Scratch, bucket_sort_or};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
@@ -120,11 +120,10 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         each: impl Fn(u32, W, u32),
     ) {
         let network = || sort::<THREADS>(count, |low, high| self.items.exchange(low, high));
-        self.sort_or(count, last, index, ordered, network, each);
+        self.sort_or(count, last, index, ordered, Otherwise { is_wanted: |_, _| false, sort: network }, each);
     }
 
-    /// [`sort`](Self::sort) with another method for keys that buckets do not spread. That sorts the buffer's
-    /// items in place, and ends with a barrier.
+    /// [`sort`](Self::sort) with another method for keys that buckets do not spread.
     ///
     /// # Safety
     ///
@@ -136,7 +135,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         last: u32,
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32, u32) -> W,
-        sort_in_place: impl FnOnce(),
+        otherwise: Otherwise<impl FnOnce(W, W) -> bool, impl FnOnce()>,
         each: impl Fn(u32, W, u32),
     ) {
         begin_stage!("order");
@@ -150,7 +149,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
             last.bit_length(),
             index,
             ordered,
-            sort_in_place,
+            otherwise,
         );
         for own in strided(thread::index(), count, THREADS) {
             let (offset, ordered, index) = sorted.item(own);

@@ -1,6 +1,7 @@
 //! The search of one warp for a rank among the counts of a histogram.
 
 use super::lane;
+use crate::arch::compare::push_sign;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{opaque, warp};
@@ -45,14 +46,18 @@ pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> 
     }
     let fours = [0, N - 4].map(|at| counts.load16(N * lane() + at).0);
     let own = || (0..N as usize).map(|nth| fours[nth / 4][nth % 4]);
-    let mut through = warp_exclusive_sum(own().sum());
-    let mut passed = 0;
-    let mut before = 0;
+    // How many items lie between the end of a bucket and that of `rank`. It is negative from its bucket on.
+    let mut between = (rank - 1).wrapping_sub(warp_exclusive_sum(own().sum()));
+    let (mut signs, mut fewest) = (0, rank - 1);
     for count in own() {
-        through += count;
-        passed += u32::from(through < rank);
-        before = if through < rank { through } else { before };
+        between = between.wrapping_sub(count);
+        signs = push_sign(signs, f32::from_bits(between));
+        fewest = fewest.min(between);
     }
-    let index = warp::reduce_add(warp::ALL, passed);
-    Bucket { index, before: warp::reduce_max(warp::ALL, before), count: counts.load(index % (N * WARP)) }
+    let index = N * WARP - warp::reduce_add(warp::ALL, signs.count_ones());
+    Bucket {
+        index,
+        before: rank - 1 - warp::reduce_min(warp::ALL, fewest),
+        count: counts.load(index % (N * WARP)),
+    }
 }

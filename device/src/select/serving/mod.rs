@@ -39,6 +39,7 @@ mod fast;
 mod general;
 mod group;
 mod keys;
+mod lanes;
 mod memory;
 mod order;
 mod rank;

@@ -21,9 +21,10 @@ use super::Outcome;
 use super::assign::Job;
 use super::extent::Extent;
 use super::group::Group;
+use super::lanes::in_each_lane;
 use super::memory::BlockMemory;
+use crate::arch::begin_stage;
 use crate::arch::parameter::Parameter;
-use crate::arch::{begin_stage, warp};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
 pub(super) use memory::SortNotes;
@@ -110,12 +111,4 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     } else {
         short::select(row, 4, memory)
     }
-}
-
-/// The same value, of which the assembler cannot tell that all lanes share it. It would keep all that follows
-/// from it in its few uniform registers, and wait for each load into one of these before the next.
-#[inline(always)]
-fn in_each_lane(value: u32) -> u32 {
-    // The last lane is below none.
-    value + (warp::lanes_below() >> 31)
 }

@@ -5,11 +5,12 @@
 use super::super::memory::Exchange;
 use super::super::rank::each_rank;
 use super::super::runs::drawn;
-use super::super::thread_index;
+use super::super::{lane, thread_index};
 use super::memory::SampleSortMemory;
 use crate::arch::compare::{count_if_less, highest_bit};
 use crate::arch::shared::Shared;
-use crate::arch::{begin_stage, block};
+use crate::arch::thread::WARP;
+use crate::arch::{begin_stage, block, warp};
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::stages::sort::ITEMS;
@@ -18,9 +19,25 @@ use core::array::from_fn;
 
 /// One of so many items is sampled. That is also the mean size of a bucket.
 pub(super) const STEP: u32 = 16;
+/// The items that are read behind the last.
+pub(super) const PADDING: u32 = 3;
 
-/// Sorts the `items`: from [`STEP`] to [`ITEMS`] for each thread. It overwrites as many `spare` ones and one
-/// more, and ends with a barrier.
+/// Whether a look at 32 of the `items` shows that a few keys make up much of them. All warps agree.
+///
+/// # Safety
+///
+/// All lanes of a warp call it together. There is an item.
+#[inline(always)]
+pub(super) unsafe fn has_many_ties(items: Shared<u64>) -> bool {
+    // An odd distance spreads the lanes over the banks.
+    let at = (lane() * ((items.len() / WARP) | 1)).min(items.len() - 1);
+    let value = items.cast::<u32>().load(2 * at + 1);
+    let other = warp::shuffle(warp::ALL, value, (lane() + 1) % WARP);
+    warp::ballot(warp::ALL, value == other).count_ones() >= WARP / 4
+}
+
+/// Sorts the `items`: from [`STEP`] to [`ITEMS`] for each thread. It overwrites as many `spare` ones and
+/// [`PADDING`], and ends with a barrier.
 ///
 /// # Safety
 ///
@@ -48,15 +65,10 @@ pub(super) unsafe fn sort<const THREADS: u32>(
     });
     block::sync();
 
-    // Each item of this thread, its bucket, and its place in that.
-    let held: [(u64, u32, u32); ITEMS] = from_fn(|nth| {
-        if place_of(nth) >= count {
-            return (0, 0, 0);
-        }
-        let item = items.load(place_of(nth));
-        let bucket = count_below(item, bounds.get().slice(0, sampled));
-        (item, bucket, starts.fetch_add(bucket, 1))
-    });
+    let held: [u64; ITEMS] = from_fn(|nth| items.load_below(place_of(nth), place_of(nth), count, 0));
+    let buckets = count_below(held, bounds.get().slice(0, sampled));
+    let within: [u32; ITEMS] =
+        from_fn(|nth| if place_of(nth) < count { starts.fetch_add(buckets[nth], 1) } else { 0 });
     block::sync();
     let size = starts.load_below(own, own, sampled + 1, 0);
     let (start, _) = exchange.team::<THREADS>().sums(size);
@@ -67,13 +79,13 @@ pub(super) unsafe fn sort<const THREADS: u32>(
     // Until it is ranked, the old memory of a place says where its bucket lies. That word has index 0, since
     // it remains if an item is there twice.
     (0..ITEMS).filter(|&nth| place_of(nth) < count).for_each(|nth| {
-        let (item, bucket, within) = held[nth];
-        let extent = starts.load(bucket);
-        grouped.store((extent & 0xffff) + within, item);
-        items.store((extent & 0xffff) + within, u64::from(extent) << 32);
+        let extent = starts.load(buckets[nth]);
+        let place = (extent & 0xffff) + within[nth];
+        grouped.store(place, held[nth]);
+        items.store(place, u64::from(extent) << 32);
     });
-    if own == 0 {
-        grouped.store(count, u64::MAX);
+    if own < PADDING {
+        grouped.store(count + own, u64::MAX);
     }
     block::sync();
 
@@ -82,25 +94,27 @@ pub(super) unsafe fn sort<const THREADS: u32>(
     block::sync();
     (0..ITEMS).filter(|&nth| place_of(nth) < count).for_each(|nth| {
         let item = grouped.load(place_of(nth));
-        // A neighbour that shares a pair with the bucket is counted like its items.
+        // Neighbours of the bucket are counted like its items, so that whole pairs can be loaded.
         let first = extents[nth] & 0xfffe;
-        let rank = strided(first, extents[nth] >> 16, 2).fold(first, |rank, at| {
-            let pair = grouped.load16(at);
-            count_if_less(count_if_less(rank, pair.get(0), item), pair.get(1), item)
+        let rank = strided(first, extents[nth] >> 16, 4).fold(first, |rank, at| {
+            let pairs = [at, at + 2].map(|at| grouped.load16(at));
+            (0..4).fold(rank, |rank, other| count_if_less(rank, pairs[other / 2].get(other % 2), item))
         });
         items.store(rank, item);
     });
     block::sync();
 }
 
-/// How many of the sorted `bounds` are less than the item.
+/// How many of the sorted `bounds` are less than each item. The searches go side by side.
 #[inline(always)]
-fn count_below(item: u64, bounds: Shared<u64>) -> u32 {
-    let mut below = 0;
+fn count_below(items: [u64; ITEMS], bounds: Shared<u64>) -> [u32; ITEMS] {
+    let mut below = [0; ITEMS];
     let mut distance = 1u32.wrapping_shl(highest_bit(bounds.len()));
     while distance > 0 {
-        let at = below + distance - 1;
-        below += if bounds.load_below(at, at, bounds.len(), u64::MAX) < item { distance } else { 0 };
+        below = from_fn(|nth| {
+            let further = (below[nth] + distance).min(bounds.len());
+            if bounds.load(further - 1) < items[nth] { further } else { below[nth] }
+        });
         distance /= 2;
     }
     below

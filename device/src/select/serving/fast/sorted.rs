@@ -18,6 +18,7 @@ use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::primitives::bucket_sort::Otherwise;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
@@ -27,7 +28,11 @@ use cluster_topk_abi::policy::ServingMemory;
 
 /// Up to so many items are sorted by comparing each with all others. For more, buckets take less time.
 const COMPARED: u32 = 208;
-/// The lanes that compare one such item, and the other items that they load at a time.
+/// Buckets of equal width are not tried if the keys span 32 powers of two, as they do with a zero or an
+/// infinity. With many ties they are tried only if the keys have so few values that the indices spread them.
+const WIDE_RANGE: u32 = 32 << 23;
+const FEW_VALUES: u32 = 8;
+/// The lanes that compare one of few items, and the other items that they load at a time.
 const LANES_OF_ITEM: u32 = 2;
 const AT_ONCE: u32 = 8 * LANES_OF_ITEM;
 const _: () = assert!(
@@ -184,7 +189,8 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let rows = &parameter.get().fast;
     let row = Row::<K, THREADS, IN_CLUSTER>::noted(rows, parameter, row);
     let mut unsorted = memory.items.get_mut().slice(0, better + count);
-    if !is_one_order | (unsorted.len() > THREADS * ITEMS as u32) {
+    let most = (THREADS * ITEMS as u32).min(memory.items.get().len() - sample_sort::PADDING);
+    if !is_one_order | (unsorted.len() > most) {
         let mut winner = (u32::MAX, 0);
         each_winner::<THREADS>(unsorted, count, wanted, |item| {
             winner = (item.rank, item_of(item.value, row.preference().index_of(item.preference)));
@@ -201,18 +207,25 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let lacking = if row.has_halves() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
     let buffer = memory.buffer::<THREADS>(unsorted.len());
+    let has_many_ties = sample_sort::has_many_ties(unsorted);
+    let most_values = if has_many_ties { FEW_VALUES } else { WIDE_RANGE >> lacking };
     buffer.sort_or(
         unsorted.len(),
         row.len - 1,
         |at| halves.load(2 * at),
         |at, _| halves.load(2 * at + 1) >> lacking,
-        || {
-            sample_sort::sort::<THREADS>(
-                buffer.items.words(),
-                &mut memory.items,
-                &mut memory.by_sample,
-                exchange,
-            )
+        Otherwise {
+            is_wanted: |least: u32, greatest: u32| {
+                (greatest - least > most_values) & (unsorted.len() > COMPARED)
+            },
+            sort: || {
+                sample_sort::sort::<THREADS>(
+                    buffer.items.words(),
+                    &mut memory.items,
+                    &mut memory.by_sample,
+                    exchange,
+                )
+            },
         },
         |place, value, index| {
             if place < better + wanted {

@@ -4,6 +4,7 @@
 //! the lists of a vector index, a run is worth one key, and its bound may well leave fewer than `k`. The
 //! sampled keys within the bound then crowd into a few runs. A sample of single keys has no such fault.
 
+use super::super::lanes::in_each_lane;
 use super::super::runs::RUN;
 use super::lane;
 use crate::arch::float::multiply_add;
@@ -31,7 +32,7 @@ pub(in super::super) unsafe fn is_in_doubt(passing: u32, runs: f32, sum: &mut Re
     let shift = lane() / LANES_OF_RUN * 8;
     let of_run = warp::reduce_add(warp::ALL, passing << shift) >> shift & 0xff;
     if passing != 0 {
-        sum.get_mut().add(0, passing * (of_run + ((1 << BITS_OF_PAIRS) - 1)));
+        sum.get_mut().add(in_each_lane(0), passing * (of_run + ((1 << BITS_OF_PAIRS) - 1)));
     }
     block::sync();
     let both = sum.get().load(0);

@@ -11,10 +11,11 @@ use super::memory::{Counts, Memory};
 use super::verdict::Splitter;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Vec16, begin_stage, block, opaque, warp};
+use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
+use crate::select::serving::lanes::take_places;
 use crate::select::serving::order::IndexOrder;
 use crate::select::serving::rank::each_winner;
 use crate::select::serving::{lane, thread_index};
@@ -188,8 +189,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         each_winner::<THREADS>(undecided.get(), splitter.count, splitter.wanted, |item| {
             let index = self.row.preference().index_of(item.preference);
             if !IN_CLUSTER || index.wrapping_sub(first_index) < keys {
-                // Opaque, so that the assembler does not add up the few lanes that come here.
-                let place = counts.listed.get_mut().fetch_add(opaque(0), 1);
+                let place = take_places(&mut counts.listed, 1);
                 // If lengths have changed, a split row may have an item twice, and so more winners than
                 // places.
                 if IN_CLUSTER || place < list.len() {

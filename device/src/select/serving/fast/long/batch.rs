@@ -7,11 +7,12 @@ use super::LongRow;
 use super::filter::{Candidate, Filter};
 use super::verdict::Splitter;
 use crate::arch::thread::WARP;
-use crate::arch::{opaque, warp};
+use crate::arch::warp;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::keys::each_bit;
+use crate::select::serving::lanes::take_places;
 use crate::select::serving::memory::Note;
 use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
@@ -103,8 +104,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ) {
         let marks = (0..AT_ONCE).fold(0, |marks, nth| marks | u32::from(batch[nth].is_within) << nth);
         each_bit(marks, |nth| {
-            // Opaque, so that the assembler does not add up the few lanes that come here.
-            let place = splitter.ahead + sent.get_mut().fetch_add(opaque(0), 1);
+            let place = splitter.ahead + take_places(sent, 1);
             let Candidate { key, index } =
                 Candidate::of_word(candidates.get().load(batch[0].slot + nth * WARP));
             send(place, self.row.item(value_of(key), index));

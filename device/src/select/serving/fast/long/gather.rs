@@ -7,8 +7,9 @@ use super::LongRow;
 use super::batch::{Decided, WITH_KEYS, places};
 use super::memory::Memory;
 use super::verdict::Splitter;
-use crate::arch::{begin_stage, opaque};
+use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
+use crate::select::serving::lanes::take_places;
 use crate::select::serving::memory::Note;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -44,8 +45,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     group.send(list, first_better + places[nth], item_of(value, index));
                 }
                 if batch[nth].is_within {
-                    // Opaque, so that the assembler does not add up the few lanes that come here.
-                    let place = splitter.ahead + counts.sent.get_mut().fetch_add(opaque(0), 1);
+                    let place = splitter.ahead + take_places(&mut counts.sent, 1);
                     group.send(list, place, row.item(value, index));
                 }
             }

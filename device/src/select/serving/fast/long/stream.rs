@@ -13,6 +13,7 @@ use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
+use crate::primitives::strided;
 use crate::primitives::vectors::{bits_of, key_of_vector, number_of};
 use crate::select::serving::keys::{BATCH, each_bit};
 use crate::select::serving::memory::Note;
@@ -108,8 +109,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let inner_turns = self.inner_turns(end);
         // The first turn is like any other if the row's first vector may be read whole.
         let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(FastFlags::CUT_VECTORS);
-        self.request(first, is_first_whole | Self::is_inner(first, inner_turns), end, buffers[0]);
-        self.request(first + stride, Self::is_inner(first + stride, inner_turns), end, buffers[1]);
+        let (mut turn, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
+        // Opaque, so that the kernel has one copy of this.
+        for _ in strided(0, opaque(2), 1) {
+            self.request(turn, is_whole | Self::is_inner(turn, inner_turns), end, buffer);
+            (turn, buffer, is_whole) = (turn + stride, buffers[1], false);
+        }
     }
 
     /// The last vector with which a turn may begin that ends before vector `end`, and within the row.

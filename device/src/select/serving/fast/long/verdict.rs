@@ -158,8 +158,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// All lanes of a warp call it together, behind [`add_up`](Self::add_up).
     #[inline(always)]
     unsafe fn ahead(bucket: u32, counts: Shared<u32>) -> [u32; 2] {
-        let of_lane = (0..BUCKETS / WARP).map(|nth| nth * WARP + lane());
-        let better = of_lane.map(|at| counts.load_below(at, at, bucket, 0)).sum();
+        let first = lane() * (BUCKETS / WARP);
+        let fours = [0, 4].map(|at| counts.load16(first + at).0);
+        let before = bucket.saturating_sub(first) as usize;
+        let better = (0..8).map(|nth| if nth < before { fours[nth / 4][nth % 4] } else { 0 }).sum();
         [warp::reduce_add(warp::ALL, better), counts.load(bucket % BUCKETS)]
     }
 

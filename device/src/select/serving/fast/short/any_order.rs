@@ -9,6 +9,7 @@ use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 use crate::select::serving::keys::each_bit;
+use crate::select::serving::lanes::take_places;
 use crate::select::serving::rank::each_winner;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
@@ -37,7 +38,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         });
         each_bit(self.within, |bit| {
             let index = index_of(thread_index, bit);
-            let place = splitter.ahead + counts.sent.get_mut().fetch_add(0, 1);
+            let place = splitter.ahead + take_places(&mut counts.sent, 1);
             group.send(undecided, place, row.item(self.tile.ordered(bit), index));
             group.send(translated, place, entries.translated(index, kept));
         });

@@ -6,12 +6,15 @@ use super::Decided;
 use super::memory::{Counts, Memory};
 use super::places::Places;
 use super::tile::Tile;
+use crate::arch::compare::highest_bit;
 use crate::arch::{begin_stage, block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::keys::each_bit;
+use crate::select::serving::lanes::take_places;
 use crate::select::serving::rank::each_rank;
+use core::marker::PhantomData;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
     /// Each block writes its selected keys.
@@ -54,7 +57,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let has_won = has_won.get_mut();
         let mut first_place = 0;
         if within != 0 {
-            first_place = splitter.ahead + counts.sent.get_mut().fetch_add(0, within.count_ones());
+            first_place = splitter.ahead + take_places(&mut counts.sent, within.count_ones());
             let mut place = first_place;
             each_bit(within, |bit| {
                 let index = entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread::index(), bit));
@@ -70,7 +73,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         let (from, to) = if looks_behind {
             (splitter.ahead, splitter.count)
         } else {
-            (0, splitter.ahead + counts.sent.get().load(0))
+            (0, if IN_CLUSTER { splitter.ahead + counts.sent.get().load(0) } else { splitter.count })
         };
         each_rank::<THREADS>(undecided.get().slice(0, splitter.count), from..to, |item| {
             let wins = item.rank < splitter.rank;
@@ -107,28 +110,52 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
         entries: &Region<u32>,
     ) {
         begin_stage!("order");
-        let Places { before, all } = Places::of::<K, THREADS>(selected, of_warps);
+        let Places { before, counts, all } = Places::of::<K, THREADS>(selected, of_warps);
         let list = list.get_mut();
-        self.tile.each_vector(|numbers| {
-            let of_key = |nth: usize| 3 << (2 * nth);
-            if selected & numbers.clone().map(of_key).sum::<u32>() != 0 {
-                let mut place = before[numbers.start / K::PER_VEC16];
-                for nth in numbers {
-                    if selected & of_key(nth) != 0 {
-                        list.store(place, Tile::<K, THREADS>::place(thread::index(), 2 * nth as u32));
-                        place += 1;
-                    }
-                }
-            }
+        let bits = Listed::<K>::BITS;
+        self.tile.each_vector(|vector| {
+            let field = |word: u32| word >> (vector as u32 * bits) & !(u32::MAX << bits);
+            let number = vector as u32 * THREADS + thread::index();
+            let word = Listed::<K>::new(number, before[vector], field(selected)).word;
+            let own = list.slice(before[vector], field(counts));
+            (0..K::PER_VEC16 as u32).filter(|&nth| nth < own.len()).for_each(|nth| own.store(nth, word));
         });
+        let output = self.row.output();
         block::sync();
         begin_stage!("write");
-        if thread::index() < all {
-            let output = self.row.output();
-            for nth in strided(thread::index(), all, THREADS) {
-                let index = self.entries.first_index.wrapping_add(list.load(nth));
-                output.write(ahead + nth, index, self.entries.translated(index, entries), LOST_KEY);
-            }
+        for nth in strided(thread::index(), all, THREADS) {
+            let place = Listed::<K> { word: list.load(nth), of: PhantomData }.place(nth);
+            let index = self.entries.first_index.wrapping_add(place);
+            output.write(ahead + nth, index, self.entries.translated(index, entries), LOST_KEY);
         }
+    }
+}
+
+/// What the list has for each selected key of a vector. All get the same word, since a store with an address
+/// or a value of its own would wait until the last one has read its registers.
+struct Listed<K> {
+    word: u32,
+    of: PhantomData<K>,
+}
+
+impl<K: Key> Listed<K> {
+    const KEYS: u32 = K::PER_VEC16 as u32;
+    /// The marks of a vector.
+    const BITS: u32 = 2 * Self::KEYS;
+
+    /// That of vector `number` of the block, whose keys with these `marks` are listed from `first` on.
+    #[inline(always)]
+    fn new(number: u32, first: u32, marks: u32) -> Self {
+        Self { word: (number * Self::KEYS + first % Self::KEYS) << Self::BITS | marks, of: PhantomData }
+    }
+
+    /// The place in the block of the key that is listed `at` that place.
+    #[inline(always)]
+    fn place(self, at: u32) -> u32 {
+        let above_marks = self.word >> Self::BITS;
+        let nth = at.wrapping_sub(above_marks) % Self::KEYS;
+        let marks =
+            (1..Self::KEYS).fold(self.word, |marks, more| marks & marks.wrapping_sub((nth >= more).into()));
+        above_marks / Self::KEYS * Self::KEYS + highest_bit(marks & marks.wrapping_neg()) / 2
     }
 }

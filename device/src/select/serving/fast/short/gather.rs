@@ -6,10 +6,11 @@ use super::super::sorted::{Gathering, item_of};
 use super::Decided;
 use super::memory::Counts;
 use super::tile::Tile;
-use crate::arch::{begin_stage, opaque, thread};
+use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::select::serving::keys::each_bit;
+use crate::select::serving::lanes::take_places;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
     /// Sends the leader the keys that are better than the splitter, and those in it.
@@ -42,8 +43,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
             });
         }
         each_bit(within, |bit| {
-            // Opaque, so that the assembler does not add up the few lanes that come here.
-            let place = splitter.ahead + counts.sent.get_mut().fetch_add(opaque(0), 1);
+            let place = splitter.ahead + take_places(&mut counts.sent, 1);
             group.send(list, place, row.item(self.tile.ordered(bit), index_of(bit)));
         });
         if thread::index() == THREADS - 1 {

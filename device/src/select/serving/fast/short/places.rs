@@ -11,7 +11,9 @@ use crate::primitives::warp_inclusive_sum;
 pub(super) struct Places {
     /// For each vector of the thread. Keys of 16 bits have only two.
     pub(super) before: [u32; 4],
-    /// The marked keys of the block.
+    /// The marked keys of each, in a field as wide as its marks.
+    pub(super) counts: u32,
+    /// Those of the block.
     pub(super) all: u32,
 }
 
@@ -50,13 +52,13 @@ impl Places {
         if !has_four {
             let both = sum(counts << 16, counts) + in_warp;
             let all = warp::reduce_add(warp::ALL, (counts >> 16) + (counts & 0xffff));
-            return Self { before: [both & 0xffff, both >> 16, 0, 0], all };
+            return Self { before: [both & 0xffff, both >> 16, 0, 0], counts: own, all };
         }
         let split = |word: u32| [word & 0x00ff_00ff, word >> 8 & 0x00ff_00ff];
         let ([even, odd], [own_even, own_odd]) = (split(counts), split(in_warp));
         let pairs = even + odd;
         let (even, odd) = (sum(pairs << 16, even) + own_even, sum((pairs << 16) + even, odd) + own_odd);
         let all = warp::reduce_add(warp::ALL, (pairs >> 16) + (pairs & 0xffff));
-        Self { before: [even & 0xffff, odd & 0xffff, even >> 16, odd >> 16], all }
+        Self { before: [even & 0xffff, odd & 0xffff, even >> 16, odd >> 16], counts: own, all }
     }
 }

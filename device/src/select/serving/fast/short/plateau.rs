@@ -56,9 +56,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let skipped = if is_reversed { places.all - share.ties } else { 0 };
     let mut taken = 0;
     if share.ties > 0 {
-        tile.each_vector(|numbers| {
-            let mut place = places.before[numbers.start / K::PER_VEC16].wrapping_sub(skipped);
-            for bit in numbers.map(|nth| 1 << (2 * nth)) {
+        tile.each_vector(|vector| {
+            let mut place = places.before[vector].wrapping_sub(skipped);
+            for bit in Tile::<K, THREADS>::keys_of(vector).map(|nth| 1 << (2 * nth)) {
                 taken |= if place < share.ties { ties & bit } else { 0 };
                 place = place.wrapping_add(u32::from(ties & bit != 0));
             }

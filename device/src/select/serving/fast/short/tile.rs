@@ -19,7 +19,6 @@ use crate::select::serving::memory::Exchange;
 use cluster_topk_abi::params::{FastFlags, FastRows};
 use core::array::from_fn;
 use core::marker::PhantomData;
-use core::ops::Range;
 
 const KEYS: usize = FastRows::KEYS_OF_THREAD as usize;
 
@@ -57,15 +56,21 @@ impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
             < Self::OF_WARP
     }
 
-    /// Calls `each` with the numbers of the keys of each vector of which the warp has any key.
+    /// Calls `each` with the number of each vector of which the warp has any key.
     #[inline(always)]
-    pub(super) fn each_vector(&self, mut each: impl FnMut(Range<usize>)) {
-        for nth in 0..Self::VECTORS {
-            if self.left <= nth as u32 * Self::OF_BLOCK {
-                return;
-            }
-            each(nth * K::PER_VEC16..(nth + 1) * K::PER_VEC16);
-        }
+    pub(super) fn each_vector(&self, mut each: impl FnMut(usize)) {
+        let mut takes = |nth: usize| {
+            let is_there = nth < Self::VECTORS && self.left > nth as u32 * Self::OF_BLOCK;
+            is_there.then(|| each(nth))
+        };
+        // A loop with this exit would stay rolled, and put the keys into local memory.
+        takes(0).and_then(|()| takes(1)).and_then(|()| takes(2)).and_then(|()| takes(3));
+    }
+
+    /// The numbers of the keys of a vector.
+    #[inline(always)]
+    pub(super) fn keys_of(vector: usize) -> impl Iterator<Item = usize> {
+        (0..K::PER_VEC16).map(move |nth| vector * K::PER_VEC16 + nth)
     }
 
     /// Starts the loads of a block whose keys begin with position `first` of a row. It loads the vectors that
@@ -167,8 +172,8 @@ impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
         let mut extremes = Extremes::NONE;
         if self.left > 0 {
             let (mut least, mut greatest) = (huge, -huge);
-            self.each_vector(|numbers| {
-                for nth in numbers {
+            self.each_vector(|vector| {
+                for nth in Self::keys_of(vector) {
                     greatest = max_or_nan(greatest, self.keys[nth]);
                     #[allow(clippy::disallowed_methods, reason = "the greatest keeps a NaN")]
                     if nth.is_multiple_of(5) {
@@ -197,8 +202,8 @@ impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
         // So the bits of a rounded bucket are its index.
         let first = ROUNDING.to_bits();
         let counts = histogram.get_mut().slice(first.wrapping_neg(), first + BUCKETS);
-        self.each_vector(|numbers| {
-            numbers.for_each(|nth| counts.add(buckets.rounded(self.keys[nth]).to_bits(), 1))
+        self.each_vector(|vector| {
+            Self::keys_of(vector).for_each(|nth| counts.add(buckets.rounded(self.keys[nth]).to_bits(), 1))
         });
     }
 
@@ -214,8 +219,8 @@ impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
         // Floats are exact here, and have units of twice the integers' rate. A key gives 1, ½ or 0.
         let middle = multiply_add(f32::from_bits(ROUNDING.to_bits() + splitter), 0.5, 0.5);
         let mut halves = [ROUNDING; 2];
-        self.each_vector(|numbers| {
-            for nth in numbers {
+        self.each_vector(|vector| {
+            for nth in Self::keys_of(vector) {
                 let mark = multiply_add_saturated(buckets.rounded(self.keys[nth]), -0.5, middle);
                 let (half, in_half) = (nth / (KEYS / 2), nth % (KEYS / 2));
                 halves[half] = multiply_add(mark, (2 << (2 * in_half)) as f32, halves[half]);
@@ -233,7 +238,9 @@ impl<K: Key, const THREADS: u32> Tile<K, THREADS> {
         #[allow(clippy::float_cmp, reason = "ties are exact")]
         let mark = |key: f32| if key > other { 2 } else { u32::from(key == other) };
         let mut marks = 0;
-        self.each_vector(|numbers| numbers.for_each(|nth| marks |= mark(self.keys[nth]) << (2 * nth)));
+        self.each_vector(|vector| {
+            Self::keys_of(vector).for_each(|nth| marks |= mark(self.keys[nth]) << (2 * nth))
+        });
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| marks & bits)
     }
 
