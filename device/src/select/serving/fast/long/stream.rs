@@ -42,6 +42,10 @@ struct Marked {
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     const PER_VECTOR: u32 = K::PER_VEC16 as u32;
+    /// The turns that a warp asks for before the bound is known. With two, a block of 32 warps stands in the
+    /// memory's queue until half of them have come. Keys of 16 bits take longer to filter than to come, so
+    /// their filter must begin sooner.
+    const EARLY_TURNS: u32 = if K::BYTES == 2 && THREADS == 1024 { 1 } else { 2 };
 
     #[inline(always)]
     fn vectors(&self) -> u32 {
@@ -98,7 +102,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Fills the rings.
+    /// Asks for the [early turns](Self::EARLY_TURNS).
     ///
     /// # Safety
     ///
@@ -111,7 +115,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(FastFlags::CUT_VECTORS);
         let (mut turn, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
         // Opaque, so that the kernel has one copy of this.
-        for _ in strided(0, opaque(2), 1) {
+        for _ in strided(0, if Self::EARLY_TURNS == 1 { 1 } else { opaque(2) }, 1) {
             self.request(turn, is_whole | Self::is_inner(turn, inner_turns), end, buffer);
             (turn, buffer, is_whole) = (turn + stride, buffers[1], false);
         }
@@ -220,9 +224,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let Turns { first, stride, end, buffers: [mut buffer, mut next_buffer] } =
             self.turns(&mut slots.rings);
         let inner_turns = self.inner_turns(end);
+        let request = |turn: u32, buffer| self.request(turn, turn <= inner_turns, end, buffer);
         let mut greatest = 0.0;
         let mut turn = if filter.is_open { first } else { end };
         while turn < end {
+            if Self::EARLY_TURNS == 1 {
+                request(turn + stride, next_buffer);
+            }
             copy::wait::<1>();
             let mut marks = self.marks(from_fn(|nth| buffer.load16(4 * WARP * nth as u32)), filter);
             let position = (turn + lane()) * Self::PER_VECTOR;
@@ -231,8 +239,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
             let marked = Marked { marks, buffer, first_index: position.wrapping_sub(self.row.head) };
             self.keep_marked(marked, filter, &mut greatest, &mut slots.candidates, counts);
-            let requested = turn + 2 * stride;
-            self.request(requested, requested <= inner_turns, end, buffer);
+            if Self::EARLY_TURNS == 2 {
+                request(turn + 2 * stride, buffer);
+            }
             turn += stride;
             (buffer, next_buffer) = (next_buffer, buffer);
         }
