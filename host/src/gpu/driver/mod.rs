@@ -15,6 +15,7 @@ pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;
 pub(super) mod probe;
+mod sibling;
 pub(super) mod stream_order;
 
 pub(in crate::gpu) use function::Function;
