@@ -1,7 +1,9 @@
 """`top_k`, which replaces `jax.lax.top_k`. It needs JAX 0.6.2 or newer."""
 
 import inspect
+import math
 import operator
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -24,7 +26,7 @@ _KEY_TYPES = {
     *("uint8", "uint16", "uint32", "uint64"),
     *("float16", "bfloat16", "float32", "float64"),
 }
-_LAX_HAS_IS_STABLE = "is_stable" in inspect.signature(jax.lax.top_k).parameters
+_LAX_PARAMETERS = inspect.signature(jax.lax.top_k).parameters
 
 
 def top_k(
@@ -36,12 +38,14 @@ def top_k(
     its sign bit is set. **One thing differs: here -0.0 and +0.0 are equal**, so their indices decide, while `lax.top_k`
     puts +0.0 first.
 
-    On the CPU and on CUDA it is a custom call of XLA. On a GPU that runs on XLA's stream, waits for nothing, and takes
-    its workspace from XLA's allocator. XLA does not record it in a CUDA graph, and no tuning table applies. On other
-    platforms it is `lax.top_k`, as it is for other dtypes than those below, and in a program of `jax.export`.
+    On the CPU and on CUDA it is a custom call of XLA. On a GPU that runs on XLA's stream and waits for nothing, and XLA
+    can record it in a CUDA graph. Its workspace is one of the program's temporary buffers, and no tuning table applies.
+    On other platforms it is `lax.top_k`, as it is for other dtypes than those below, in a program of `jax.export`, and
+    under `compute_on("device_host")` in a GPU's program.
 
     It works under `jit`, `vmap` (as one call), `grad`, `jvp`, `scan` and `shard_map`. Rows that are sharded among
-    devices stay where they are; a row that is itself divided among devices is gathered first.
+    devices stay where they are. A row that an explicit mesh axis divides is left to `lax.top_k`, which may refuse it.
+    One that an automatic axis divides is gathered first.
 
     Args:
         operand: An array with at least one dimension. The custom call takes integers of 8 to 64 bits, float16,
@@ -51,7 +55,8 @@ def top_k(
         is_stable: False allows equal elements in any order. The custom call is stable in either case.
 
     Returns:
-        The values, and their indices as int32. Both have the shape of `operand`, with `k` as the size of `axis`.
+        The values, and their indices as int32. Both have the shape of `operand`, with `k` as the size of `axis`. They
+        are a tuple, where `lax.top_k` returns a list.
 
     Raises:
         ValueError, TypeError: For the arguments that `lax.top_k` refuses.
@@ -59,18 +64,41 @@ def top_k(
     """
     if not is_symbolic_dim(k):
         k = operator.index(k)
-    ndim = jax.numpy.ndim(operand)
-    if not -ndim <= axis < ndim:
-        raise ValueError(f"axis {axis} is out of bounds for an operand of {ndim} dimensions")
-    if axis in (-1, ndim - 1):
-        values, indices = _top_k_p.bind(operand, k=k, is_stable=is_stable)
+    given = jax.typeof(operand)
+    if not -given.ndim <= axis < given.ndim:
+        raise ValueError(f"axis {axis} is out of bounds for an operand of {given.ndim} dimensions")
+    # `lax.top_k` checks this too, but only sees the transposed copy.
+    if k > given.shape[axis]:
+        raise ValueError(f"k must be no larger than the size of axis {axis} of the shape {given.shape}: it is {k}")
+    # XLA would gather the whole rows for the custom call. For `lax.top_k` it gathers only each device's best.
+    if _parts_along(axis, given.sharding) > 1:
+        return _by_lax(operand, k=k, is_stable=is_stable, axis=axis)
+    return _along(axis, partial(_top_k_p.bind, k=k, is_stable=is_stable), operand)
+
+
+def _parts_along(axis: int, sharding: Any) -> int:
+    """Into how many the explicit mesh axes of a type divide an array's axis."""
+    entry = sharding.spec[axis]
+    names = () if entry is None else entry if isinstance(entry, tuple) else (entry,)
+    return math.prod(int(sharding.mesh.shape[name]) for name in names)
+
+
+def _along(axis: int, select: Callable[[Any], Any], operand: Any) -> tuple[jax.Array, jax.Array]:
+    """Calls `select`, which works along the last axis."""
+    if axis in (-1, jax.numpy.ndim(operand) - 1):
+        values, indices = select(operand)
         return values, indices
-    values, indices = _top_k_p.bind(jax.numpy.moveaxis(operand, axis, -1), k=k, is_stable=is_stable)
+    values, indices = select(jax.numpy.moveaxis(operand, axis, -1))
     return jax.numpy.moveaxis(values, -1, axis), jax.numpy.moveaxis(indices, -1, axis)
 
 
-def _by_lax(operand: Any, *, k: int, is_stable: bool) -> Any:
-    return jax.lax.top_k(operand, k, is_stable=is_stable) if _LAX_HAS_IS_STABLE else jax.lax.top_k(operand, k)
+def _by_lax(operand: Any, *, k: int, is_stable: bool, axis: int = -1) -> tuple[jax.Array, jax.Array]:
+    """`lax.top_k`, which in older versions lacks both keywords."""
+    select = partial(jax.lax.top_k, k=k, **({"is_stable": is_stable} if "is_stable" in _LAX_PARAMETERS else {}))
+    if "axis" not in _LAX_PARAMETERS:
+        return _along(axis, select, operand)
+    values, indices = select(operand, axis=axis)
+    return values, indices
 
 
 def _result_types(operand: Any, **parameters: Any) -> Any:
@@ -80,7 +108,11 @@ def _result_types(operand: Any, **parameters: Any) -> Any:
 
 def _jvp(primals: Any, tangents: Any, **parameters: Any) -> Any:
     values, indices = _top_k_p.bind(*primals, **parameters)
-    selected = jax.numpy.take_along_axis(tangents[0], indices, axis=-1, mode="promise_in_bounds")
+    (tangent,), wanted = tangents, jax.typeof(values).sharding
+    # The type may name a mesh axis of one device for the row. It divides nothing, but a gather refuses it.
+    if jax.typeof(tangent).sharding.spec[-1] != wanted.spec[-1]:
+        tangent = jax.sharding.reshard(tangent, wanted)
+    selected = jax.numpy.take_along_axis(tangent, indices, axis=-1, mode="promise_in_bounds")
     return (values, indices), (selected, ad.Zero(jax.typeof(indices).to_tangent_aval()))
 
 
@@ -92,35 +124,60 @@ def _batched(operands: Any, batch_axes: Any, **parameters: Any) -> Any:
     return _top_k_p.bind(operand, **parameters), (batch_axis, batch_axis)
 
 
-def _sharding_rule(shape: tuple[int, ...], k: int) -> Any:
+def _workspace_per_row(dtype: str, rows: int, length: int, k: int, devices: int = 1) -> int:
+    """Bytes for each row that suffice on every GPU, however XLA divides the rows among the `devices`."""
+    shares = {-(-rows // parts) for parts in range(1, devices + 1) if devices % parts == 0}
+    return max(-(-_native.xla_workspace_bytes(dtype, share, length, k) // share) for share in shares)
+
+
+def _dividing_devices(context: Any) -> int:
+    """XLA divides the rows only later, among any of the devices that no `shard_map` has taken."""
+    axes = context.module_context.axis_context
+    if hasattr(axes, "manual_axes"):
+        return math.prod(int(size) for name, size in axes.mesh.shape.items() if name not in axes.manual_axes)
+    # The `pmap` of older versions has no such number, and divides nothing further.
+    return getattr(axes, "num_devices", 1)
+
+
+def _sharding_rule(leading: Sequence[int], last_sizes: Sequence[int]) -> Any:
     """Tells Shardy, XLA's partitioner, that the operand and the results share their leading dimensions."""
-    *leading, length = shape
+    sizes = [*leading, *last_sizes]
     # Shardy calls its factors i to z, and then z_1, z_2 and so on.
-    names = [*"ijklmnopqrstuvwxyz", *(f"z_{number}" for number in range(1, len(shape) + 2))][: len(shape) + 2]
-    *shared, of_keys, of_values, of_indices = names
-    keys, values, indices = (", ".join([*shared, last]) for last in (of_keys, of_values, of_indices))
-    sizes = ", ".join(f"{name}={size}" for name, size in zip(names, [*leading, length, k, k], strict=True))
-    rule = f"([{keys}])->([{values}], [{indices}]) {{{sizes}}}, custom"
+    names = [*"ijklmnopqrstuvwxyz", *(f"z_{number}" for number in range(1, len(sizes)))][: len(sizes)]
+    operand, *results = (f"[{', '.join([*names[: len(leading)], last])}]" for last in names[len(leading) :])
+    factors = ", ".join(f"{name}={size}" for name, size in zip(names, sizes, strict=True))
+    rule = f"({operand})->({', '.join(results)}) {{{factors}}}, custom"
     return mlir.ir.Attribute.parse(f"#sdy.op_sharding_rule<{rule}>")
 
 
 _lower_to_lax = mlir.lower_fun(_by_lax, multiple_results=True)
 
 
-def _lower_to_custom_call(context: Any, operand: Any, *, k: int, is_stable: bool) -> Any:
+def _lower_to_custom_call(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool) -> Any:
     shape, dtype = context.avals_in[0].shape, context.avals_in[0].dtype
     # JAX exports only custom calls that it knows to stay compatible.
     is_exported = context.module_context.lowering_parameters.for_export
+    # A GPU's program runs its parts for the host by an XLA of its own, which lacks the CPU's handler and would abort.
+    is_offloaded = platform not in context.module_context.platforms
     # Without results there is nothing to call for.
     has_fixed_results = not any(is_symbolic_dim(size) or size == 0 for size in (*shape, k))
-    if dtype.name not in _KEY_TYPES or is_exported or not has_fixed_results:
+    if dtype.name not in _KEY_TYPES or is_exported or is_offloaded or not has_fixed_results:
         return _lower_to_lax(context, operand, k=k, is_stable=is_stable)
+    *leading, length = shape
+    results = list(context.avals_out)
+    if platform == "cuda":
+        # XLA divides all results by their leading dimensions, so the workspace has those, too.
+        row_bytes = _workspace_per_row(dtype.name, math.prod(leading), length, k, _dividing_devices(context))
+        if row_bytes:
+            results.append(results[1].update(shape=(*leading, row_bytes), dtype=jax.numpy.dtype("uint8")))
     attributes = {
-        "sdy.sharding_rule": _sharding_rule(shape, k),
+        "sdy.sharding_rule": _sharding_rule(leading, [length, *(result.shape[-1] for result in results)]),
         # For the pass that divides the call among the devices.
-        "mhlo.frontend_attributes": mlir.ir.Attribute.parse(f'{{num_batch_dims = "{len(shape) - 1}"}}'),
+        "mhlo.frontend_attributes": mlir.ir.Attribute.parse(f'{{num_batch_dims = "{len(leading)}"}}'),
     }
-    return jax.ffi.ffi_lowering(_TARGET, extra_attributes=attributes)(context, operand)
+    lower = jax.ffi.ffi_lowering(_TARGET, extra_attributes=attributes)
+    values, indices, *_ = lower(context.replace(avals_out=results), operand)
+    return values, indices
 
 
 # A selection along the last axis. `ffi_call` would not do: it has no derivative, and XLA would gather its operand.
@@ -131,8 +188,8 @@ _top_k_p.def_abstract_eval(_result_types)
 ad.primitive_jvps[_top_k_p] = _jvp
 batching.primitive_batchers[_top_k_p] = _batched
 mlir.register_lowering(_top_k_p, _lower_to_lax)
-mlir.register_lowering(_top_k_p, _lower_to_custom_call, platform="cpu")
-mlir.register_lowering(_top_k_p, _lower_to_custom_call, platform="cuda")
+mlir.register_lowering(_top_k_p, partial(_lower_to_custom_call, "cpu"), platform="cpu")
+mlir.register_lowering(_top_k_p, partial(_lower_to_custom_call, "cuda"), platform="cuda")
 
 _on_cpu, _on_cuda = map(jax.ffi.pycapsule, _native.xla_handlers())
 jax.ffi.register_ffi_target(_TARGET, _on_cpu, platform="cpu")

@@ -66,7 +66,7 @@ mod _native {
         Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,
     };
     #[pymodule_export]
-    use crate::xla::{xla_handlers, xla_layout};
+    use crate::xla::{xla_handlers, xla_layout, xla_workspace_bytes};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,9 +1,12 @@
-"""The handler for CUDA, on the emulated driver with `EMULATED_DEVICES=2`. `xla.c` stands for XLA."""
+"""The handler for CUDA, on the emulated driver with `EMULATED_DEVICES=2`. `xla_runtime.py` stands for XLA."""
 
-import ctypes
+import itertools
+import json
+import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from ctypes import CFUNCTYPE, byref, c_char_p, c_int, c_int64, c_size_t, c_void_p
+from ctypes import c_void_p
+from functools import cache
 from pathlib import Path
 
 import emulated
@@ -11,66 +14,22 @@ import jax
 import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
+from process import run
+from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
 
-from cluster_topk import _native
+from cluster_topk.jax import _workspace_per_row
 
 pytestmark = pytest.mark.only("emulated")
 NOT_READY = 600
-PREPARE, INITIALIZE, EXECUTE = 1, 2, 3
-DTYPES = {"int8": 2, "int32": 4, "uint16": 7, "float32": 11, "float64": 12}
-HANDLER = c_void_p(_native.xla_handlers()[1])
 # No block can sort so many items of 64 bits in its shared memory, so this call needs a workspace.
 LARGE = {"shape": (1, 1, 24_576), "dtype": "float64", "k": 24_000}
-Allocate, Free = CFUNCTYPE(c_void_p, c_size_t, c_size_t), CFUNCTYPE(None, c_void_p, c_size_t)
-
-
-class Runtime(ctypes.Structure):
-    _fields_ = (("version", c_int * 2), ("stream", c_void_p), ("allocate", Allocate), ("free", Free))
-
-
-class Xla:
-    """Its allocator works in the order of the stream, and aligns no better than it is asked to."""
-
-    def __init__(self, library):
-        self.library, self.version, self.has_memory = library, (0, 1), True
-        self.allocated, self.freed, self.blocks = [], [], {}
-
-    def allocate(self, size, alignment):
-        if not self.has_memory or alignment not in (1, 2, 4, 8, 16):
-            return None
-        block = emulated.made("cuMemAllocAsync", size + alignment, emulated.current_device().idle_stream)
-        self.blocks[block + alignment] = block
-        self.allocated.append((block + alignment, size))
-        return block + alignment
-
-    def free(self, address, size):
-        self.freed.append((address, size))
-        emulated.call("cuMemFreeAsync", self.blocks[address], emulated.state.stream)
-
-    def runtime(self):
-        return byref(Runtime(self.version, emulated.state.stream, Allocate(self.allocate), Free(self.free)))
-
-    def metadata(self):
-        answer = (c_int * 3)()
-        assert self.library.ask_for_metadata(HANDLER, self.runtime(), answer) is None
-        return list(answer)
-
-    def call(self, stage, arrays):
-        """The text of the error, if there is one."""
-        dtypes = (c_int * 3)(*(DTYPES[array.dtype.name] for array in arrays))
-        data = (c_void_p * 3)(*(array.memory.block.address for array in arrays))
-        shapes = (c_int64 * 9)(*(size for array in arrays for size in array.shape))
-        error = self.library.call(HANDLER, self.runtime(), stage, dtypes, data, shapes)
-        return error and error.decode()
 
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory):
     path, source = tmp_path_factory.mktemp("xla") / "xla.so", Path(__file__).with_name("xla.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-I", jax.ffi.include_dir(), "-o", path, source], check=True)
-    library = ctypes.CDLL(path)
-    library.call.restype = library.ask_for_metadata.restype = c_char_p
-    return library
+    return str(path)
 
 
 @pytest.fixture
@@ -79,12 +38,15 @@ def xla(library):
         yield Xla(library)
 
 
-def problem(shape=(2, 3, 100), dtype="float32", k=5):
-    """The operand and the results on the current device, and what the results must become."""
-    x = keys(shape, dtype)
-    results = (emulated.full((*shape[:-1], k), 77, each) for each in (dtype, "int32"))
+def wanted_of(x, k):
     values, indices = expected(x, k)
-    return (emulated.asarray(x), *results), (values, indices.astype(np.int32))
+    return values, indices.astype(np.int32)
+
+
+def problem(shape=(2, 3, 100), dtype="float32", k=5):
+    """The buffers on the current device, as `top_k` asks XLA for them, and what the first two results must become."""
+    x = keys(shape, dtype)
+    return buffers(x, k, _workspace_per_row(x.dtype.name, shape[0] * shape[1], shape[2], k)), wanted_of(x, k)
 
 
 def is_untouched(arrays):
@@ -95,7 +57,7 @@ def has_work(stream):
     return emulated.driver.cuStreamQuery(c_void_p(stream)) == NOT_READY
 
 
-@pytest.mark.parametrize("dtype", DTYPES)
+@pytest.mark.parametrize("dtype", ["int8", "int32", "uint16", "float32", "float64"])
 def test_the_stream_of_xla_gets_the_work_and_nothing_waits(kind, xla, dtype):
     arrays, wanted = problem(dtype=dtype)
     assert xla.call(EXECUTE, arrays) is None
@@ -103,19 +65,27 @@ def test_the_stream_of_xla_gets_the_work_and_nothing_waits(kind, xla, dtype):
     assert_same(kind, arrays[1:], wanted)
 
 
-def test_the_workspace_is_borrowed_from_xla(kind, xla):
+def test_the_third_result_is_the_workspace(kind, xla):
     arrays, wanted = problem(**LARGE)
     assert xla.call(EXECUTE, arrays) is None
-    assert len(xla.allocated) == 1
-    assert xla.freed == xla.allocated
     assert has_work(emulated.state.stream)
-    assert_same(kind, arrays[1:], wanted)
+    assert_same(kind, arrays[1:3], wanted)
+    assert (arrays[3].get() != 77).any()
 
 
-def test_the_error_of_the_allocator_goes_back_to_xla(xla):
+@pytest.mark.parametrize("workspace", [[], [(1, 1, 64)]], ids=["none", "small"])
+def test_a_workspace_that_does_not_suffice_is_refused(xla, workspace):
     arrays, _ = problem(**LARGE)
-    xla.has_memory = False
-    assert xla.call(EXECUTE, arrays) == "8: XLA has no memory"
+    arrays[3:] = (emulated.full(shape, 77, "uint8") for shape in workspace)
+    error = xla.call(EXECUTE, arrays)
+    assert error.startswith("9: cluster_topk.jax.top_k: ")
+    assert "workspace" in error
+    assert is_untouched(arrays)
+
+
+def test_an_error_of_xla_goes_back_to_it(library):
+    arrays, _ = problem()
+    assert Xla(library).call(EXECUTE, arrays) == "5: XLA has no stream"
     assert is_untouched(arrays)
 
 
@@ -127,7 +97,6 @@ def test_initialising_loads_all_kernels_and_does_nothing_else(xla, case, monkeyp
         arrays, _ = problem(**case)
         assert xla.call(INITIALIZE, arrays) is None
         assert "loading" in capfd.readouterr().err
-        assert not xla.allocated
         assert is_untouched(arrays)
         assert xla.call(EXECUTE, arrays) is None
         assert "loading" not in capfd.readouterr().err
@@ -145,11 +114,160 @@ def test_the_device_is_that_of_the_stream_and_the_thread_keeps_its_context(kind,
         assert_same(kind, arrays[1:], wanted)
 
 
-def test_a_capture_is_refused_and_the_workspace_given_back(xla):
-    arrays, _ = problem(**LARGE)
+@pytest.mark.parametrize(("case", "count"), [({"k": 7}, 3), (LARGE, 4)], ids=["without a workspace", "with one"])
+def test_a_call_is_recorded_on_a_new_stream_and_replayed(kind, xla, case, count):
+    arrays, wanted = problem(**case)
+    assert len(arrays) == count
+    assert xla.call(INITIALIZE, arrays) is None
+    with emulated.graph() as launch:
+        assert xla.call(EXECUTE, arrays) is None
+    assert is_untouched(arrays)
+    launch()
+    assert_same(kind, arrays[1:3], wanted)
+    # This launch finds in the workspace what the first has left there.
+    other = keys(arrays[0].shape, arrays[0].dtype, seed=1)
+    arrays[0].set(other)
+    launch()
+    assert_same(kind, arrays[1:3], wanted_of(other, case["k"]))
+
+
+def test_a_recording_that_would_load_a_kernel_is_refused(xla):
+    # No other test has this kernel.
+    arrays, _ = problem(shape=(1, 1, 3000), dtype="int8")
     with emulated.graph():
-        assert xla.call(EXECUTE, arrays) == "9: cluster_topk.jax.top_k: XLA's stream is being captured into a graph"
-    assert xla.freed == xla.allocated != []
+        error = xla.call(EXECUTE, arrays)
+    assert error == "9: cluster_topk.jax.top_k: XLA records the call in a graph, but has not initialised it"
+
+
+def test_each_shape_is_prepared_on_each_device(xla):
+    """They differ from the first in one thing each, and all need another kernel."""
+    shapes = [((1, 1, 20), "int32", 2), ((1, 1, 20), "int8", 2), ((1, 1, 900), "int32", 2), ((1, 1, 900), "int32", 700)]
+    for device, shape in itertools.product(emulated.DEVICES, shapes):
+        with device, emulated.stream():
+            arrays, _ = problem(*shape)
+            assert xla.call(INITIALIZE, arrays) is None
+            with emulated.graph():
+                assert xla.call(EXECUTE, arrays) is None
+
+
+PROBES = ("cuDeviceGetAttribute", "cuOccupancyMaxActiveClusters", "cuModuleLoadData")
+WATCHED = (*PROBES, "cuCtxSetCurrent", "cuLaunchKernelEx")
+# None of these functions has more than four parameters, and all are integers or pointers.
+WATCHING = """int {name}(long a, long b, long c, long d) {{
+    dprintf(1, "{name} ");
+    return ((int (*)(long, long, long, long))dlsym(dlopen("{driver}", RTLD_NOW), "{name}"))(a, b, c, d);
+}}
+"""
+STAGES = """
+import os, threading, emulated, numpy as np
+from xla_runtime import EXECUTE, INITIALIZE, Xla, buffers
+
+xla, arrays = Xla(os.environ["XLA"]), buffers(np.zeros((1, 2, 100), "float32"), 5, 0)
+
+def watch(stage):
+    # A new thread has no context, so it shows when the handler goes to an engine.
+    thread = threading.Thread(target=lambda: os.write(1, f"{xla.call(stage, arrays)} ".encode()))
+    os.write(1, b"\\nstage ")
+    thread.start()
+    thread.join()
+    os.write(1, b"\\n")
+
+with emulated.stream():
+    watch(INITIALIZE)
+    watch(INITIALIZE)
+    with emulated.graph():
+        watch(EXECUTE)
+"""
+
+
+def test_only_the_first_initialisation_probes_and_loads(library, tmp_path):
+    """By a driver that prints the names of some functions, and leaves all work to the emulated one."""
+    folders = map(Path, os.environ["LD_LIBRARY_PATH"].split(os.pathsep))
+    driver = next(folder / "libcuda.so" for folder in folders if (folder / "libcuda.so").exists()).absolute()
+    functions = "".join(WATCHING.format(name=name, driver=driver) for name in WATCHED)
+    command = ["cc", "-shared", "-fPIC", "-o", tmp_path / "libcuda.so", "-Wl,--no-as-needed", driver, "-x", "c", "-"]
+    subprocess.run(command, input=f"#include <dlfcn.h>\n#include <stdio.h>\n{functions}", text=True, check=True)
+
+    lines = run(STAGES, XLA=library, LD_LIBRARY_PATH=str(tmp_path)).splitlines()
+    first, second, recording = (set(line.split()[1:]) for line in lines if line.startswith("stage"))
+    assert first == {*PROBES, "cuCtxSetCurrent", "None"}
+    assert second == {"None"}
+    assert recording == {"cuCtxSetCurrent", "cuLaunchKernelEx", "None"}
+
+
+PLANS = """
+import itertools, json, os, re, emulated, numpy as np
+from types import SimpleNamespace
+from cluster_topk import plan
+
+addresses = itertools.count(2**40, 2**40)
+
+def pretend(size):
+    # A plan accesses no array, so none needs memory.
+    mirror = np.lib.stride_tricks.as_strided(np.zeros(8, np.uint8), (size,), (1,))
+    return SimpleNamespace(block=SimpleNamespace(mirror=mirror, address=next(addresses), device=emulated.DEVICES[0]))
+
+def workspace(dtype, rows, length, k):
+    with emulated.using_allocator(pretend):
+        found = re.search(r"^workspace (\\d+) bytes", plan(emulated.empty((rows, length), dtype), k), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+print(json.dumps([workspace(*call) for call in json.loads(os.environ["CALLS"])]))
+"""
+CALLS = [
+    (dtype, rows, length, k)
+    for dtype in ("uint8", "float16", "int32", "float32", "float64")
+    for rows in (1, 50, 128, 150, 700)
+    for length in (4097, 20_000, 2**19, 3_000_000)
+    for k in (1, 50, 2048, 4096, 9000)
+    if k <= length
+]
+# One of each size of shared memory with and without clusters, a slice of a GPU, and the largest that a call can use.
+GPUS = [{"EMULATED_GPU": name} for name in ("A100", "RTX-4090", "H200", "H100-MIG-1g", "RTX-5090")]
+GPUS.append({"EMULATED_GPU": "B200", "EMULATED_MULTIPROCESSORS": "256"})
+reserved_per_row = cache(_workspace_per_row)
+
+
+def needs_on(gpu, calls):
+    """The workspace in the plan of each call, by an engine that has probed the emulated GPU."""
+    # The plans are printed, too.
+    last_line = run(PLANS, CALLS=json.dumps(calls), **gpu).splitlines()[-1]
+    needs = dict(zip(calls, json.loads(last_line), strict=True))
+    assert sum(need > 0 for need in needs.values()) > len(needs) / 5
+    return needs
+
+
+@pytest.mark.parametrize("gpu", GPUS, ids=lambda gpu: " ".join(gpu.values()))
+def test_the_workspace_suffices_for_what_the_planner_likes_best(gpu):
+    assert [call for call, need in needs_on(gpu, CALLS).items() if need > call[1] * reserved_per_row(*call)] == []
+
+
+def test_the_workspace_suffices_however_the_rows_are_divided_among_devices():
+    cases = [("float32", 2**19, 50), ("int32", 3_000_000, 2048), ("float64", 20_000, 9000)]
+    calls = [(dtype, 300 // parts, length, k) for dtype, length, k in cases for parts in (1, 2, 3, 6)]
+    for (dtype, share, length, k), need in needs_on({"EMULATED_GPU": "H200"}, calls).items():
+        assert need <= share * reserved_per_row(dtype, 300, length, k, devices=6)
+
+
+# With several multiprocessors for each row, blocks would sort together, and exchange histograms in the workspace.
+# No block holds such a row, so there is no launch that does without. The graph is never launched.
+ON_A_LARGER_GPU = """
+import os, emulated
+from cluster_topk.jax import _workspace_per_row
+from xla_runtime import EXECUTE, INITIALIZE, Xla
+
+xla, rows, length, k = Xla(os.environ["XLA"]), 129, 17_000, 4200
+sizes = [(length, "uint8"), (k, "uint8"), (k, "int32"), (_workspace_per_row("uint8", rows, length, k), "uint8")]
+with emulated.stream():
+    arrays = [emulated.empty((1, rows, last), dtype) for last, dtype in sizes]
+    assert xla.call(INITIALIZE, arrays) is None
+    with emulated.graph():
+        print(xla.call(EXECUTE, arrays))
+"""
+
+
+def test_the_workspace_suffices_on_a_gpu_that_is_larger_than_any_today(library):
+    assert run(ON_A_LARGER_GPU, XLA=library, EMULATED_MULTIPROCESSORS="400") == "None\n"
 
 
 def test_an_error_of_the_library_has_its_message(xla):
@@ -173,9 +291,9 @@ def test_the_version_is_checked(xla, version, is_served):
     assert error is None if is_served else f"has the version {version[0]}.{version[1]}: it must be 0.1" in error
 
 
-def test_the_handler_claims_a_version_that_xla_takes_and_no_trait(xla):
+def test_the_handler_claims_a_version_that_xla_takes_and_the_trait_for_command_buffers(xla):
     for minor in (1, 4):
         xla.version = (0, minor)
-        assert xla.metadata() == [0, minor, 0]
+        assert xla.metadata() == [0, minor, 1]
     xla.version = (0, 99)
     assert 4 < xla.metadata()[1] < 99

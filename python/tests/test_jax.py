@@ -12,6 +12,7 @@ import pytest
 from jax import export, lax
 from jax.sharding import AxisType, NamedSharding
 from jax.sharding import PartitionSpec as P
+from jax_programs import IN_ONE_GRAPH, by_numpy, layers, loop, of_divided_rows
 from process import python, run
 
 import cluster_topk
@@ -19,7 +20,7 @@ from cluster_topk import _native
 from cluster_topk.jax import top_k
 
 pytestmark = pytest.mark.only("jax", "jax-cuda")
-on_the_cpu = pytest.mark.only("jax")
+on_the_cpu, on_a_gpu = pytest.mark.only("jax"), pytest.mark.only("jax-cuda")
 jax.config.update("jax_num_cpu_devices", 4)
 jax.config.update("jax_enable_x64", True)
 
@@ -113,7 +114,7 @@ def test_empty_results(kind, shape, k):
     assert_same(jax.grad(lambda x: top_k(x, k)[0].sum())(x), np.zeros(shape, np.float32))
 
 
-@pytest.mark.only("jax-cuda")
+@on_a_gpu
 @pytest.mark.parametrize(
     ("shape", "k", "dtype"),
     [
@@ -127,10 +128,34 @@ def test_empty_results(kind, shape, k):
 def test_large_calls_some_of_which_need_a_workspace(kind, shape, k, dtype):
     x = np.random.default_rng(0).standard_normal(shape, np.float32).astype(jnp.dtype(dtype))
     x[x == 0] = 0
-    # The second call may get the workspace that the first has given back.
+    # XLA may give both calls the same workspace.
     x, wanted = compare(kind, lambda top_k, x: (top_k(x, k), top_k(x[:, ::-1], k)), x, calls=2)
     for results in [top_k(x, k) for _ in range(5)]:
         assert_same(results, wanted[0])
+
+
+@pytest.mark.parametrize("program", [layers, loop])
+@pytest.mark.parametrize("options", [{}, pytest.param(IN_ONE_GRAPH, marks=on_a_gpu)], ids=["usual", "in one graph"])
+@pytest.mark.parametrize(
+    ("shape", "k", "dtype"),
+    [
+        pytest.param((64, 64), 2, "float32", id="warps"),
+        pytest.param((1, 151_936), 50, "float32", id="a cluster", marks=on_a_gpu),
+        pytest.param((1, 4_000_001), 1024, "float32", id="a divided launch", marks=on_a_gpu),
+        pytest.param((1, 4_000_001), 1024, "int32", id="a cooperative launch", marks=on_a_gpu),
+        pytest.param((2, 40_000), 6000, "float32", id="a cooperative sort", marks=on_a_gpu),
+    ],
+)
+def test_programs_that_xla_records(kind, program, options, shape, k, dtype):
+    """The names are those of an H200's launches, of which the last three use the workspace."""
+    rng = np.random.default_rng(0)
+    inputs = [rng.integers(1, 2**20, shape).astype(dtype) for _ in range(2)]
+    wanted = [layers(by_numpy, x, k) for x in inputs]
+    inputs = [jax.device_put(x, devices(kind)[0]) for x in inputs]
+    ours = jax.jit(partial(program, top_k, k=k), compiler_options=options)
+    # XLA records in the first or the second execution, and again for buffers at other addresses.
+    for turn in (0, 0, 0, 1, 1, 0):
+        assert_same(ours(inputs[turn]), wanted[turn])
 
 
 @pytest.mark.parametrize("axis", [0, 1, 2, -2])
@@ -236,6 +261,63 @@ def test_a_divided_row_is_gathered(kind, shape, spec):
     assert_same(compiled(x), by_lax(keys(shape), 4))
 
 
+@on_the_cpu
+def test_the_remedy_for_a_divided_row_keeps_the_order_of_ties(kind):
+    mesh = jax.make_mesh((4,), ("v",), axis_types=(AxisType.Auto,))
+    x = jax.device_put(keys((6, 800)), NamedSharding(mesh, P(None, "v")))
+    assert_same(jax.jit(partial(of_divided_rows, top_k, mesh, k=8))(x), by_lax(keys((6, 800)), 8))
+
+
+def outcome(function, *arguments):
+    """What it returns, or its error."""
+    try:
+        return jax.tree.map(
+            lambda array: (str(jax.typeof(array)), array.tolist()), jax.tree.leaves(function(*arguments))
+        )
+    except Exception as error:
+        return type(error), str(error)
+
+
+@on_the_cpu
+@pytest.mark.parametrize(("shape", "spec"), [((8,), P("a")), ((4, 32), P("a", "b")), ((4, 32), P(None, ("a", "b")))])
+@pytest.mark.parametrize("name", ["call", "jit", "grad", "vmap"])
+def test_a_row_that_an_explicit_axis_divides_is_left_to_lax(kind, shape, spec, name):
+    """With its errors: JAX 0.11 refuses such a row."""
+    program = {
+        "call": lambda top_k, x: top_k(x, 2),
+        "jit": lambda top_k, x: jax.jit(lambda x: top_k(x, 2))(x),
+        "grad": lambda top_k, x: jax.grad(lambda x: top_k(x, 2)[0].sum())(x),
+        "vmap": lambda top_k, x: jax.vmap(lambda x: top_k(x, 2))(x[None]),
+    }[name]
+    mesh, x = sharded(kind, keys(shape), spec, AxisType.Explicit)
+    with using(mesh):
+        assert outcome(program, top_k, x) == outcome(program, lax.top_k, x)
+
+
+@on_the_cpu
+@pytest.mark.skipif(jax.__version_info__ < (0, 12, 2), reason="this `lax.top_k` may refuse a divided row")
+def test_a_row_that_an_explicit_axis_divides_has_a_gradient(kind):
+    mesh, x = sharded(kind, np.arange(8, dtype="float32"), P("a"), AxisType.Explicit)
+    with using(mesh):
+        assert jax.grad(lambda x: top_k(x, 2)[0].sum())(x).tolist() == [0, 0, 0, 0, 0, 0, 1, 1]
+    mesh, x = sharded(kind, keys((8, 6)), P("a"), AxisType.Explicit)
+    with using(mesh):
+        results = top_k(x, 2, axis=0)
+        calls = [jax.jit(partial(top_k, k=2, axis=axis)).lower(x).as_text().count(TARGET) > 0 for axis in (0, 1)]
+    assert_same(results, by_lax(keys((8, 6)), 2, axis=0))
+    assert calls == [False, True]
+
+
+@pytest.mark.skipif(jax.__version_info__ < (0, 12, 2), reason="this `lax.top_k` may refuse such a type")
+def test_an_explicit_axis_of_one_device_divides_no_row(kind):
+    mesh = jax.make_mesh((1,), ("v",), axis_types=(AxisType.Explicit,), devices=devices(kind)[:1])
+    x = jax.device_put(np.arange(8, dtype="float32"), NamedSharding(mesh, P("v")))
+    gradient = jax.jit(jax.grad(lambda x: top_k(x, 2)[0].sum()))
+    with using(mesh):
+        assert TARGET in gradient.lower(x).as_text()
+        assert gradient(x).tolist() == [0, 0, 0, 0, 0, 0, 1, 1]
+
+
 @pytest.mark.parametrize("axis_names", [{"a", "b"}, {"a"}], ids=["whole", "partial"])
 def test_shard_map(kind, axis_names):
     if len(axis_names) == 1 and not IS_SHARDING_COMPLETE:
@@ -261,6 +343,12 @@ def test_other_platforms_get_lax(platform, is_ours):
     assert (TARGET in text, "chlo.top_k" in text) == (is_ours, not is_ours)
 
 
+@pytest.mark.parametrize(("platform", "length", "count"), [("cuda", 40_000, 3), ("cuda", 9, 2), ("cpu", 40_000, 2)])
+def test_only_a_call_that_may_use_a_workspace_has_a_third_result(platform, length, count):
+    text = jax.jit(partial(top_k, k=2)).trace(keys((3, length))).lower(lowering_platforms=(platform,)).as_text()
+    assert re.findall(rf":(\d) = stablehlo.custom_call @{TARGET}", text) == [str(count)]
+
+
 @on_the_cpu
 @pytest.mark.parametrize("dimensions", ["rows, 9", "3, 9"])
 def test_exported_programs_get_lax(dimensions):
@@ -283,6 +371,7 @@ def test_the_signature_and_the_types_are_those_of_lax():
     ("x", "k", "axis", "error", "text"),
     [
         (keys((2, 5)), 6, -1, ValueError, "no larger than"),
+        (keys((4, 50)), 5, 0, ValueError, r"axis 0 of the shape \(4, 50\): it is 5"),
         (keys((2, 5)), -1, -1, ValueError, "nonnegative"),
         (keys((2, 5)), 1, 2, ValueError, "axis 2 is out of bounds"),
         (keys((2, 5)), 1.5, -1, TypeError, "integer"),
@@ -299,6 +388,7 @@ def test_wrong_arguments(x, k, axis, error, text):
     ("dtype", "results", "text"),
     [
         ("float32", [((2, 3), "float32")], "takes one array, and returns two"),
+        ("float32", [((2, 3), "float32"), ((2, 3), "int32"), ((2, 8), "int32")], "workspace must be an array of uint8"),
         ("bool", [((2, 3), "bool"), ((2, 3), "int32")], "a dtype that the library lacks"),
         ("float32", [((), "float32"), ((), "int32")], "has no dimension"),
         ("float32", [((2, 3), "float32"), ((2, 3), "int8")], "and the indices int32"),

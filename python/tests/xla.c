@@ -1,16 +1,14 @@
-// Calls a handler as XLA does, with the structures of jaxlib's header. `test_emulated_jax.py` compiles and drives it.
+// Calls a handler as XLA does, with the structures of jaxlib's header. `test_emulated_jax.py` compiles it, and `xla_runtime.py` drives it.
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "xla/ffi/api/c_api.h"
 
-// What the test decides. `allocate` returns null if it fails.
+// What the test decides.
 typedef struct {
     int major_version, minor_version;
     void *stream;
-    void *(*allocate)(size_t size, size_t alignment);
-    void (*free)(void *data, size_t size);
 } Runtime;
 
 // An error is its text, which begins with its code.
@@ -31,19 +29,7 @@ static XLA_FFI_Error *create_error(XLA_FFI_Error_Create_Args *args) {
 static XLA_FFI_Error *get_stream(XLA_FFI_Stream_Get_Args *args) {
     CHECK_SIZE(args, XLA_FFI_Stream_Get_Args);
     args->stream = ((Runtime *)args->ctx)->stream;
-    return NULL;
-}
-
-static XLA_FFI_Error *allocate(XLA_FFI_DeviceMemory_Allocate_Args *args) {
-    CHECK_SIZE(args, XLA_FFI_DeviceMemory_Allocate_Args);
-    args->data = ((Runtime *)args->ctx)->allocate(args->size, args->alignment);
-    return args->data ? NULL : error(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, "XLA has no memory");
-}
-
-static XLA_FFI_Error *release(XLA_FFI_DeviceMemory_Free_Args *args) {
-    CHECK_SIZE(args, XLA_FFI_DeviceMemory_Free_Args);
-    ((Runtime *)args->ctx)->free(args->data, args->size);
-    return NULL;
+    return args->stream ? NULL : error(XLA_FFI_Error_Code_NOT_FOUND, "XLA has no stream");
 }
 
 static XLA_FFI_Api api_of(const Runtime *runtime) {
@@ -52,8 +38,6 @@ static XLA_FFI_Api api_of(const Runtime *runtime) {
         .api_version = {XLA_FFI_Api_Version_STRUCT_SIZE, NULL, runtime->major_version, runtime->minor_version},
         .XLA_FFI_Error_Create = create_error,
         .XLA_FFI_Stream_Get = get_stream,
-        .XLA_FFI_DeviceMemory_Allocate = allocate,
-        .XLA_FFI_DeviceMemory_Free = release,
     };
 }
 
@@ -70,24 +54,24 @@ XLA_FFI_Error *ask_for_metadata(XLA_FFI_Handler *handler, const Runtime *runtime
     return status;
 }
 
-// The three buffers are the operand, the values and the indices, of three dimensions each.
-XLA_FFI_Error *call(XLA_FFI_Handler *handler, Runtime *runtime, int stage, int dtypes[3], void *data[3], int64_t shapes[3][3]) {
+// The buffers are the operand, the values, the indices and perhaps the workspace, of three dimensions each.
+XLA_FFI_Error *call(XLA_FFI_Handler *handler, Runtime *runtime, int stage, int count, int dtypes[], void *data[], int64_t shapes[][3]) {
     XLA_FFI_Api api = api_of(runtime);
-    XLA_FFI_Buffer buffers[3];
-    void *entries[3];
-    for (int i = 0; i < 3; i++) {
+    XLA_FFI_Buffer buffers[4];
+    void *entries[4];
+    for (int i = 0; i < count; i++) {
         buffers[i] = (XLA_FFI_Buffer){XLA_FFI_Buffer_STRUCT_SIZE, NULL, dtypes[i], data[i], 3, shapes[i]};
         entries[i] = &buffers[i];
     }
     XLA_FFI_ArgType operand_types[] = {XLA_FFI_ArgType_BUFFER};
-    XLA_FFI_RetType result_types[] = {XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER};
+    XLA_FFI_RetType result_types[] = {XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER};
     XLA_FFI_CallFrame frame = {
         .struct_size = XLA_FFI_CallFrame_STRUCT_SIZE,
         .api = &api,
         .ctx = (void *)runtime,
         .stage = stage,
         .args = {XLA_FFI_Args_STRUCT_SIZE, NULL, 1, operand_types, entries},
-        .rets = {XLA_FFI_Rets_STRUCT_SIZE, NULL, 2, result_types, entries + 1},
+        .rets = {XLA_FFI_Rets_STRUCT_SIZE, NULL, count - 1, result_types, entries + 1},
     };
     return handler(&frame);
 }

@@ -51,6 +51,7 @@ declare! {
     const XLA_FFI_Extension_Metadata = 1;
     const XLA_FFI_ExecutionStage_INITIALIZE = 2;
     const XLA_FFI_ExecutionStage_EXECUTE = 3;
+    const XLA_FFI_HANDLER_TRAITS_COMMAND_BUFFER_COMPATIBLE = 1;
     const XLA_FFI_ArgType_BUFFER = 1;
     const XLA_FFI_RetType_BUFFER = 1;
     const XLA_FFI_Error_Code_INVALID_ARGUMENT = 3;
@@ -117,9 +118,6 @@ declare! {
         XLA_FFI_Error_Create: Function<XLA_FFI_Error_Create_Args>,
         _errors_and_handlers: [*const c_void; 3],
         XLA_FFI_Stream_Get: Function<XLA_FFI_Stream_Get_Args>,
-        _types_and_states: [*const c_void; 4],
-        XLA_FFI_DeviceMemory_Allocate: Function<XLA_FFI_DeviceMemory_Allocate_Args>,
-        XLA_FFI_DeviceMemory_Free: Function<XLA_FFI_DeviceMemory_Free_Args>,
     }
     struct XLA_FFI_Error_Create_Args {
         struct_size: usize,
@@ -132,21 +130,6 @@ declare! {
         extension_start: *mut Extension,
         ctx: *mut c_void,
         stream: *mut c_void,
-    }
-    struct XLA_FFI_DeviceMemory_Allocate_Args {
-        struct_size: usize,
-        extension_start: *mut Extension,
-        ctx: *mut c_void,
-        size: usize,
-        alignment: usize,
-        data: *mut c_void,
-    }
-    struct XLA_FFI_DeviceMemory_Free_Args {
-        struct_size: usize,
-        extension_start: *mut Extension,
-        ctx: *mut c_void,
-        size: usize,
-        data: *mut c_void,
     }
 }
 

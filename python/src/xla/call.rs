@@ -1,4 +1,7 @@
 //! The buffers of a custom call, checked. It has no attributes: `k` is the last dimension of the results.
+//!
+//! A third result, if there is one, is the workspace. So XLA knows of that memory when it orders the work of
+//! its streams, and keeps it for as long as a graph does.
 
 use super::abi::*;
 use super::frame::{Failure, Frame};
@@ -6,6 +9,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype;
 use cluster_topk::args::Argument;
 use cluster_topk::{Key, KeyType, NanOrder, Request, Segments, max_keys_and_indices};
+use smallvec::SmallVec;
 use std::ffi::c_int;
 use std::slice;
 
@@ -14,12 +18,24 @@ pub(super) struct Call {
     keys: Buffer,
     values: Buffer,
     indices: Buffer,
+    workspace: Option<Buffer>,
     rows: usize,
     length: usize,
     k: usize,
 }
 
+/// All that decides which kernels a GPU runs for a call.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Shape {
+    key_type: KeyType,
+    rows: usize,
+    length: usize,
+    k: usize,
+    workspace_bytes: usize,
+}
+
 /// One of XLA's buffers, in row-major order.
+#[derive(Clone, Copy)]
 struct Array<'x> {
     buffer: Buffer,
     leading: &'x [i64],
@@ -37,8 +53,19 @@ impl Call {
         let operands = unsafe { arrays(args.size, args.types, XLA_FFI_ArgType_BUFFER, args.args) };
         // SAFETY: as above.
         let results = unsafe { arrays(rets.size, rets.types, XLA_FFI_RetType_BUFFER, rets.rets) };
-        let (Some([keys]), Some([values, indices])) = (operands, results) else {
-            return Err(invalid("the custom call takes one array, and returns two"));
+        let (keys, values, indices, workspace) = match (operands.as_deref(), results.as_deref()) {
+            (Some(&[keys]), Some(&[values, indices])) => (keys, values, indices, None),
+            (Some(&[keys]), Some(&[values, indices, workspace])) => match workspace {
+                Some(Array { buffer, .. }) if buffer.dtype == KeyType::U8 => {
+                    (keys, values, indices, Some(buffer))
+                }
+                _ => return Err(invalid("the workspace must be an array of uint8")),
+            },
+            _ => {
+                return Err(invalid(
+                    "the custom call takes one array, and returns two and at most a workspace",
+                ));
+            }
         };
         let (Some(keys), Some(values), Some(indices)) = (keys, values, indices) else {
             return Err(invalid("an array has no dimension, or a dtype that the library lacks"));
@@ -56,6 +83,7 @@ impl Call {
             keys: keys.buffer,
             values: values.buffer,
             indices: indices.buffer,
+            workspace,
             rows: keys.buffer.len.checked_div(keys.last).unwrap_or(0),
             length: keys.last,
             k: values.last,
@@ -64,6 +92,16 @@ impl Call {
 
     pub(super) const fn key_type(&self) -> KeyType {
         self.keys.dtype
+    }
+
+    pub(super) const fn workspace(&self) -> Option<Buffer> {
+        self.workspace
+    }
+
+    pub(super) fn shape(&self) -> Shape {
+        let Self { rows, length, k, .. } = *self;
+        let workspace_bytes = self.workspace.map_or(0, |workspace| workspace.len);
+        Shape { key_type: self.key_type(), rows, length, k, workspace_bytes }
     }
 
     /// Refuses what a slice must not be. The GPU engine checks the same itself.
@@ -95,25 +133,27 @@ impl Call {
     }
 }
 
-/// The operands or the results of a call, if they are `N` buffers.
+/// The operands or the results of a call, if there are some, and all are buffers.
 ///
 /// # Safety
 ///
 /// Both lists are XLA's, have `count` entries, and live for `'x`.
-unsafe fn arrays<'x, const N: usize>(
+unsafe fn arrays<'x>(
     count: i64,
     types: *const c_int,
     of_a_buffer: c_int,
     entries: *const *const XLA_FFI_Buffer,
-) -> Option<[Option<Array<'x>>; N]> {
-    // SAFETY: the caller's promise, and the count is checked first.
-    if count != N as i64 || unsafe { *types.cast::<[c_int; N]>() } != [of_a_buffer; N] {
+) -> Option<SmallVec<[Option<Array<'x>>; 3]>> {
+    let count = usize::try_from(count).ok().filter(|&count| count > 0)?;
+    // SAFETY: the caller's promise, and a list with entries is not null.
+    let types = unsafe { slice::from_raw_parts(types, count) };
+    if types.iter().any(|&each| each != of_a_buffer) {
         return None;
     }
     // SAFETY: as above.
-    let entries = unsafe { *entries.cast::<[*const XLA_FFI_Buffer; N]>() };
+    let entries = unsafe { slice::from_raw_parts(entries, count) };
     // SAFETY: the type of each entry says that it is a buffer.
-    Some(entries.map(|entry| unsafe { Array::of(entry) }))
+    Some(entries.iter().map(|&entry| unsafe { Array::of(entry) }).collect())
 }
 
 impl<'x> Array<'x> {

@@ -1,4 +1,4 @@
-//! What XLA passes to a handler, and the services that it offers: errors, the stream, and device memory.
+//! What XLA passes to a handler, and the services that it offers: errors and the stream.
 
 use super::abi::*;
 use cluster_topk::Error;
@@ -19,7 +19,7 @@ impl From<Error> for Failure {
         match error {
             Error::NoDriver => refusal("no CUDA driver was found on this machine"),
             Error::NotPrimaryContext => refusal("XLA's stream is not in the primary context of its device"),
-            Error::Capturing | Error::NotPrepared => refusal("XLA's stream is being captured into a graph"),
+            Error::NotPrepared => refusal("XLA records the call in a graph, but has not initialised it"),
             Error::OutOfMemory { .. } => Self::Own(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, error.to_string()),
             Error::Driver { .. } => Self::Own(XLA_FFI_Error_Code_INTERNAL, error.to_string()),
             _ => refusal(&error.to_string()),
@@ -27,14 +27,10 @@ impl From<Error> for Failure {
     }
 }
 
-fn checked(status: Status) -> Result<(), Failure> {
-    if status.is_null() { Ok(()) } else { Err(Failure::OfXla(status)) }
-}
-
 /// Says whether XLA has only asked for the handler's metadata, as it does when that is registered.
 ///
-/// The handler claims no trait. Above all it does not allow XLA to record it in a command buffer: the CUDA
-/// graph would keep the address of a workspace that has gone back to XLA.
+/// The handler allows XLA to record it in a command buffer, which is a CUDA graph: its launches depend only
+/// on the shapes and addresses of its buffers, and XLA records it again when an address changes.
 ///
 /// # Safety
 ///
@@ -60,7 +56,7 @@ pub(super) unsafe fn answer_with_metadata(frame: &XLA_FFI_CallFrame) -> bool {
         major_version: MAJOR_VERSION,
         minor_version: of_xla.clamp(oldest, newest),
     };
-    metadata.traits = 0;
+    metadata.traits = XLA_FFI_HANDLER_TRAITS_COMMAND_BUFFER_COMPATIBLE.cast_unsigned();
     true
 }
 
@@ -124,41 +120,7 @@ impl<'x> Frame<'x> {
             stream: null_mut(),
         };
         // SAFETY: the context is this frame's, and the arguments outlive the call.
-        checked(unsafe { (self.api.XLA_FFI_Stream_Get)(&raw mut arguments) })?;
-        Ok(arguments.stream)
-    }
-
-    /// Lends `enqueue` the address of `size` bytes on the device, or 0 for none. XLA uses them again only in
-    /// the order of its stream, so they are given back as soon as the work is enqueued.
-    pub(super) fn with_device_memory(
-        &self,
-        size: usize,
-        alignment: usize,
-        enqueue: impl FnOnce(usize) -> Result<(), Error>,
-    ) -> Result<(), Failure> {
-        if size == 0 {
-            return Ok(enqueue(0)?);
-        }
-        let mut allocation = XLA_FFI_DeviceMemory_Allocate_Args {
-            struct_size: size_of::<XLA_FFI_DeviceMemory_Allocate_Args>(),
-            extension_start: null_mut(),
-            ctx: self.raw.ctx,
-            size,
-            alignment,
-            data: null_mut(),
-        };
-        // SAFETY: the context is this frame's, and the arguments outlive the call.
-        checked(unsafe { (self.api.XLA_FFI_DeviceMemory_Allocate)(&raw mut allocation) })?;
-        let enqueued = enqueue(allocation.data.addr());
-        let mut release = XLA_FFI_DeviceMemory_Free_Args {
-            struct_size: size_of::<XLA_FFI_DeviceMemory_Free_Args>(),
-            extension_start: null_mut(),
-            ctx: self.raw.ctx,
-            size,
-            data: allocation.data,
-        };
-        // SAFETY: as above, and this context has allocated the memory.
-        checked(unsafe { (self.api.XLA_FFI_DeviceMemory_Free)(&raw mut release) })?;
-        Ok(enqueued?)
+        let status = unsafe { (self.api.XLA_FFI_Stream_Get)(&raw mut arguments) };
+        if status.is_null() { Ok(arguments.stream) } else { Err(Failure::OfXla(status)) }
     }
 }

@@ -7,7 +7,9 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `engines` | the selection on the CPU and on a GPU |
-//! | `call` | its buffers, checked |
+//! | `gpus` | what is kept of a GPU between calls: its engines, and the calls that are prepared |
+//! | `workspace` | the scratch memory that a program reserves for a call |
+//! | `call` | the buffers of a call, checked |
 //! | `frame` | what XLA passes to a handler, and the services that it offers |
 //! | `abi` | XLA's structures |
 
@@ -15,6 +17,10 @@ mod abi;
 mod call;
 mod engines;
 mod frame;
+mod gpus;
+mod workspace;
+
+pub(crate) use workspace::xla_workspace_bytes;
 
 use crate::error::text_of;
 use abi::{Handler, Status, XLA_FFI_CallFrame, XLA_FFI_Error_Code_INTERNAL};

@@ -1,0 +1,50 @@
+//! The size of a call's workspace. XLA must know it when it compiles a program, which may be for any GPU.
+
+use super::abi::DATA_TYPES;
+use super::engines::CONTRACT;
+use crate::dtype;
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::key_order::KeyKind;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner};
+use cluster_topk_abi::selector::BackendOverride;
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+
+/// The workspace is sized for so many, and so a call uses no more of a larger GPU.
+pub(super) const MOST_MULTIPROCESSORS: u32 = 256;
+
+/// Returns the bytes of workspace that suffice for a call on every GPU.
+///
+/// Which launch the planner prefers turns on small differences between GPUs, so this counts all that it could
+/// take. None of them needs more on a GPU with fewer multiprocessors.
+#[pyfunction]
+pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -> PyResult<u64> {
+    let Some(&(.., key_type)) = DATA_TYPES.iter().find(|&&(.., each)| dtype::name(each) == dtype) else {
+        return Err(PyTypeError::new_err(format!("the custom call takes no keys of the dtype {dtype}")));
+    };
+    let demand = Demand {
+        sorts: CONTRACT.is_sorted(),
+        has_usual_rows: key_type.kind() == KeyKind::Float,
+        ..Demand::rows(key_type.width(), rows, length, k)
+    };
+    let most_on = |planner: Planner| {
+        planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.whole_workspace()).max()
+    };
+    Ok(largest_gpus().filter_map(most_on).max().unwrap_or(0))
+}
+
+/// One of each architecture that the library knows.
+fn largest_gpus() -> impl Iterator<Item = Planner> {
+    let capabilities =
+        (0..=u8::MAX).flat_map(|major| (0..=9).map(move |minor| ComputeCapability::new(major, minor)));
+    capabilities.filter_map(|capability| {
+        let of_architecture = capability.limits()?;
+        let limits = DeviceLimits {
+            smem_per_block_optin_bytes: of_architecture.smem_per_block_optin_bytes,
+            max_cluster_width: of_architecture.max_cluster_width,
+            multiprocessors: MOST_MULTIPROCESSORS,
+            ..DeviceLimits::H200
+        };
+        Some(Planner { capability, limits, ..Planner::H200 })
+    })
+}

@@ -1,0 +1,47 @@
+"""Calls the handler for CUDA as XLA does, on the current stream of `emulated`."""
+
+import ctypes
+from ctypes import byref, c_char_p, c_int, c_int64, c_void_p
+
+import emulated
+import numpy as np
+
+from cluster_topk import _native
+
+PREPARE, INITIALIZE, EXECUTE = 1, 2, 3
+DTYPES = {"int8": 2, "int32": 4, "uint8": 6, "uint16": 7, "float32": 11, "float64": 12}
+HANDLER = c_void_p(_native.xla_handlers()[1])
+
+
+class Runtime(ctypes.Structure):
+    _fields_ = (("version", c_int * 2), ("stream", c_void_p))
+
+
+class Xla:
+    def __init__(self, path: str) -> None:
+        """The library at `path` is compiled from `xla.c`."""
+        self.library, self.version = ctypes.CDLL(path), (0, 1)
+        self.library.call.restype = self.library.ask_for_metadata.restype = c_char_p
+
+    def runtime(self) -> Runtime:
+        return Runtime(self.version, emulated.state.stream)
+
+    def metadata(self) -> list[int]:
+        answer = (c_int * 3)()
+        assert self.library.ask_for_metadata(HANDLER, byref(self.runtime()), answer) is None
+        return list(answer)
+
+    def call(self, stage: int, arrays: list[emulated.ndarray]) -> str | None:
+        """The text of the error, if there is one."""
+        count = len(arrays)
+        dtypes = (c_int * count)(*(DTYPES[array.dtype.name] for array in arrays))
+        data = (c_void_p * count)(*(array.memory.block.address for array in arrays))
+        shapes = (c_int64 * (3 * count))(*(size for array in arrays for size in array.shape))
+        error = self.library.call(HANDLER, byref(self.runtime()), stage, count, dtypes, data, shapes)
+        return error and error.decode()
+
+
+def buffers(x: np.ndarray, k: int, workspace_per_row: int) -> list[emulated.ndarray]:
+    """The operand and the results, which hold 77, on the current device. A workspace of no bytes is left out."""
+    results = [(k, x.dtype), (k, "int32"), (workspace_per_row, "uint8")]
+    return [emulated.asarray(x), *(emulated.full((*x.shape[:-1], last), 77, dtype) for last, dtype in results if last)]
