@@ -5,27 +5,29 @@
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
 #   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
+#   --xla            also compiles JAX's programs with XLA's compiler for CUDA, which needs no GPU
 #   --transformers   also tests that adapter, which downloads distilgpt2; a part of its tests also run with the oldest transformers
 #   --adapters       also tests the adapters for transformers, SGLang and vLLM
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
-#   --all            the first tests, --oldest, --newest, --adapters and --server, with one build
+#   --all            the first tests, --oldest, --newest, --xla, --adapters and --server, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built. If another process is still building it,
 # EMULATED_DRIVER_AFTER names a file that appears once that has ended.
 set -euo pipefail
-arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' with_server='' adapters=()
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' with_xla='' with_server='' adapters=()
 all_adapters=(transformers sglang vllm tuned_servers)
 for option; do
     case $option in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
     --newest) with_newest=1 ;;
+    --xla) with_xla=1 ;;
     --transformers) adapters[0]=transformers ;;
     --adapters) adapters=("${all_adapters[@]}") ;;
     --server) with_server=1 ;;
     --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
-    --all) with_oldest=1 with_newest=1 with_server=1 adapters=("${all_adapters[@]}") ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
+    --all) with_oldest=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--xla] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
@@ -73,6 +75,8 @@ environment() { # environment NAME PACKAGE...
 environments() {
     # The versions of `_versions.py` and `pyproject.toml`.
     [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    # The newest JAX needs this Python.
+    [[ -z $with_xla ]] || step "the environment of XLA for CUDA" environment xla python=3.12
     [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the servers' torch" projects
 }
 
@@ -129,6 +133,14 @@ with_jax() { # with_jax ENVIRONMENT REQUIREMENT
         "$work/$1/bin/python" "${tested[@]:1}" --arrays jax,emulated tests/test_{jax,emulated_jax,manual}.py
 }
 
+# Without its extras the plugin brings none of CUDA's libraries. XLA needs only ptxas, which the package of nvcc has.
+compiled_for_cuda() {
+    install xla --target "$work/jax-xla" jax jax-cuda13-plugin jax-cuda13-pjrt
+    install xla --target "$work/nvcc" --no-deps 'nvidia-cuda-nvcc==13.0.*'
+    PATH=$work/nvcc/nvidia/cu13/bin:$PATH PYTHONPATH=$work/site:$work/jax-xla JAX_PLATFORMS=cpu JAX_SKIP_CUDA_CONSTRAINTS_CHECK=1 \
+        "$work/xla/bin/python" "${tested[@]:1}" --arrays jax tests/compiled_for_cuda
+}
+
 # The version of `integrations/transformers.py`. In a folder of its own, since it needs an older huggingface-hub, too. The tests that are left
 # out are about torch, or generate with only one of the filters.
 oldest_transformers() {
@@ -161,6 +173,7 @@ test_wheel() {
             pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
         step "JAX" with_jax "$for_jax" jax
     fi
+    [[ -z $with_xla ]] || step "XLA for CUDA" compiled_for_cuda
     # The version of `_versions.py`.
     [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'
     for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
