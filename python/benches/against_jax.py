@@ -1,11 +1,14 @@
 """Times `cluster_topk.jax.top_k` beside `jax.lax.top_k` on normally distributed keys, and prints a CSV file.
 
+With `--programs` it times the calls within larger programs, and prints that table instead.
+
 Needs the package built with `--release`, and JAX. Exits with 1 if the two disagree in a value or an index.
 """
 
 import argparse
 import sys
 import time
+from collections.abc import Callable
 from functools import partial
 from statistics import geometric_mean, median
 from typing import Any, NamedTuple
@@ -38,6 +41,49 @@ SHAPES = [
 ]
 
 
+PROGRAM_SHAPES = [
+    Shape("float32", 8, 256, 8),
+    Shape("float32", 64, 64, 2),
+    Shape("float32", 4096, 128, 8),
+    Shape("float32", 16_384, 256, 8),
+    Shape("float32", 1024, 1000, 5),
+    Shape("float32", 1, 151_936, 50),
+    Shape("float32", 32, 151_936, 50),
+    Shape("float32", 64, 131_072, 2048),
+    Shape("float32", 1, 4_194_304, 1024),
+]
+LAYERS = 24
+TopK = Callable[[Any, int], Any]
+Program = Callable[[TopK, int, Any], Any]
+
+
+def alone(select: TopK, k: int, x: Any) -> Any:
+    return select(x, k)
+
+
+def layer(select: TopK, k: int, state: Any) -> Any:
+    """A call, and other work that the next call needs: the selected keys fall behind all others."""
+    x, sum_of_values, sum_of_indices = state
+    values, indices = select(x, k)
+    return jax.numpy.where(x >= values[:, -1:], x - 100, x), sum_of_values + values, sum_of_indices + indices
+
+
+def start(k: int, x: Any) -> Any:
+    return x, jax.numpy.zeros((len(x), k), x.dtype), jax.numpy.zeros((len(x), k), "int32")
+
+
+def layers(select: TopK, k: int, x: Any) -> Any:
+    state = start(k, x)
+    for _ in range(LAYERS):
+        state = layer(select, k, state)
+    return state[1:]
+
+
+def scan(select: TopK, k: int, x: Any) -> Any:
+    state, _ = jax.lax.scan(lambda state, _: (layer(select, k, state), None), start(k, x), length=LAYERS)
+    return state[1:]
+
+
 def microseconds(program: Any, x: Any, calls: int) -> float:
     """Of one call, if so many are dispatched before the host waits."""
     start = time.perf_counter()
@@ -45,11 +91,11 @@ def microseconds(program: Any, x: Any, calls: int) -> float:
     return (time.perf_counter() - start) * 1e6 / calls
 
 
-def compare(shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
-    """The median times of our function and of `lax.top_k`, and whether they agree."""
+def compare(program: Program, shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
+    """The median times of the program with our function and with `lax.top_k`, and whether they agree."""
     x = jax.random.normal(jax.random.key(0), (shape.rows, shape.length)).astype(shape.dtype)
-    ours = jax.jit(partial(top_k, k=shape.k))
-    theirs = jax.jit(partial(jax.lax.top_k, k=shape.k))
+    ours = jax.jit(partial(program, top_k, shape.k))
+    theirs = jax.jit(partial(program, jax.lax.top_k, shape.k))
     # These calls also compile the programs, and load the kernels.
     is_right = all((own == other).all() for own, other in zip(ours(x), theirs(x), strict=True))
     # In turns, so that other work on the machine hits both alike.
@@ -60,19 +106,30 @@ def compare(shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--device", choices=["cuda", "cpu"], default="cuda")
-    platform = parser.parse_args().device
+    parser.add_argument("--programs", action="store_true", help=f"time {LAYERS} layers, and a scan of as many steps")
+    arguments = parser.parse_args()
+    platform = arguments.device
     device = jax.devices(platform)[0]
     jax.config.update("jax_default_device", device)
     calls, turns = (50, 5) if platform == "cuda" else (1, 3)
 
     print(f"# cluster_topk {cluster_topk.__version__} beside JAX {jax.__version__}, {device.device_kind}.")
-    print(f"# Microseconds of a call under jit, with its dispatch: on the host's clock, for {calls} in flight.")
+    cases: list[tuple[str, Program, Shape]]
+    if arguments.programs:
+        print(f"# Microseconds of a layer or step, with its other work: on the host's clock, for {calls} in flight.")
+        cases = [(program.__name__, program, shape) for shape in PROGRAM_SHAPES for program in (layers, scan)]
+        selections = LAYERS
+    else:
+        print(f"# Microseconds of a call under jit, with its dispatch: on the host's clock, for {calls} in flight.")
+        cases, selections = [("jit", alone, shape) for shape in SHAPES], 1
     print("section,case,dtype,rows,length,k,ours,lax,verdict")
     ratios, are_right = [], True
-    for shape in SHAPES:
-        ours, theirs, is_right = compare(shape, calls, turns)
+    for name, program, shape in cases:
+        ours, theirs, is_right = compare(program, shape, calls, turns)
         verdict = "right" if is_right else "WRONG"
-        print("jax", "jit", *shape, f"{ours:.2f}", f"{theirs:.2f}", verdict, sep=",", flush=True)
+        print(
+            "jax", name, *shape, f"{ours / selections:.2f}", f"{theirs / selections:.2f}", verdict, sep=",", flush=True
+        )
         ratios.append(theirs / ours)
         are_right &= is_right
     print(f"# lax / ours: {min(ratios):.2f} to {max(ratios):.2f}, geometric mean {geometric_mean(ratios):.2f}")
