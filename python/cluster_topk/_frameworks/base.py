@@ -3,10 +3,16 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Any, Literal
 
 from .._versions import require
 from . import conversions, words
+
+# The ways of a call to the native module, from the fastest to the slowest. `Torch.way` chooses among them.
+#   direct     The function calls it.
+#   gradient   `_operators/training.py` calls it, and records the gradient. A function that it lacks takes the operator.
+#   operator   torch calls it, by an operator. In the code that Inductor makes, that is the one of `_operators/lean.py`.
+Way = Literal["direct", "gradient", "operator"]
 
 
 class Framework(ABC):
@@ -110,9 +116,9 @@ class Framework(ABC):
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
 
-    def needs_operator(self, x: Any, out: Any) -> bool:
-        """Whether the framework has to know of a call, for a gradient or a trace."""
-        return False
+    def way(self, x: Any, out: Any) -> Way:
+        """The way of a call that is not being compiled. `out` holds the arrays that are given for its results."""
+        return "direct"
 
     def must_repeat(self, x: Any) -> bool:
         """Whether a second call must give the same items in the same order, whatever contract it names."""

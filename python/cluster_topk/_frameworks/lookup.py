@@ -1,9 +1,9 @@
-"""Finds the framework of an array."""
+"""Finds the framework of an array, and the way of a call."""
 
 import sys
 from typing import Any
 
-from .base import Framework
+from .base import Framework, Way
 from .cupy import CuPy
 from .numpy import NumPy
 from .tracing import is_compiling
@@ -42,13 +42,16 @@ def framework_of(name: str, x: Any) -> Framework:
     return looked_up(name, x)
 
 
-def direct(name: str, x: Any, out: Any = None) -> Framework | None:
-    """The framework of an argument, if the native module may be called directly.
-
-    None if the call must go through torch's operator, which takes much more of the host's time.
-    """
+def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
+    """The way that a call takes, and the framework of its first argument."""
     # Every call passes here, so it calls as little as it can.
     if "torch" in sys.modules and is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
-        return None
+        return "operator", framework_of(name, x)
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
-    return None if framework.needs_operator(x, out) else framework
+    return framework.way(x, out), framework
+
+
+def direct(name: str, x: Any) -> Framework | None:
+    """The framework of an argument, if the call takes the direct way."""
+    way, framework = way_of(name, x)
+    return framework if way == "direct" else None

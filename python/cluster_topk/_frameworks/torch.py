@@ -10,11 +10,12 @@ from torch.nn import Parameter
 from torch.utils.dlpack import to_dlpack
 
 from .._versions import is_before, require
-from .base import Framework
+from .base import Framework, Way
 from .conversions import is_symbol
 
 try:
     from torch._C import _are_functorch_transforms_active, _len_torch_dispatch_stack, _len_torch_function_stack
+    from torch._C._functorch import is_functorch_wrapped_tensor
     from torch.autograd.graph import increment_version
 except ImportError:
     require(torch, "a call with tensors")
@@ -133,7 +134,7 @@ class Torch(Framework):
         return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
-        if torch._C._functorch.is_functorch_wrapped_tensor(x):
+        if is_functorch_wrapped_tensor(x):
             return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")
         if x.is_quantized:
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
@@ -141,31 +142,39 @@ class Torch(Framework):
             return RuntimeError(f"{name} cannot be exported by DLPack: its storage is not strided. Pass its to_dense()")
         return super().refusal(name, x, error)
 
-    def needs_operator(self, x: Tensor, out: Any) -> Any:
+    def way(self, x: Tensor, out: Any) -> Way:
         # Every call passes here, and each check shows in its time. So they are not functions of their own.
         # A dispatch mode, a tracer or a subclass must see the call.
         if _len_torch_dispatch_stack() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
-            return True
+            return "operator"
         if _len_torch_function_stack() and _traces_before_dispatch():
-            return True
-        # A gradient would be lost, in reverse or forward mode, or a negation that torch has not applied yet.
-        if (x.requires_grad and _records_gradients()) or forward_ad._current_level >= 0 or x.is_neg():
-            return True
+            return "operator"
+        # A tangent would be lost, or a negation that torch has not applied yet.
+        if forward_ad._current_level >= 0 or x.is_neg():
+            return "operator"
         if out is None:
             # These tensors have no memory. With `out` that is an error, which the native module raises.
-            return x.is_meta or _are_functorch_transforms_active()
+            if x.is_meta or _are_functorch_transforms_active():
+                return "operator"
+            if x.requires_grad and torch.is_grad_enabled():
+                # Nor has a tensor that has outlived its transform.
+                return "operator" if is_functorch_wrapped_tensor(x) else "gradient"
+            return "direct"
+        # Autograd must see that `out` is written.
+        if x.requires_grad and _records_gradients():
+            return "operator"
         try:
             values = out[0]
-            return (values.requires_grad and _records_gradients()) or values.is_neg()
+            return "operator" if (values.requires_grad and _records_gradients()) or values.is_neg() else "direct"
         except (AttributeError, LookupError, TypeError):
-            return False  # the native module says what is wrong with it
+            return "direct"  # the native module says what is wrong with it
 
     def must_repeat(self, x: Tensor) -> bool:
-        # Of the calls with a gradient only `plan` comes here. `_operators/repeating.py` has seen the others.
+        # Within an operator `x` shows no gradient. There `_operators/repeating.py` has seen to it.
         return bool(torch.are_deterministic_algorithms_enabled() or (x.requires_grad and torch.is_grad_enabled()))
 
     def is_plain_on_cpu(self, x: Tensor) -> bool:
-        return not _is_compiling() and x.is_cpu and x.layout == torch.strided and not self.needs_operator(x, None)
+        return not _is_compiling() and x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
 
     mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else increment_version)
 

@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from .. import _native
-from .._frameworks import direct
+from .._frameworks import way_of
+
+
+@cache
+def training() -> Any:
+    """The module for the way "gradient". It imports torch, and an import in every call would show in its time."""
+    from .._operators import training
+
+    return training
 
 
 def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
-    """Runs a job by the native module, or by torch's operator if the call needs that.
+    """Runs a job in the way that the call needs.
 
     `first` is the job's first argument, and `first_name` its name in errors. `written` are the arrays that the caller
     has given for results. One of floats comes first, since only that one is asked whether it needs a gradient.
     """
-    framework = direct(first_name, first, written)
-    if framework is None:
+    way, framework = way_of(first_name, first, written)
+    if way == "gradient" and job in training().JOBS:
+        return training().JOBS[job](first, arguments)
+    if way != "direct":
         from .._operators import JOBS
 
         return JOBS[job](first, **arguments)

@@ -97,7 +97,7 @@ def _common_lengths(framework: Framework, ids: Sequence[Any], value_lengths: lis
 
 def _can_read(framework: Framework, x: Any) -> bool:
     """Whether the host can see the elements: not in a trace, in `vmap` or in a CUDA graph."""
-    return not (is_compiling() or framework.needs_operator(x, None) or framework.is_capturing(x))
+    return not is_compiling() and framework.way(x, None) == "direct" and not framework.is_capturing(x)
 
 
 def _expect_empty_surplus(framework: Framework, id_parts: Sequence[Any], value_lengths: list[int]) -> None:

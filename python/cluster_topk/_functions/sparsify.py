@@ -2,10 +2,11 @@
 
 from typing import Any
 
-from .._frameworks import direct
+from .._frameworks import way_of
 from .._options import UNSAID, Nans, TieBreak
 from .._signatures import _shown_with_defaults
 from .._sparse_calls import run_sparsify
+from .dispatch import training
 
 
 @_shown_with_defaults(axis=-1)
@@ -60,8 +61,10 @@ def sparsify(
         "tie_break": tie_break,
     }
     written = None if out is None else (out,)
-    framework = direct("x", x, written)
-    if framework is None:
+    way, framework = way_of("x", x, written)
+    if way == "gradient":
+        return training().sparsify(x, arguments)
+    if way == "operator":
         from .._operators import sparse
 
         return sparse.sparsify(x, **arguments)

@@ -4,11 +4,12 @@ from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
 from .._direction import RECORDS, remember
-from .._frameworks import direct, looked_up
+from .._frameworks import looked_up, way_of
 from .._options import REQUIRED, UNSAID, Options
 from .._signatures import NO_DEFAULT, _shown_with_defaults
 from .._topk import Selected, TopK
 from .._warn import warn
+from .dispatch import training
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -152,14 +153,17 @@ def topk(
     """
     if input is not None or axis is not UNSAID:
         x, dim = _resolve_aliases(x, dim, input, axis)
-    framework = direct("x", x, out)
-    if framework is None:
+    way, framework = way_of("x", x, out)
+    if way == "direct":
+        results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
+        if out is not None:
+            framework.mark_written(out)
+    elif way == "gradient":
+        results = training().topk(x, k, dim, largest, sorted, options)
+    else:
         from .._operators import selection
 
         return TopK(*selection.topk(x, k, dim, largest, sorted, out, options))
-    results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
-    if out is not None:
-        framework.mark_written(out)
     # Most programs have nothing to remember or to forget, and the call would show in their time.
     if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
         remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
@@ -207,17 +211,20 @@ def select(
         better_counts: How many elements are better than the k-th.
         tie_counts: How many elements equal the k-th, which is counted too.
     """
-    x, dim = _resolve_aliases(x, dim, None, axis)
+    if axis is not UNSAID:
+        x, dim = _resolve_aliases(x, dim, None, axis)
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
     are_values_given = type(values) is not bool
-    framework = direct("x", x, wanted if are_values_given else None)
-    if framework is None:
+    way, framework = way_of("x", x, wanted if are_values_given else None)
+    if way == "direct":
+        results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
+        framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+    elif way == "gradient":
+        results = training().select(x, k, dim, largest, sorted, wanted, options)
+    else:
         from .._operators import selection
 
-        given = dict(zip(Selected._fields, wanted, strict=True))
-        return Selected(*selection.select(x, k, dim, largest, sorted, given, options))
-    results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
-    framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+        return Selected(*selection.select(x, k, dim, largest, sorted, wanted, options))
     if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
         remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return _new_tuple(Selected, results)

@@ -1,4 +1,4 @@
-"""The one way in which the operators get their derivatives.
+"""How the operators get their derivatives.
 
 An operator selects without any derivative. If its first argument has one, the operator's *differentiable form* then
 computes the results again from that argument, by torch's own functions. So they have derivatives of any order and in
@@ -6,7 +6,6 @@ every mode, which `register_autograd` could not give them. And since this happen
 has them even if its example needed none.
 """
 
-import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -15,9 +14,7 @@ import torch
 from torch import Tensor
 from torch._C import _are_functorch_transforms_active, _AutoDispatchBelowAutograd
 from torch.autograd import forward_ad
-from torch.fx.experimental.symbolic_shapes import statically_known_true
 
-from .._frameworks import is_compiling
 from .._frameworks.conversions import leaves_of
 
 
@@ -63,75 +60,9 @@ def register_gradient(
         library.impl(name, torch.compiler.disable(kernel), key)
 
 
-def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
-    """`x.gather(dim, places)`, except that empty rows give 0 for the place 0.
-
-    `gather` itself would keep `x` until the backward pass, and fail there if `x` has been written. `torch.topk` does
-    neither.
-    """
-    rows = x.movedim(dim, -1)
-    places = places.long()
-    may_be_empty = not statically_known_true(rows.shape[-1] > 0)
-    if may_be_empty or _flattens_in_place(rows):
-        items = _from_flattened(rows, places.movedim(dim, -1), may_be_empty=may_be_empty)
-        return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
-    # Autograd keeps the places, and the caller may write its indices before the backward pass.
-    return _from_strided(x, dim, places.clone()).contiguous()
-
-
-def _flattens_in_place(rows: Tensor) -> bool:
-    """Unlike `is_contiguous`, this puts no condition on the symbols of a trace."""
-    return all(
-        statically_known_true(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim])
-        for dim in range(1, rows.dim())
-    )
-
-
-def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tensor:
-    *row_shape, length = rows.shape
-    elements = rows.reshape(-1)
-    if may_be_empty:
-        elements = torch.cat([elements, rows.new_zeros(1)])
-    if row_shape:
-        places = places + torch.arange(math.prod(row_shape), device=rows.device).view(*row_shape, 1) * length
-    return elements.index_select(0, places.reshape(-1)).view(places.shape)
-
-
-def _from_strided(x: Tensor, dim: int, places: Tensor) -> Tensor:
-    """Reads any view in place. So would `x[...]`, but its backward pass is several times as slow as a scatter."""
-    # These two need torch's own functions. No other mode may decide here: the branches save different tensors, and
-    # `torch.utils.checkpoint` needs the same ones from its second pass, which runs in the modes of `backward`.
-    if is_compiling() or _are_functorch_transforms_active():
-        return _gather_from_alias(x, dim, places)
-    return _Gather.apply(x, dim, places)
-
-
-def _gather_from_alias(x: Tensor, dim: int, places: Tensor) -> Tensor:
-    """The alias has a version of its own, so `x` may be written, also in a program that a tracer makes of this."""
-    return torch.ops.aten._unsafe_view(x, x.shape).gather(dim, places)
-
-
-class _Gather(torch.autograd.Function):  # type: ignore[misc]
-    """`gather`, which keeps only the shape of `x`."""
-
-    @staticmethod
-    def forward(ctx: Any, x: Tensor, dim: int, places: Tensor) -> Tensor:
-        ctx.shape = x.shape
-        ctx.dim = dim
-        ctx.save_for_backward(places)
-        ctx.save_for_forward(places)
-        return _gather_from_alias(x, dim, places)
-
-    @staticmethod
-    def jvp(ctx: Any, tangent: Tensor, *_: None) -> Tensor:
-        (places,) = ctx.saved_tensors
-        return _gather_from_alias(tangent, ctx.dim, places)
-
-    @staticmethod
-    def backward(ctx: Any, of_items: Tensor) -> tuple[Tensor, None, None]:
-        (places,) = ctx.saved_tensors
-        zero = of_items.new_zeros(())
-        return zero.expand(ctx.shape).scatter_add(ctx.dim, places, of_items), None, None
+def bare_apply(function: Any) -> Any:
+    """`function.apply` without its layer of Python, which serves only `torch.func`, and takes as long as a call."""
+    return super(torch.autograd.Function, function).apply
 
 
 def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:

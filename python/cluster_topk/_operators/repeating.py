@@ -3,7 +3,8 @@
 `torch.utils.checkpoint` runs such a call twice, and applies the gradient of the first results to the places of the
 second. So both must have the same items in the same order. The CPU engine gives that under any contract.
 
-The native module applies the same rule under `torch.use_deterministic_algorithms`, in `Framework::repeating`.
+The native module applies the same rule, in `Framework::repeating`: to a call that takes the way "gradient", and under
+`torch.use_deterministic_algorithms`.
 """
 
 from collections.abc import Mapping

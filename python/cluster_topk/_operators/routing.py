@@ -5,13 +5,13 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.nn.functional import softplus
 
 from .. import _native
 from .._frameworks.torch import TORCH
 from .batching import InDims, batch_first, one_by_one, stacked
 from .definition import define
-from .gradients import expect_no_tangent, with_derivatives_of
+from .gradients import expect_no_tangent
+from .lean import register_lean
 from .operands import (
     array,
     computed,
@@ -24,6 +24,7 @@ from .operands import (
     word,
     written,
 )
+from .weights import computed_anew
 
 
 def _route(
@@ -40,27 +41,32 @@ def _route(
     weight_factor: float | None = None,
     select_by_logits: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    return _route_padded(
-        logits,
-        k,
-        bias,
-        unpadded_tokens,
-        padding=None,
-        activation=activation,
-        groups=groups,
-        best_groups=best_groups,
-        group_score=group_score,
-        weight_sum=weight_sum,
-        weight_factor=weight_factor,
-        select_by_logits=select_by_logits,
-    )
+    arguments = {
+        "k": k,
+        "bias": bias,
+        "unpadded_tokens": unpadded_tokens,
+        "padding": None,
+        "activation": activation,
+        "groups": groups,
+        "best_groups": best_groups,
+        "group_score": group_score,
+        "weight_sum": weight_sum,
+        "weight_factor": weight_factor,
+        "select_by_logits": select_by_logits,
+        "out": None,
+    }
+    return _run_route(logits, arguments)
 
 
 def _route_padded(
     logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Tensor | None, **rule: Any
 ) -> tuple[Tensor, Tensor]:
     arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "padding": padding, "out": None}
-    experts, weights = _native.route(TORCH, logits, arguments | rule)
+    return _run_route(logits, arguments | rule)
+
+
+def _run_route(logits: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
+    experts, weights = _native.route(TORCH, logits, arguments)
     # The operators return the weights first: `opcheck` can check a gradient only if the first result is of floats.
     return weights, experts
 
@@ -70,54 +76,9 @@ def _fake_route(logits: Tensor, k: int, *arrays: Any, **rule: Any) -> tuple[Tens
     return weights, experts
 
 
-def _finite(logits: Tensor) -> Tensor:
-    """As float32, with the least number for a NaN, which gets the score 0."""
-    return logits.float().nan_to_num(torch.finfo(torch.float32).min)
-
-
-def _log_scores(activation: str, logits: Tensor) -> Tensor:
-    """The logarithms of the scores, which do not underflow. Those of a softmax lack its denominator."""
-    if activation == "sigmoid":
-        return -softplus(-logits)
-    if activation == "sqrt_softplus":
-        # Below this the softplus is the exponential, to the last bit.
-        least = -20
-        return logits.where(logits < least, softplus(logits.clamp(min=least)).log()) / 2
-    return logits
-
-
-def _weights_of_scores(scores: Tensor, weight_sum: float | None) -> Tensor:
-    if weight_sum is None:
-        return scores
-    # Scores of the sum 0 are not scaled.
-    total = scores.sum(-1, keepdim=True)
-    is_scaled = total != 0
-    return (scores / total.where(is_scaled, 1) * weight_sum).where(is_scaled, scores)
-
-
-def _weights_of_logits(logits: Tensor, places: Tensor, rule: dict[str, Any]) -> Tensor:
-    activation, weight_sum = rule["activation"], rule.get("weight_sum")
-    if activation == "softmax" and weight_sum is None and not rule.get("select_by_logits"):
-        return _finite(logits).softmax(-1).gather(-1, places)
-    log_scores = _log_scores(activation, _finite(logits.gather(-1, places)))
-    if weight_sum is not None:
-        return log_scores.softmax(-1) * weight_sum
-    return log_scores.softmax(-1) if activation == "softmax" else log_scores.exp()
-
-
 def _route_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **rule: Any) -> tuple[Tensor, Tensor]:
     weights, experts = plain(logits, *arguments, **rule)
-    places = experts.long().clamp(min=0)
-    if rule["activation"] == "identity":
-        # The logits of padding may be anything.
-        scores = logits.gather(-1, places).float().where(experts >= 0, 0)
-        formula = _weights_of_scores(scores, rule.get("weight_sum"))
-    else:
-        # Padding has the weight 0, and so have scores that are too small to be scaled.
-        formula = _weights_of_logits(logits, places, rule).where(weights != 0, 0)
-    if rule.get("weight_factor") is not None:
-        formula = formula * rule["weight_factor"]
-    return with_derivatives_of(formula, weights), experts
+    return computed_anew(logits, experts, weights, rule), experts
 
 
 def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **rule: Any) -> Any:
@@ -150,6 +111,7 @@ for _name, _run, _schema in (("route", _route, None), ("route_padded", _route_pa
         batched=partial(_batched, _name),
         differentiable=_route_with_gradient,
     )
+    register_lean(_name, _run)
 
 
 def route(logits: Tensor, out: Any, **arguments: Any) -> Any:

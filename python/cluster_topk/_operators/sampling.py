@@ -12,6 +12,7 @@ from .._frameworks.tracing import holds, is_traced_numpy_number
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .gradients import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
+from .lean import register_lean
 from .operands import (
     array,
     bits,
@@ -140,10 +141,14 @@ def _check_tangents_of_sample(*arguments: Any, **options: Any) -> None:
                 refuse_tangent(name, numbers, "the probabilities")
 
 
+def kept_logits(logits: Tensor, is_kept: Tensor) -> Tensor:
+    """The result of `filter_logits`, with derivatives."""
+    return logits.where(is_kept, -torch.inf).contiguous()
+
+
 def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
     # The filtered logits are freed before the result is made.
-    is_kept = plain(logits, *arguments, **options) > -torch.inf
-    return logits.where(is_kept, -torch.inf).contiguous()
+    return kept_logits(logits, plain(logits, *arguments, **options) > -torch.inf)
 
 
 def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
@@ -175,6 +180,8 @@ define(
     batched=partial(_batched, "filter_logits"),
     differentiable=_filter_with_gradient,
 )
+register_lean("sample", _sample)
+register_lean("filter_logits", _filter_logits)
 
 
 def _with_sign(value: Any) -> Any:

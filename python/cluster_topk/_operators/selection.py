@@ -3,7 +3,7 @@
 `topk` is the older one, and lacks some options. `select` has them all.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -11,12 +11,13 @@ import torch
 from torch import Tensor
 
 from .. import _native
-from .._direction import remember
-from .._frameworks import is_compiling
+from .._direction import RECORDS, remember
 from .._frameworks.torch import TORCH
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
-from .gradients import below_autograd, expect_no_gradient, expect_no_tangent, gathered, refusing_gradient
+from .gradients import below_autograd, expect_no_gradient, expect_no_tangent, refusing_gradient
+from .items import read_anew
+from .lean import register_lean, with_placeholders
 from .operands import (
     array,
     bits,
@@ -60,12 +61,15 @@ _OLDER_SELECT_KEYWORDS = {
 # Exported programs need newer parameters to follow all older ones, so these stand behind the flags of the results.
 _NEWER_SELECT_KEYWORDS = {"next_n": "SymInt", "by_magnitude": "bool"}
 _SELECT_KEYWORDS = _OLDER_SELECT_KEYWORDS | _NEWER_SELECT_KEYWORDS
-# With only these options, a row that has `k` elements gives `k` items, whose indices are their places.
-_WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
+# With only these options, a row that has `k` elements gives `k` items.
+WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
+# With any of these, an index may differ from the place of its item in `x`, or that of padding from -1.
+_SHIFTING_OPTIONS = frozenset(("starts", "offsets", "begins", "index_offsets", "page_table", "fill_index"))
 
 # The results of `select`. Its operator has a flag for each, and returns an empty tensor for one that is not wanted.
 _RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
 _DEFAULT_RESULTS = ("values", "indices")
+WANTED_BY_TOPK = tuple(name in _DEFAULT_RESULTS for name in _RESULTS)
 
 
 def _optional(keywords: dict[str, str]) -> list[str]:
@@ -108,9 +112,6 @@ class _Call(NamedTuple):
     # missing from a trace, or fail there for a length that depends on data.
     as_topk: bool
 
-    def for_native_module(self) -> tuple[Tensor, int, int, bool, bool, Any]:
-        return self.x, self.k, self.dim, self.largest, self.sorted, self.options
-
 
 def _call_of(
     x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **keywords: Any
@@ -122,20 +123,55 @@ def _call_of(
     return _Call(x, k, dim, largest, sorted, options, wanted, as_topk)
 
 
-def _run_topk(*arguments: Any, **keywords: Any) -> Any:
-    call = _call_of(*arguments, **keywords)
-    results = _native.topk(TORCH, call.for_native_module(), None)
-    remember(results[0], call.largest, nans=call.options.get("nans"))
+def _wanted(keywords: Mapping[str, Any]) -> tuple[bool, ...]:
+    return tuple(keywords.get(name, name in _DEFAULT_RESULTS) for name in _RESULTS)
+
+
+# Compiled code runs these two in every call, so they do without `_call_of`. The native module ignores a None.
+def _run_topk(
+    x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **options: Any
+) -> Any:
+    if arrays:
+        options.update(zip(_TOPK_ARRAYS, arrays, strict=False))
+    arguments: Any = x, k, dim, largest, sorted, options
+    results = _native.topk(TORCH, arguments, None)
+    if not largest or RECORDS or "nans" in options:
+        remember(results[0], largest, nans=options.get("nans"))
     return results
 
 
-def _run_select(*arguments: Any, **keywords: Any) -> Any:
-    call = _call_of(*arguments, **keywords)
-    if call.as_topk:
-        expect_k(call.k, length_along(call.x, call.dim))
-    results = _native.select(TORCH, call.for_native_module(), call.wanted)
-    remember(results[0], call.largest, call.options.get("by_magnitude"), call.options.get("nans"))
-    return tuple(call.x.new_empty(0) if result is None else result for result in results)
+def _run_wanted(
+    x: Tensor,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *arrays: Any,
+    values: bool = True,
+    indices: bool = True,
+    raw_indices: bool = False,
+    item_counts: bool = False,
+    kth_values: bool = False,
+    better_counts: bool = False,
+    tie_counts: bool = False,
+    as_topk: bool = False,
+    **options: Any,
+) -> list[Tensor]:
+    """Those results of `select` that are wanted."""
+    if arrays:
+        options.update(zip(_SELECT_ARRAYS, arrays, strict=False))
+    if as_topk:
+        expect_k(k, length_along(x, dim))
+    arguments: Any = x, k, dim, largest, sorted, options
+    wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    results = _native.select(TORCH, arguments, wanted)
+    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
+        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
+    return [result for result in results if result is not None]
+
+
+def _run_select(x: Tensor, *arguments: Any, **keywords: Any) -> Any:
+    return with_placeholders(x, _run_wanted(x, *arguments, **keywords), _wanted(keywords))
 
 
 def _ragged_begins(options: Mapping[str, Any]) -> Any:
@@ -212,8 +248,13 @@ def _is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Ten
     return ranks < found["item_counts"].unsqueeze(along)
 
 
-def _padded_values(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """The values that were found, with the items among them read anew from `x`."""
+def indices_are_places(options: Mapping[str, Any]) -> bool:
+    """Whether the indices alone tell where the values lie in an `x` that has dimensions, and which are padding."""
+    return _SHIFTING_OPTIONS.isdisjoint(options) and options.get("index_dtype") is not torch.uint32
+
+
+def _values_by_counts(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """The values that were found, with the items among them read anew from `x`, by the raw indices and the counts."""
     values = found["values"]
     is_item = _is_item(dim, found, options)
     if not x.dim():
@@ -223,31 +264,30 @@ def _padded_values(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[
     starts = options.get("starts") if begins is None else begins
     if starts is not None:
         places = places + starts.long().unsqueeze(_items_dim(dim, options))
-    places = places.where(is_item, 0)
-    items = gathered(x, dim, places) if begins is None else gathered(x, 0, places.flatten()).view(places.shape)
-    return items.where(is_item, values)
-
-
-def _has_whole_rows(x: Tensor, options: Mapping[str, Any]) -> bool:
-    return x.dim() > 0 and _WHOLE_ROW_OPTIONS.issuperset(options)
+    places = places.where(is_item, -1)
+    if begins is None:
+        return read_anew(x, dim, places, values)
+    return read_anew(x, 0, places.flatten(), values.flatten()).view(places.shape)
 
 
 def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
     x, k, dim, largest, sorted, options, wanted, as_topk = _call_of(*arguments, **keywords)
     dim = from_front(x, dim)
     sorted, options = repeating(x, k, sorted, options)
-    may_be_padded = not (as_topk and _has_whole_rows(x, options))
+    needs_counts = not x.dim() or not indices_are_places(options)
     flags = dict(zip(_RESULTS, wanted, strict=True))
     if flags["values"]:
         flags["indices"] = True
-        if may_be_padded:
+        if needs_counts:
             flags |= {"raw_indices": True, "item_counts": True}
     results = plain(x, k, dim, largest, sorted, **options, **flags, as_topk=as_topk)
     found = dict(zip(_RESULTS, results, strict=True))
-    if flags["values"]:
-        found["values"] = (
-            _padded_values(x, dim, found, options) if may_be_padded else gathered(x, dim, found["indices"])
-        )
+    if flags["values"] and needs_counts:
+        found["values"] = _values_by_counts(x, dim, found, options)
+    elif flags["values"]:
+        has_whole_rows = as_topk and WHOLE_ROW_OPTIONS.issuperset(options)
+        places = found["indices"].to(torch.int64, copy=True)
+        found["values"] = read_anew(x, dim, places, None if has_whole_rows else found["values"])
     if flags["kth_values"]:
         found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
     return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(_RESULTS, wanted, strict=True))
@@ -275,6 +315,11 @@ define(
     batched=partial(_batched, "topk"),
     differentiable=_topk_with_gradient,
 )
+register_lean("select", _run_wanted, _wanted)
+register_lean("topk", _run_topk)
+
+# What the operator `select` does for an `x` with a gradient, without torch's dispatcher.
+select_with_gradient = partial(_select_with_gradient, _run_select)
 
 
 def _keyword(name: str, value: Any, x: Tensor) -> Any:
@@ -327,11 +372,13 @@ def select(
     dim: int,
     largest: bool,
     sorted: bool,
-    out: dict[str, Any],
+    outputs: Sequence[Any],
     options: Mapping[str, Any],
     as_topk: bool = False,
+    operator: Callable[..., Any] = torch.ops.cluster_topk.select.default,
 ) -> list[Any]:
-    """`out` has True, False or a tensor for each of `_RESULTS`."""
+    """`outputs` has True, False or a tensor for each of `_RESULTS`."""
+    out = dict(zip(_RESULTS, outputs, strict=True))
     given = _checked_options(x, options)
     k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
     wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
@@ -349,7 +396,7 @@ def select(
     if varies(given.get("fill_value")):
         varying_fill = given.pop("fill_value")
         flags = {**wanted, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
-    results = torch.ops.cluster_topk.select.default(x, k, dim, largest, sorted, **given, **flags, as_topk=as_topk)
+    results = operator(x, k, dim, largest, sorted, **given, **flags, as_topk=as_topk)
     found = dict(zip(_RESULTS, results, strict=True))
     if varying_fill is not None:
         fill = computed("fill_value", varying_fill, x, torch.float64).to(x.dtype)
@@ -370,17 +417,6 @@ def _needs_select(options: dict[str, Any]) -> bool:
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
-    if not is_compiling() and out is None and _has_whole_rows(x, options):
-        # The usual call of training. If it needs nothing but a derivative, it takes the operator's differentiable form
-        # without the dispatcher, which takes the host several times as long.
-        keys = x.detach()
-        if not TORCH.needs_operator(keys, None):
-            arguments: Any = keys, k, dim, largest, *repeating(x, k, sorted, options)
-            _, indices = _native.topk(TORCH, arguments, None)
-            values = gathered(x, integer("dim", dim), indices)
-            remember(values, largest, options.get("by_magnitude"), options.get("nans"))
-            return [values, indices]
-
     expect_no_tangent("fill_value", options.get("fill_value"), "the values")
     given = _checked_options(x, options)
     k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
@@ -389,8 +425,7 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
             raise TypeError("out must be a tuple of two arrays: values and indices")
         given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
     if _needs_select(given):
-        wanted = {name: name in _DEFAULT_RESULTS for name in _RESULTS}
-        results = select(x, k, dim, largest, sorted, wanted, given, as_topk=_ragged_begins(given) is None)[:2]
+        results = select(x, k, dim, largest, sorted, WANTED_BY_TOPK, given, as_topk=_ragged_begins(given) is None)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
     if out is not None:

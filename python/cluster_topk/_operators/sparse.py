@@ -9,7 +9,8 @@ from .._frameworks.torch import TORCH
 from .._sparse_calls import run_sparsify, run_topk_packed
 from .batching import InDims, batch_first, mask_for_each_row, one_by_one, stacked
 from .definition import define
-from .gradients import gathered
+from .items import read_anew
+from .lean import register_lean
 from .operands import array, expect_k, flag, from_front, integer, length_along, word, written
 from .repeating import repeating_order
 
@@ -43,10 +44,15 @@ def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **
     return values, indices, item_offsets
 
 
+def kept_elements(x: Tensor, is_kept: Tensor) -> Tensor:
+    """The result of `sparsify`, with derivatives."""
+    return x.where(is_kept, 0).contiguous()
+
+
 def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
     # The result alone would not tell a zero that is kept.
     is_kept = plain(x, *arguments, flags=True, **options)
-    return is_kept if flags else x.where(is_kept, 0).contiguous()
+    return is_kept if flags else kept_elements(x, is_kept)
 
 
 def _packed_with_gradient(
@@ -54,12 +60,11 @@ def _packed_with_gradient(
 ) -> Any:
     options["order"] = repeating_order(x, options["order"])
     values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
-    is_item = indices >= 0
-    values = gathered(x, 0, indices.clamp(min=0)).where(is_item, values)
+    values = read_anew(x, 0, indices.clone(), values)
     if not global_indices and offsets.numel():
         begins = offsets.long().contiguous()
         rows = torch.searchsorted(begins, indices, right=True) - 1
-        indices = (indices - begins[rows]).where(is_item, indices)
+        indices = (indices - begins[rows]).where(indices >= 0, indices)
     return values, indices, item_offsets
 
 
@@ -92,6 +97,7 @@ define(
     batched=_batched_sparsify,
     differentiable=_sparsify_with_gradient,
 )
+register_lean("sparsify", _sparsify)
 define(
     "topk_packed",
     _topk_packed,

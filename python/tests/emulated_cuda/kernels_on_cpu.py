@@ -20,6 +20,8 @@ KEPT = {
     "_local_scalar_dense",
 }
 LIBRARY = torch.library.Library("aten", "IMPL")
+# How many kernels and plain copies torch would have given a GPU.
+launch_count = 0
 
 
 @contextmanager
@@ -85,7 +87,13 @@ class Mirror:
         return moved
 
 
+def count_launch():
+    global launch_count
+    launch_count += 1
+
+
 def on_cpu(operator, *arguments, **keywords):
+    count_launch()
     for argument in tree_leaves((arguments, keywords)):
         if isinstance(argument, Tensor) and argument.is_cuda:
             with torch.cuda.device(argument.device):
@@ -116,6 +124,8 @@ def copy(torchs_own, to, source, non_blocking=False):
 
     is_between_gpus = to.is_cuda and source.is_cuda and to.device != source.device
     if form(to) == form(source) and to.is_contiguous() and source.is_contiguous() and not is_between_gpus:
+        if to.is_cuda and source.is_cuda:
+            count_launch()
         return torchs_own.call_boxed(torch.DispatchKeySet(torch.DispatchKey.CUDA), to, source, non_blocking)
     return on_cpu(torch.ops.aten.copy_.default, to, source)
 

@@ -1,0 +1,145 @@
+"""The operator `lean`, which stands in for the others in the code that Inductor makes.
+
+torch takes longer to pass an operator's many parameters, to its kernel for autograd and then to the one for the device,
+than a small call takes. Inductor's code needs no derivatives, since these have been traced by then, and most of its
+arguments are constants. So `lean` has no kernel for autograd, and gets the name of the operator and all constants as
+one text, which is read once. No exported program has it, but Inductor's caches do: texts must keep their meaning.
+"""
+
+from ast import literal_eval
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache, partial
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch._inductor import decomposition
+from torch.autograd import forward_ad
+
+# From the keywords of a call, a flag for each of the operator's results.
+_Wanted = Callable[[Mapping[str, Any]], Sequence[bool]]
+
+
+class _Job(NamedTuple):
+    operator: Any
+    run: Callable[..., Any]
+    wanted: _Wanted | None
+
+
+class _Call(NamedTuple):
+    """What a text says."""
+
+    job: _Job
+    constants: dict[str, Any]
+    # The parameters that the tensors of `lean` are for, and then its symbols.
+    names: list[str]
+
+
+_JOBS: dict[str, _Job] = {}
+# By the kind of a constant, what makes it from its text.
+_READERS: dict[str, Callable[[str], Any]] = {
+    "literal": literal_eval,
+    "float": float,
+    "dtype": partial(getattr, torch),
+    "word": str,
+}
+
+
+def register_lean(name: str, run: Callable[..., Any], wanted: _Wanted | None = None) -> None:
+    """Has Inductor call `lean` in place of an operator.
+
+    Args:
+        name: The operator's name.
+        run: Calls the native module. It gets the operator's arguments by name, and returns the wanted results.
+        wanted: For an operator that returns empty tensors in place of the results that a call does not want.
+    """
+    operator = getattr(torch.ops.cluster_topk, name).default
+    _JOBS[name] = _Job(operator, run, wanted)
+    decomposition.decompositions[operator] = partial(_lowered, name)
+    # An earlier compilation may have left a copy of that table. No call is to fail if torch renames its private cache.
+    if hasattr(decomposition, "fast_random_decomps"):
+        decomposition.fast_random_decomps.cache_clear()
+
+
+def with_placeholders(x: Tensor, results: Sequence[Tensor], wanted: Sequence[bool]) -> tuple[Tensor, ...]:
+    """The wanted results, with an empty tensor in the place of each other one."""
+    remaining = iter(results)
+    return tuple(next(remaining) if is_wanted else x.new_empty(0) for is_wanted in wanted)
+
+
+def _described(value: Any) -> tuple[str, str]:
+    """The kind of a constant, and its text."""
+    if isinstance(value, (float, torch.SymFloat)):
+        return "float", repr(float(value))
+    if isinstance(value, torch.dtype):
+        return "dtype", str(value).removeprefix("torch.")
+    if isinstance(value, str):
+        return "word", value
+    return "literal", repr(value)
+
+
+def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
+    """Makes a call of an operator by `lean`."""
+    operator, _, wanted = _JOBS[name]
+    schema = operator._schema
+    given = dict(zip((parameter.name for parameter in schema.arguments[1:]), arguments, strict=False)) | keywords
+    with_default = {parameter.name for parameter in schema.arguments if parameter.has_default_value()}
+    tensors, symbols, constants = {}, {}, {}
+    for parameter, value in given.items():
+        if isinstance(value, Tensor):
+            tensors[parameter] = value
+        elif isinstance(value, torch.SymInt):
+            symbols[parameter] = value
+        elif value is not None or parameter not in with_default:
+            constants[parameter] = _described(value)
+    text = repr((name, constants, [*tensors, *symbols]))
+    # Even an empty list takes torch longer to pass than None.
+    results = torch.ops.cluster_topk.lean.default(x, text, [*tensors.values()] or None, [*symbols.values()] or None)
+    if wanted is not None:
+        return with_placeholders(x, results, wanted(keywords))
+    if len(schema.returns) > 1:
+        return tuple(results)
+    return results[0] if isinstance(schema.returns[0].type, torch.TensorType) else results
+
+
+@lru_cache(maxsize=4096)
+def _read(text: str) -> _Call:
+    name, described, names = literal_eval(text)
+    constants = {parameter: _READERS[kind](value) for parameter, (kind, value) in described.items()}
+    return _Call(_JOBS[name], constants, names)
+
+
+def _run(x: Tensor, text: str, tensors: Sequence[Tensor] | None, symbols: Sequence[int] | None) -> Any:
+    job, keywords, names = _read(text)
+    if names:
+        keywords = keywords.copy()
+        for place, operand in enumerate((*(tensors or ()), *(symbols or ()))):
+            keywords[names[place]] = operand
+    # Compiled code may be given a tangent that it was not traced with.
+    if forward_ad._current_level >= 0:
+        return _by_the_operator(job, x, keywords)
+    results = job.run(x, **keywords)
+    return [results] if type(results) is Tensor else results
+
+
+def _fake(x: Tensor, text: str, tensors: Sequence[Tensor] | None, symbols: Sequence[int] | None) -> Any:
+    job, constants, names = _read(text)
+    operands = dict(zip(names, [*(tensors or ()), *(symbols or ())], strict=True))
+    return _by_the_operator(job, x, constants | operands)
+
+
+def _by_the_operator(job: _Job, x: Tensor, keywords: dict[str, Any]) -> list[Tensor]:
+    results = job.operator(x, **keywords)
+    if job.wanted is not None:
+        return [result for result, is_wanted in zip(results, job.wanted(keywords), strict=True) if is_wanted]
+    return [results] if isinstance(results, Tensor) else list(results)
+
+
+# Inductor would pass a parameter with a default by name, which takes longer.
+_SCHEMA = "(Tensor x, str text, Tensor[]? tensors, SymInt[]? symbols) -> Tensor[]"
+# `custom_op` lets a second import of the package define it anew. Its kernels are slow, so these go before them.
+_definition = torch.library.custom_op("cluster_topk::lean", _run, mutates_args=(), schema=_SCHEMA)
+_definition.register_fake(_fake)
+for _device in ("CPU", "CUDA"):
+    _definition._lib.impl("lean", _run, _device)
+    _definition._lib.impl("lean", torch.library.fallthrough_kernel, f"Autograd{_device}")
