@@ -1,9 +1,12 @@
 """Times `topk(x, k)` beside `torch.topk(x, k)` on normally distributed keys, and prints a CSV file.
 
+With `--training` it prints another table instead: the host's time for calls in training and in compiled code.
+
 Needs the package built with `--release`, and torch. Exits with 1 if the two disagree.
 """
 
 import argparse
+import math
 import os
 import sys
 import time
@@ -15,7 +18,7 @@ from typing import Any, NamedTuple
 import torch
 
 import cluster_topk
-from cluster_topk import topk
+from cluster_topk import filter_logits, route, sample, select, sparsify, topk
 
 Call = Callable[[], Any]
 # Runs a call some times, and returns the microseconds of one.
@@ -52,6 +55,12 @@ SHAPES = [
     Shape("float64", 64, 100_000, 100),
     Shape("int64", 64, 100_000, 100),
 ]
+# Float32 keys along another dimension than the last: their sizes, that dimension, and k.
+ALONG_OTHER_DIMS = [
+    ((4096, 4096), 0, 2),
+    ((8, 1000, 64, 64), 1, 5),
+    ((32, 2048, 2048), 1, 16),
+]
 EAGER_SHAPES = [
     Shape("float32", 8, 256, 8),
     Shape("float32", 32, 4096, 64),
@@ -71,6 +80,19 @@ CASES: dict[str, dict[str, Any]] = {
 }
 CALLS_IN_GRAPH = 10
 EAGER_CALLS = 100
+
+# With the first, nearly all of the time is overhead. The CPU gets only that one.
+TRAINING_SHAPES = [
+    Shape("float32", 2, 64, 4),
+    Shape("float32", 4096, 64, 2),
+    Shape("float32", 16_384, 256, 8),
+    Shape("float32", 32, 151_936, 50),
+]
+FORMS = ("no gradient", "forward", "forward and backward", "compiled")
+CALLS_IN_PROGRAM = 10
+CALLS_IN_TURN = 20
+TRAINING_TURNS = 100
+MOST_EXPERTS = 1024
 
 
 class Row(NamedTuple):
@@ -94,16 +116,16 @@ def keys(shape: Shape, device: str) -> Any:
     return x.to(getattr(torch, shape.dtype))
 
 
-def agree(x: Any, ours: Any, theirs: Any, *, is_sorted: bool) -> bool:
+def agree(x: Any, dim: int, ours: Any, theirs: Any, *, is_sorted: bool) -> bool:
     """Compares values, since of equal keys torch may take any. Our indices must be distinct, and name our values."""
-    ascending = ours.indices.sort().values
-    if ascending.min() < 0 or ascending.max() >= x.shape[-1] or (ascending.diff() == 0).any():
+    ascending = ours.indices.sort(dim).values
+    if ascending.min() < 0 or ascending.max() >= x.shape[dim] or (ascending.diff(dim=dim) == 0).any():
         return False
-    if not x.gather(-1, ours.indices).equal(ours.values):
+    if not x.gather(dim, ours.indices).equal(ours.values):
         return False
     if is_sorted:
         return bool(ours.values.equal(theirs.values))
-    return bool(ours.values.sort().values.equal(theirs.values.sort().values))
+    return bool(ours.values.sort(dim).values.equal(theirs.values.sort(dim).values))
 
 
 def in_graph(call: Call) -> Timer:
@@ -151,17 +173,26 @@ def on_cpu(call: Call) -> Timer:
     return microseconds
 
 
-def compare(x: Any, k: int, case: str, timer: Callable[[Call], Timer], turns: int) -> tuple[float, float, bool]:
+def compare(
+    x: Any, k: int, case: str, timer: Callable[[Call], Timer], turns: int, dim: int = -1
+) -> tuple[float, float, bool]:
     """The median times of `topk` and of `torch.topk`, and whether they agree."""
     is_sorted = CASES[case].get("sorted", True)
-    ours = partial(topk, x, k, **CASES[case])
-    theirs = partial(torch.topk, x, k, sorted=is_sorted)
+    ours = partial(topk, x, k, dim, **CASES[case])
+    theirs = partial(torch.topk, x, k, dim, sorted=is_sorted)
     # These calls also load the kernels, which a capture cannot.
-    is_right = agree(x, ours(), theirs(), is_sorted=is_sorted)
+    is_right = agree(x, dim, ours(), theirs(), is_sorted=is_sorted)
     time_ours, time_theirs = timer(ours), timer(theirs)
     # In turns, so that other work on the machine hits both alike.
     times = [(time_ours(), time_theirs()) for _ in range(turns)]
     return median(own for own, _ in times), median(other for _, other in times), is_right
+
+
+def rows_along_other_dims(device: str, timer: Callable[[Call], Timer], turns: int) -> Iterator[Row]:
+    for sizes, dim, k in ALONG_OTHER_DIMS:
+        shape = Shape("float32", math.prod(sizes) // sizes[dim], sizes[dim], k)
+        case = f"dim {dim} of {' x '.join(map(str, sizes))}"
+        yield Row("other-dim", case, shape, *compare(keys(shape, device).view(sizes), k, "default", timer, turns, dim))
 
 
 def gpu_rows() -> Iterator[Row]:
@@ -169,6 +200,7 @@ def gpu_rows() -> Iterator[Row]:
         x = keys(shape, "cuda")
         for case in CASES:
             yield Row("dropin", case, shape, *compare(x, shape.k, case, in_graph, turns=9))
+    yield from rows_along_other_dims("cuda", in_graph, turns=9)
     for shape in EAGER_SHAPES:
         x = keys(shape, "cuda")
         for case in ("host", "whole"):
@@ -179,24 +211,149 @@ def gpu_rows() -> Iterator[Row]:
 def cpu_rows() -> Iterator[Row]:
     for shape in SHAPES:
         yield Row("dropin", "default", shape, *compare(keys(shape, "cpu"), shape.k, "default", on_cpu, turns=3))
+    yield from rows_along_other_dims("cpu", on_cpu, turns=3)
+
+
+class Pair(NamedTuple):
+    """A function of the keys, by this package and by torch alone. Its first result has the gradient, if any has."""
+
+    ours: Callable[[Any], Any]
+    torch: Callable[[Any], Any]
+    has_gradient: bool = True
+    # Whether it takes the rows as columns.
+    is_transposed: bool = False
+
+
+def training_pairs(shape: Shape, device: str) -> dict[str, Pair]:
+    k = shape.k
+    lengths = torch.randint(k, shape.length + 1, (shape.rows,), device=device)
+    is_beyond = torch.arange(shape.length, device=device) >= lengths[:, None]
+    bias = torch.randn(shape.length, device=device) / 10
+
+    def our_router(x: Any) -> Any:
+        experts, weights = route(x, k, activation="sigmoid", bias=bias, weight_sum=2.5)
+        return weights, experts
+
+    def torchs_router(x: Any) -> Any:
+        scores = x.sigmoid()
+        experts = (scores + bias).topk(k).indices
+        weights = scores.gather(-1, experts)
+        return weights / weights.sum(-1, keepdim=True) * 2.5, experts
+
+    def only_best(x: Any, otherwise: float) -> Any:
+        values, indices = x.topk(k)
+        return (torch.full_like(x, otherwise).scatter(-1, indices, values),)
+
+    def torchs_draw(x: Any) -> Any:
+        values, indices = x.topk(k)
+        return (indices.gather(-1, values.softmax(-1).multinomial(1)),)
+
+    pairs = {
+        "topk": Pair(lambda x: topk(x, k), lambda x: torch.topk(x, k)),
+        "topk along dim 0": Pair(lambda x: topk(x, k, 0), lambda x: torch.topk(x, k, 0), is_transposed=True),
+        "topk with lengths": Pair(
+            lambda x: topk(x, k, lengths=lengths), lambda x: torch.topk(x.masked_fill(is_beyond, -torch.inf), k)
+        ),
+        "select": Pair(lambda x: select(x, k), lambda x: torch.topk(x, k)),
+        "sparsify": Pair(lambda x: (sparsify(x, k),), partial(only_best, otherwise=0.0)),
+        "filter_logits": Pair(lambda x: (filter_logits(x, k),), partial(only_best, otherwise=-torch.inf)),
+        "sample": Pair(lambda x: sample(x, k, seed=1, position=2), torchs_draw, has_gradient=False),
+    }
+    if shape.length <= MOST_EXPERTS:
+        pairs["route"] = Pair(our_router, torchs_router)
+    return pairs
+
+
+def in_each_form(function: Callable[[Any], Any], x: Any, *, has_gradient: bool) -> dict[str, Call]:
+    # Distinct tensors, since the compiler would merge equal calls.
+    copies = [x.clone() for _ in range(CALLS_IN_PROGRAM)]
+    program = torch.compile(lambda *all_keys: [function(each) for each in all_keys], fullgraph=True, dynamic=False)
+    calls: dict[str, Call] = {"no gradient": lambda: function(x), "compiled": lambda: program(*copies)}
+    if has_gradient:
+        trained, of_result = x.clone().requires_grad_(), torch.ones_like(function(x)[0])
+        calls["forward"] = lambda: function(trained)
+        calls["forward and backward"] = lambda: torch.autograd.grad(function(trained)[0], trained, of_result)
+    return calls
+
+
+def agree_in_training(pair: Pair, x: Any) -> bool:
+    """Compares the results and a gradient. Both are sorted, since of equal keys torch may take any."""
+
+    def summary(function: Callable[[Any], Any]) -> Any:
+        trained = x.clone().requires_grad_()
+        result = function(trained)[0]
+        (gradient,) = torch.autograd.grad(result, trained, result.detach().nan_to_num(neginf=0))
+        return torch.cat([each.flatten().sort().values for each in (result.detach(), gradient)])
+
+    return bool(torch.allclose(summary(pair.ours), summary(pair.torch), rtol=1e-3, atol=1e-4))
+
+
+def best_times(calls: dict[tuple[str, str], Call], device: str) -> dict[tuple[str, str], float]:
+    """The microseconds of each call in the best of many short turns, which other work on the machine rarely hits."""
+
+    def microseconds(call: Call) -> float:
+        start = time.perf_counter()
+        for _ in range(CALLS_IN_TURN):
+            call()
+        if device == "cuda":
+            torch.cuda.synchronize()
+        return (time.perf_counter() - start) * 1e6 / CALLS_IN_TURN
+
+    turns = [{name: microseconds(call) for name, call in calls.items()} for _ in range(TRAINING_TURNS)]
+    return {name: min(turn[name] for turn in turns) for name in calls}
+
+
+def print_training(device: str) -> bool:
+    """Returns whether the two libraries agree."""
+    print(f"# Microseconds of a call on the host's clock. compiled: one of {CALLS_IN_PROGRAM}, without a gradient.")
+    print(f"call,library,rows,length,k,{','.join(FORMS)},verdict")
+    are_all_right = True
+    for shape in TRAINING_SHAPES if device == "cuda" else TRAINING_SHAPES[:1]:
+        rows = keys(shape, device)
+        for name, pair in training_pairs(shape, device).items():
+            x = rows.T.contiguous() if pair.is_transposed else rows
+            # All programs have the same code, which torch compiles only a few times.
+            torch.compiler.reset()
+            functions = {"ours": pair.ours, "torch": pair.torch}
+            calls = {
+                (library, form): call
+                for library, function in functions.items()
+                for form, call in in_each_form(function, x, has_gradient=pair.has_gradient).items()
+            }
+            times = best_times(calls, device)
+            verdict = "not compared"
+            if pair.has_gradient:
+                verdict = "right" if agree_in_training(pair, x) else "WRONG"
+            are_all_right &= verdict != "WRONG"
+            for library in functions:
+                times[library, "compiled"] /= CALLS_IN_PROGRAM
+                cells = [f"{times[library, form]:.1f}" if (library, form) in times else "" for form in FORMS]
+                print(name, library, shape.rows, shape.length, shape.k, *cells, verdict, sep=",", flush=True)
+    return are_all_right
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--device", choices=["cuda", "cpu"], default="cuda")
     parser.add_argument("--threads", type=int, default=1, help="of both libraries, on the CPU (default: 1)")
+    parser.add_argument("--training", action="store_true", help="time calls with a gradient, and compiled ones")
     arguments = parser.parse_args()
     torch.manual_seed(0)
+    if arguments.device == "cpu":
+        os.environ["RAYON_NUM_THREADS"] = str(arguments.threads)
+        torch.set_num_threads(arguments.threads)
 
     versions = f"cluster_topk {cluster_topk.__version__} beside torch {torch.__version__}"
+    if arguments.training:
+        machine = torch.cuda.get_device_name() if arguments.device == "cuda" else f"CPU, threads: {arguments.threads}"
+        print(f"# {versions}, {machine}.")
+        return 0 if print_training(arguments.device) else 1
     if arguments.device == "cuda":
         print(f"# {versions}, {torch.cuda.get_device_name()}: microseconds in a CUDA graph.")
         print("# eager: on the host's clock, without (host) and with (whole) the wait for the GPU.")
         print('# default: topk(x, k). raw-nans: nans="by_sign_and_payload". free: unsorted, any ties.')
         measured = gpu_rows()
     else:
-        os.environ["RAYON_NUM_THREADS"] = str(arguments.threads)
-        torch.set_num_threads(arguments.threads)
         print(f"# {versions}, CPU, threads: {arguments.threads}. Microseconds of topk(x, k).")
         measured = cpu_rows()
 
