@@ -24,7 +24,7 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     };
     let demand = Demand {
         sorts: CONTRACT.is_sorted(),
-        has_usual_rows: key_type.kind() == KeyKind::Float,
+        has_fast_rows: key_type.kind() == KeyKind::Float,
         ..Demand::rows(key_type.width(), rows, length, k)
     };
     let most_on = |planner: Planner| {
