@@ -1,6 +1,6 @@
 //! Values and counters that the assembler is not to treat as the same in all lanes of a warp.
 
-use crate::arch::warp;
+use crate::arch::{opaque, warp};
 use crate::primitives::region::Region;
 
 /// The same value, of which the assembler cannot tell that all lanes share it. It would keep all that follows
@@ -11,9 +11,15 @@ pub(super) fn in_each_lane(value: u32) -> u32 {
     value + (warp::lanes_below() >> 31)
 }
 
+/// The same for zero. The compiler computes it anew for each use, and keeps no register for it.
+#[inline(always)]
+pub(super) fn zero_in_each_lane() -> u32 {
+    opaque(warp::lanes_below()) >> 31
+}
+
 /// Adds to a `counter`, and returns what it has been. The assembler would first add up the lanes that come
 /// here, which takes longer if they are few.
 #[inline(always)]
 pub(super) fn take_places(counter: &mut Region<u32>, count: u32) -> u32 {
-    counter.get_mut().fetch_add(in_each_lane(0), count)
+    counter.get_mut().fetch_add(zero_in_each_lane(), count)
 }

@@ -73,12 +73,17 @@ impl Outcome {
     const OPEN: Self = Self(3);
     /// The block has all items of the row, and sorts them.
     const GATHERED: Self = Self(4);
-    /// The block cannot hand over its candidates of a split row, and has noted its
+    /// The block cannot hand over its candidates of a split row: see
     /// [`trouble`](split::trouble).
     const PART_IN_TROUBLE: Self = Self(5);
-    /// It has noted the same, since it cannot select from the candidates of all. Unless the row is split,
+    /// It cannot select from the candidates of all. Unless the row is split,
     /// that is [`LEFT_TO_THIS_BLOCK`](Self::LEFT_TO_THIS_BLOCK).
     const SLAB_IN_TROUBLE: Self = Self(6);
+
+    #[inline(always)]
+    fn is_trouble(self) -> bool {
+        self.0 >= Self::PART_IN_TROUBLE.0
+    }
 }
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
@@ -110,7 +115,10 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         }
         if !IS_ASCENDING && outcome == Outcome::GATHERED {
             fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort, &mut memory.exchange);
-        } else {
+        } else if outcome != Outcome::DONE {
+            if !IN_CLUSTER && outcome.is_trouble() && thread_index() == 0 {
+                fast::note_trouble::<K, THREADS>(parameter, memory);
+            }
             while outcome != Outcome::DONE {
                 let mut job = job(&memory.jobs, Extent::UNKNOWN);
                 if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {

@@ -117,7 +117,8 @@ pub(super) fn usual_forms_take_the_fast_path() {
     }
 }
 
-/// Each is read once, besides its sample and the keys among which ties are looked for.
+/// Each is read once, besides the keys among which ties are looked for, and the samples. Each block of a
+/// split row may take two.
 pub(super) fn fast_path_takes_long_plateaus() {
     const LEN: usize = 1 << 17;
     type Keys = fn(usize, f32) -> f32;
@@ -133,7 +134,7 @@ pub(super) fn fast_path_takes_long_plateaus() {
             all.into_iter().flat_map(|one| [(one, (2048, SortedByIndex)), (one, (50, Unsorted))])
         {
             let work = Indexer { forced, ordering, ..Indexer::of(&[LEN], LEN, k) }.work(key);
-            let is_read_once = work.read < 4 * LEN * 3 / 2;
+            let is_read_once = work.read <= 4 * LEN * 3 / 2;
             assert!(paths(&work) == [true, false] && is_read_once, "{name}, {forced:?}, k {k}: {work:?}");
         }
     }

@@ -85,12 +85,13 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
         ("padding", &|i, z| if i < len / 1024 { z } else { f32::NEG_INFINITY }),
         ("one key", &|_, _| 1.0),
     ];
-    let others: [(&str, Keys<'_>); 16] = [
+    let others: [(&str, Keys<'_>); 17] = [
         ("ascending keys", &|i, _| place(i)),
         ("descending keys", &|i, _| -place(i)),
         ("a running sum", &|_, z| sum.replace(sum.get() + z)),
         ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
-        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
+        ("NaNs", &|i, z| if i % 4099 == 1000 { f32::NAN } else { z }),
+        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 2)),
         ("whole numbers", &|_, z| z.round()),
         ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
         ("close keys", &|_, z| 1.0 + z / 1024.0),

@@ -27,6 +27,7 @@ use crate::arch::begin_stage;
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
+pub(super) use long::note_trouble;
 pub(super) use memory::SortNotes;
 use row::Row;
 pub(super) use row::ordered_of_signed;

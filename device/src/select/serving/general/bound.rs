@@ -133,8 +133,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     unsafe fn is_in_doubt(&self, columns: &Columns, greatest: u32, pairs: &mut Region<u32>) -> bool {
         let passes = |nth: usize| columns.there >> nth & u32::from(columns.values[nth] <= greatest);
         let of_row = self.window().len() as f32 * reciprocal((RUN * self.planned_sample().step) as f32);
-        let of_block = (THREADS / LANES_OF_RUN) as f32;
-        is_in_doubt((0..4).map(passes).sum(), if of_row < of_block { of_row } else { of_block }, pairs)
+        is_in_doubt((0..4).map(passes).sum(), (of_row as u32).min(THREADS / LANES_OF_RUN), pairs)
     }
 
     #[inline(always)]

@@ -4,6 +4,7 @@
 //! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the
 //! leader, too.
 
+use super::super::Outcome;
 use super::super::keys::each_bit;
 use super::fill::Slots;
 use super::memory::{Counts, Memory};
@@ -28,6 +29,19 @@ pub(super) struct Listed {
 }
 
 impl Listed {
+    /// That of a block that writes nothing now. It has the job's next outcome in place of a count, since an
+    /// optional part would take registers.
+    #[inline(always)]
+    pub(super) const fn nothing(next: Outcome) -> Self {
+        Self { wanted: next.0, ..Self::decided(Part { first: 1, len: 0, all: 0 }) }
+    }
+
+    /// How the job goes on, if the block [has no work](Self::has_work).
+    #[inline(always)]
+    pub(super) const fn outcome(&self) -> Outcome {
+        Outcome(self.wanted)
+    }
+
     #[inline(always)]
     pub(super) const fn decided(part: Part) -> Self {
         Self { part, undecided: 0, wanted: 0 }

@@ -83,27 +83,24 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if thread_index() >= THREADS - thread::WARP {
         row.afresh().prepare_write(&mut memory.destination);
     }
-    let is_in_trouble = (outcome == Outcome::PART_IN_TROUBLE) | (outcome == Outcome::SLAB_IN_TROUBLE);
     let listed = match method {
-        Method::FIRST_KEYS => Ok(row.afresh().list_first(&mut memory.list)),
-        Method::HOLD => Ok(row.afresh().select_held(memory, exchange)),
-        _ if row.is_split() & is_in_trouble => row.afresh().rescue(outcome, split, memory),
+        Method::FIRST_KEYS => row.afresh().list_first(&mut memory.list),
+        Method::HOLD => row.afresh().select_held(memory, exchange),
+        _ if row.is_split() & outcome.is_trouble() => row.afresh().rescue(outcome, split, memory),
         _ => row.select_streamed(memory, exchange, split),
     };
-    let listed = match listed {
-        Ok(listed) => listed,
-        Err(next) => {
-            // The next call overwrites the row's place.
-            block::sync();
-            return next;
+    if !listed.has_work() {
+        if IN_CLUSTER {
+            return Outcome::DONE;
         }
-    };
-    if listed.has_work() {
-        if IS_ASCENDING {
-            row.afresh().write_ascending(listed, memory, exchange);
-        } else {
-            row.afresh().write(listed, memory, exchange);
-        }
+        // The next call overwrites the row's place.
+        block::sync();
+        return listed.outcome();
+    }
+    if IS_ASCENDING {
+        row.afresh().write_ascending(listed, memory, exchange);
+    } else {
+        row.afresh().write(listed, memory, exchange);
     }
     Outcome::DONE
 }
@@ -167,7 +164,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
         memory: &mut Memory,
         exchange: &mut Exchange,
         split: &mut SplitNotes,
-    ) -> Result<Listed, Outcome> {
+    ) -> Listed {
         let mut attempt = 0;
         let first_pass = loop {
             let is_last_attempt = attempt == ATTEMPTS;
@@ -180,7 +177,11 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
             self.afresh().filter(&memory.bound, &memory.edges, &mut memory.slots, &mut memory.counts);
             let is_split = self.is_split();
             if is_split {
-                self.afresh().hand_over(split, &memory.bound, &mut memory.slots, &mut memory.counts)?;
+                let next =
+                    self.afresh().hand_over(split, &memory.bound, &mut memory.slots, &mut memory.counts);
+                if next != Outcome::LEFT_TO_THIS_BLOCK {
+                    return Listed::nothing(next);
+                }
             }
             // The other blocks may have left, so a further attempt is this one's alone.
             self.split = Reader::ALONE;
@@ -205,7 +206,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
             slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots, &mut memory.slots) };
             splitter = self.afresh().search(slots, splitter, u32::from(!reads_again), memory, exchange);
         }
-        Ok(self.afresh().list(slots, splitter, first_pass.selected, memory))
+        self.afresh().list(slots, splitter, first_pass.selected, memory)
     }
 
     #[inline(always)]

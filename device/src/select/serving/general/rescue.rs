@@ -57,7 +57,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         outcome: Outcome,
         notes: &SplitNotes,
         Memory { rescue: memory, counts, list, .. }: &mut Memory,
-    ) -> Result<Listed, Outcome> {
+    ) -> Listed {
         begin_stage!("rescue");
         let mut best = Best::<THREADS> { memory, k: self.window().selected(), limit: 0 };
         let mut source = if outcome == Outcome::PART_IN_TROUBLE { Source::PART } else { Source::SLAB };
@@ -71,15 +71,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
                 if split::hand_over::<THREADS>(params, parts, notes, counts, [count, TOO_MANY], entry)
                     == NOT_LAST
                 {
-                    return Err(Outcome::DONE);
+                    return Listed::nothing(Outcome::DONE);
                 }
             } else if (count == best.k) | (cutoff == Cutoff::ALL) {
                 strided(thread_index(), count, THREADS)
                     .for_each(|at| list.get_mut().store(at, items.load(at) as u32));
                 block::sync();
-                return Ok(Listed::decided(Part::whole(count)));
+                return Listed::decided(Part::whole(count));
             } else if (source == Source::TIES) | !is_above_plateau {
-                return Err(Outcome::LEFT_TO_THIS_BLOCK);
+                return Listed::nothing(Outcome::LEFT_TO_THIS_BLOCK);
             }
             // Opaque, so that the loop is not unrolled.
             source = Source(opaque(source.0 + 1));

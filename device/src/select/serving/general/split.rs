@@ -17,8 +17,8 @@ use core::array::from_fn;
 const AT_ONCE: usize = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
-    /// Hands over this block's candidates. Only the last block goes on, which has then kept and counted those
-    /// of all, as if it had filtered alone.
+    /// Hands over this block's candidates. The row is left to the last block if that has then kept and
+    /// counted those of all, as if it had filtered alone.
     ///
     /// # Safety
     ///
@@ -30,7 +30,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         bound: &Bound,
         region: &mut Region<u32>,
         counts: &mut Counts,
-    ) -> Result<(), Outcome> {
+    ) -> Outcome {
         let (plan, parts) = (&self.params.plan, self.split.size);
         block::sync();
         let kept = counts.kept.get().load(0);
@@ -40,18 +40,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             let entry = |at| ordered_entry(slots.load(at), slots.load(plan.capacity + at));
             let all = hand_over::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
             if all == NOT_LAST {
-                return Err(Outcome::DONE);
+                return Outcome::DONE;
             }
             if all <= plan.slab {
                 self.afresh().take_over(all, notes, &bound.buckets, region, &mut counts.histogram);
-                return Ok(());
+                return Outcome::LEFT_TO_THIS_BLOCK;
             }
             trouble = Outcome::SLAB_IN_TROUBLE;
         }
         if thread_index() == 0 {
             notes.trouble.store(self.afresh().trouble(bound));
         }
-        Err(trouble)
+        trouble
     }
 
     /// Copies the `all` candidates of the slab to the slots, and counts them.

@@ -4,10 +4,9 @@
 //! the lists of a vector index, a run is worth one key, and its bound may well leave fewer than `k`. The
 //! sampled keys within the bound then crowd into a few runs. A sample of single keys has no such fault.
 
-use super::super::lanes::in_each_lane;
+use super::super::lanes::zero_in_each_lane;
 use super::super::runs::RUN;
 use super::lane;
-use crate::arch::float::multiply_add;
 use crate::arch::{block, warp};
 use crate::primitives::region::Region;
 
@@ -27,15 +26,15 @@ const BITS_OF_PAIRS: u32 = 18;
 ///
 /// All threads of the block call it together. A barrier has followed the clearing of `sum`.
 #[inline(always)]
-pub(in super::super) unsafe fn is_in_doubt(passing: u32, runs: f32, sum: &mut Region<u32>) -> bool {
+pub(in super::super) unsafe fn is_in_doubt(passing: u32, runs: u32, sum: &mut Region<u32>) -> bool {
     // A byte for each run of the warp.
     let shift = lane() / LANES_OF_RUN * 8;
     let of_run = warp::reduce_add(warp::ALL, passing << shift) >> shift & 0xff;
     if passing != 0 {
-        sum.get_mut().add(in_each_lane(0), passing * (of_run + ((1 << BITS_OF_PAIRS) - 1)));
+        sum.get_mut().add(zero_in_each_lane(), passing * (of_run + ((1 << BITS_OF_PAIRS) - 1)));
     }
     block::sync();
     let both = sum.get().load(0);
-    let [columns, pairs] = [both >> BITS_OF_PAIRS, both % (1 << BITS_OF_PAIRS)].map(|count| count as f32);
-    (pairs - multiply_add(columns, 0.5, 6.0)) * runs > 1.5 * columns * columns
+    let (columns, pairs) = (both >> BITS_OF_PAIRS, both % (1 << BITS_OF_PAIRS));
+    2 * runs * pairs > (3 * columns + runs) * columns + 12 * runs
 }

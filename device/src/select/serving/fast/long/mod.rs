@@ -31,16 +31,18 @@ mod split;
 mod stream;
 mod verdict;
 
+use super::super::IS_ASCENDING;
 use super::super::assign::Reader;
 use super::super::group::Group;
 use super::super::memory::BlockMemory;
 use super::super::split::CandidateCounts;
-use super::super::{IS_ASCENDING, thread_index};
 use super::Outcome;
 use super::row::Row;
+use crate::arch::parameter::Parameter;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::FastFlags;
+use cluster_topk_abi::params::ServingParams;
 use memory::Memory;
 use split::Candidates;
 use verdict::{Splitter, Verdict};
@@ -83,7 +85,10 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let filter = memory.bound.filter.load();
     if !filter.is_open || long.is_split() && long.is_in_doubt(columns, filter, &mut memory.counts.pairs) {
         let rows = &row.parameter.get().fast;
-        let long = LongRow { row: row.with(rows).afresh(), reader };
+        // The noted row shares no registers with the steps before and behind.
+        let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter, &of_block.for_sort.row);
+        noted.head = row.head;
+        let long = LongRow { row: noted, reader };
         long.retry_bound(columns, &mut memory.bound, &mut memory.counts.obstacles, &mut of_block.exchange);
         if !IN_CLUSTER && !memory.bound.filter.load().is_open {
             copy::wait::<0>();
@@ -100,19 +105,11 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         (verdict, splitter) = long.add_ties(splitter, memory, &mut of_block.exchange);
     }
     if verdict != Verdict::DECIDED {
-        if IN_CLUSTER {
-            return Outcome::LEFT_TO_THIS_BLOCK;
-        }
-        if verdict == Verdict::HANDED_OVER {
-            return Outcome::DONE;
-        }
-        if thread_index() == 0 {
-            of_block.split.trouble.store(long.trouble(&memory.bound));
-        }
-        return if verdict == Verdict::IN_TROUBLE {
-            Outcome::PART_IN_TROUBLE
-        } else {
-            Outcome::SLAB_IN_TROUBLE
+        return match verdict {
+            _ if IN_CLUSTER => Outcome::LEFT_TO_THIS_BLOCK,
+            Verdict::HANDED_OVER => Outcome::DONE,
+            Verdict::IN_TROUBLE => Outcome::PART_IN_TROUBLE,
+            _ => Outcome::SLAB_IN_TROUBLE,
         };
     }
     if IS_ASCENDING {
@@ -126,6 +123,24 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         long.row.output().finish(rows.k - splitter.missing());
     }
     Outcome::DONE
+}
+
+/// Notes the trouble with which [`select`] has ended. That is a step of its own, so that its code does not
+/// lie between those of every row.
+///
+/// # Safety
+///
+/// One thread calls it, and nothing has been written to shared memory since.
+#[inline(always)]
+pub(in super::super) unsafe fn note_trouble<K: Key, const THREADS: u32>(
+    parameter: Parameter<ServingParams>,
+    of_block: &mut BlockMemory,
+) {
+    let params = &parameter.get();
+    let mut row = Row::<K, THREADS, false>::noted(&params.fast, parameter, &of_block.for_sort.row);
+    row.align();
+    let trouble = LongRow { row, reader: Reader::ALONE }.trouble(&Memory::new(params).bound);
+    of_block.split.trouble.store(trouble);
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {

@@ -39,7 +39,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         pairs: &mut Region<u32>,
     ) -> bool {
         let passing = columns.into_iter().map(|key| u32::from(key >= -filter.minus_bound)).sum();
-        is_in_doubt(passing, (THREADS / LANES_OF_RUN) as f32, pairs)
+        is_in_doubt(passing, THREADS / LANES_OF_RUN, pairs)
     }
 
     /// Stores another filter. It is closed if none is of use.

@@ -114,8 +114,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         // The first turn is like any other if the row's first vector may be read whole.
         let is_first_whole = (first == 0) & (inner_turns > 0) & !self.row.has(FastFlags::CUT_VECTORS);
         let (mut turn, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
-        // Opaque, so that the kernel has one copy of this.
-        for _ in strided(0, if Self::EARLY_TURNS == 1 { 1 } else { opaque(2) }, 1) {
+        // A cluster runs almost as much code as the cache holds, so there the loop stays rolled.
+        let turns =
+            if IN_CLUSTER && Self::EARLY_TURNS > 1 { opaque(Self::EARLY_TURNS) } else { Self::EARLY_TURNS };
+        for _ in strided(0, turns, 1) {
             self.request(turn, is_whole | Self::is_inner(turn, inner_turns), end, buffer);
             (turn, buffer, is_whole) = (turn + stride, buffers[1], false);
         }

@@ -3,8 +3,8 @@
 
 use super::super::memory::gathered_items;
 use super::splitter::BUCKETS;
-use crate::arch::Vec16;
 use crate::arch::thread::{self, WARP};
+use crate::arch::{Vec16, block};
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::select::serving::memory::{Area, ClusterSums};
@@ -41,6 +41,8 @@ pub(super) struct Counts {
     pub(super) sent: Region<u32>,
     /// The selected ones that it has ranked for other blocks, in the ascending form.
     pub(super) won_by_peers: Region<u32>,
+    /// How often the keys have been counted again. No register is free for that.
+    pub(super) recounts: Region<u32>,
     /// All of these.
     all: Region<u32>,
 }
@@ -79,6 +81,7 @@ impl Memory {
                 listed: area.take_last(1),
                 sent: area.take_last(1),
                 won_by_peers: area.take_last(1),
+                recounts: area.take_last(1),
                 all: area.with_histogram(BUCKETS),
             },
             search: Search {
@@ -104,7 +107,26 @@ impl Counts {
     /// All threads of the block, and a barrier follows.
     #[inline(always)]
     pub(super) fn clear<const THREADS: u32>(&mut self) {
-        let all = self.all.get_mut();
-        strided(4 * thread::index(), all.len(), 4 * THREADS).for_each(|at| all.store16(at, Vec16([0; 4])));
+        clear::<THREADS>(&mut self.all);
     }
+
+    /// Clears the histogram for recount `nth`.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, and nobody still reads the histogram.
+    #[inline(always)]
+    pub(super) unsafe fn begin_recount<const THREADS: u32>(&mut self, nth: u32) {
+        clear::<THREADS>(&mut self.histogram);
+        block::sync();
+        if thread::index() == 0 {
+            self.recounts.get_mut().store(0, nth);
+        }
+    }
+}
+
+#[inline(always)]
+fn clear<const THREADS: u32>(region: &mut Region<u32>) {
+    let words = region.get_mut();
+    strided(4 * thread::index(), words.len(), 4 * THREADS).for_each(|at| words.store16(at, Vec16([0; 4])));
 }

@@ -27,7 +27,7 @@ use super::super::memory::{BlockMemory, Exchange};
 use super::Outcome;
 use super::output::LOST_KEY;
 use super::row::Row;
-use crate::arch::{block, opaque, thread};
+use crate::arch::{block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
@@ -181,7 +181,6 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return (Splitter::NONE, [0; 2]);
     }
     let mut named = Extremes::NONE;
-    let mut recounts = 0;
     #[allow(clippy::while_immutable_condition, reason = "a row without a choice skips the loop")]
     while row.len > row.rows.k {
         tile.count(buckets, &mut memory.counts.histogram);
@@ -193,15 +192,13 @@ unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         }
         // The peers have read this block's counts once they have named their keys.
         named = plateau::named_keys(tile, marks[1], group, exchange);
+        let recounts = memory.counts.recounts.get().load(0);
         if (named.least == named.biased) | (splitter.bucket == BUCKETS - 1) | (recounts == RECOUNTS) {
             break;
         }
         // A few great keys have stretched the range, as among probabilities.
         buckets = buckets.around(splitter.bucket);
-        memory.counts.clear::<THREADS>();
-        block::sync();
-        // Opaque, so that the loop is not unrolled.
-        recounts = opaque(recounts + 1);
+        memory.counts.begin_recount::<THREADS>(recounts + 1);
     }
     let (splitter, selected) = plateau::select(row, tile, named, group, exchange, memory);
     (splitter, [selected, 0])
