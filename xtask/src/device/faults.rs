@@ -1,13 +1,13 @@
-//! What a kernel must not have: local memory, panics, spills beyond the known ones, and harmful abandoned
-//! barriers.
+//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, spills beyond the
+//! known ones, and harmful abandoned barriers.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
 use super::record::Assembly;
 use std::collections::BTreeMap;
 
-/// Faults that show in the PTX: local memory, what panics leave, and `%clusterid`. Of each kind the first
-/// line, and how many.
+/// Faults that show in the PTX: local memory, what panics leave, and what some ptxas gets wrong, which the
+/// emulator cannot see. Of each kind the first line, and how many.
 pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
@@ -20,6 +20,10 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
             "a trap"
         } else if code.contains("%clusterid") {
             "`%clusterid`, which ptxas computes wrongly from 2^24 blocks on,"
+        } else if has_instruction(code, "min", "s32") || has_instruction(code, "max", "s32") {
+            "a signed `min` or `max` of 32 bits, in front of which ptxas 12.9 to 13.0 can lose a `neg.s32`,"
+        } else if has_instruction(code, "add", "s16x2") {
+            "`add.s16x2`, of which ptxas 12.9 can lose a constant,"
         } else {
             continue;
         };
@@ -29,6 +33,15 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
         .into_iter()
         .map(|(kind, (first, lines))| format!("{place}: {kind} in {lines} lines, first {first}"))
         .collect()
+}
+
+/// Whether a line of PTX has that operation for that type, with any further modifiers.
+fn has_instruction(code: &str, operation: &str, of_type: &str) -> bool {
+    // A line of `asm!` may have several instructions.
+    code.split([' ', '\t', ';', '{']).any(|word| {
+        let mut parts = word.split('.');
+        parts.next() == Some(operation) && parts.any(|part| part == of_type)
+    })
 }
 
 /// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such
@@ -131,5 +144,20 @@ mod tests {
         assert_eq!(faults("\tcall.uni _RNvNtC4core9panicking18panic_bounds_check, (param0);\n\ttrap;\n"), 2);
         assert_eq!(faults("@%p1 trap;\n"), 1);
         assert_eq!(faults("\tmov.u32 %r1, %clusterid.x;\n"), 1);
+    }
+
+    #[test]
+    fn instructions_that_ptxas_gets_wrong_are_faults_with_their_reason() {
+        for (line, reason) in [
+            ("\tmax.s32 \t%r1, %r2, %r3;", "can lose a `neg.s32`"),
+            ("@%p1 min.s32 %r1, %r2, 0;", "can lose a `neg.s32`"),
+            ("{neg.s32 a, %r2;max.relu.s32 %r1, a, %r3;}", "can lose a `neg.s32`"),
+            ("\tadd.s16x2 %r1, %r2, %r3;", "can lose a constant"),
+        ] {
+            let faults = text_faults("m", line);
+            assert!(matches!(&faults[..], [fault] if fault.contains(reason)), "{line}: {faults:?}");
+        }
+        let harmless = "max.u32 %r1, %r2, %r3;\nmin.s64 %rd1, %rd2, 0;\nadd.s32 %r1, %r2, 1; // max.s32\n";
+        assert_eq!(text_faults("m", harmless), [""; 0]);
     }
 }
