@@ -9,7 +9,7 @@ use core::fmt;
 pub enum Fallback {
     /// This build of the library has no cubin for the GPU.
     NoCubin,
-    /// The driver supports no CUDA 12, and so cannot load the cubins.
+    /// The driver is too old for the cubins. They need CUDA 12.0, and from compute capability 10.0 on 13.0.
     OldDriver,
     /// The driver has refused the cubin.
     Refused,
@@ -33,7 +33,7 @@ impl fmt::Display for Fallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoCubin => "this build has no cubin for the GPU",
-            Self::OldDriver => "the cubins need a driver for CUDA 12.0 or newer",
+            Self::OldDriver => "the cubins need a driver for CUDA 12.0 or newer, and from sm_100 on for 13.0",
             Self::Refused => "the driver has refused the cubin",
             Self::Forced => "`CUDA_FORCE_PTX_JIT` or `CUDA_FORCE_JIT` is 1",
             Self::Edited => "the PTX is edited",

@@ -64,6 +64,11 @@ fn add_fallbacks(tests: &mut Tests) {
     add("for_a_tegra", &[LOADS, capability("87")], Fallback::NoCubin, &[AMPERE, AMPERE]);
     add("for_a_future_gpu", &[LOADS, capability("130")], Fallback::NoCubin, &[HOPPER, HOPPER]);
     add("for_cuda_11", &[LOADS, capability("80"), driver("11080")], Fallback::OldDriver, &[AMPERE, AMPERE]);
+    // Only the wheels of a release have the cubins that such a driver cannot load.
+    let has_cubins = option_env!("CLUSTER_TOPK_CUBINS").is_some();
+    let of_blackwell = if has_cubins { Fallback::OldDriver } else { Fallback::NoCubin };
+    let before_580 = [LOADS, capability("100"), driver("12090")];
+    add("for_blackwell_with_cuda_12", &before_580, of_blackwell, &[HOPPER, HOPPER]);
     add("if_forced", &[LOADS, FORCED], Fallback::Forced, &[HOPPER, HOPPER]);
     add(
         "if_forced_by_the_older_name",

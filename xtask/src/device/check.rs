@@ -25,8 +25,8 @@ pub(crate) struct Check {
     /// Also examine the cubins for sm_100 and sm_120, as a release does before it adds them to the wheels.
     #[arg(long)]
     wheels: bool,
-    /// The same, and look for abandoned barriers in what ptxas 12.8, 13.0 and 13.5 make of the PTX, as a
-    /// driver does if no cubin runs.
+    /// The same, and look for abandoned barriers in what ptxas 12.8, 12.9, 13.0 and 13.5 make of the PTX, as
+    /// a driver does if no cubin runs.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
@@ -132,7 +132,8 @@ fn recorded_modules() -> Result<Option<Manifest>> {
     let Some(manifest) = build::unpack_prebuilt()? else { return Ok(None) };
     let hashes: BTreeSet<String> = record::read()?.into_keys().map(|assembly| assembly.hash).collect();
     for module in &manifest.modules {
-        let job = Job::of(module, &fs::read_to_string(module.path())?, Assembler::SHIPPED, "sm_90")?;
+        let text = fs::read_to_string(module.path())?;
+        let job = Job::of(module, &text, Assembler::shipped_for("sm_90"), "sm_90")?;
         if !hashes.contains(&job.assembly.hash) {
             println!("the record lacks {}", module.name);
             return Ok(None);

@@ -40,7 +40,7 @@ pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     let only = |these: &Kernels, others: &Kernels| -> Kernels {
         these.clone().into_iter().filter(|(_, ptx)| !others.values().any(|other| other == ptx)).collect()
     };
-    let tools = CudaTools::fetch(Assembler::SHIPPED)?;
+    let tools = CudaTools::fetch(Assembler::shipped_for(arch))?;
     let (old, new) = (codes(&tools, &only(&old, &new), arch)?, codes(&tools, &only(&new, &old), arch)?);
     println!("{:<7} {:<36} {:>5} {:>7} {:>7}", "only", "kernel", "regs", "spills", "instr");
     let mut changed = 0;

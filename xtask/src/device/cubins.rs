@@ -54,7 +54,7 @@ impl Folder {
     /// One for each module that the architecture runs, and one for the empty kernel.
     fn jobs<'a>(&self, manifest: &'a Manifest) -> Result<Vec<Job<'a>>> {
         let empty = fs::read_to_string(host().join("src/gpu/driver/empty.ptx"))?;
-        let mut jobs = vec![Job::of(&EMPTY_MODULE, &empty, Assembler::SHIPPED, self.arch)?];
+        let mut jobs = vec![Job::of(&EMPTY_MODULE, &empty, Assembler::shipped_for(self.arch), self.arch)?];
         for module in &manifest.modules {
             jobs.extend(Job::all_of(module, &fs::read_to_string(module.path())?, Extent::Shipped)?);
         }
@@ -76,7 +76,7 @@ impl Folder {
         let stale = Vec::from_iter(jobs.iter().filter(|job| !is_current(job)));
         fs::create_dir_all(self.path.join("modules"))?;
         if !stale.is_empty() {
-            let tools = CudaTools::fetch(Assembler::SHIPPED)?;
+            let tools = CudaTools::fetch(Assembler::shipped_for(self.arch))?;
             stale.iter().par_bridge().try_for_each(|job| -> Result<()> {
                 let (cubin, _) = job.assemble(&tools).with_context(|| job.assembly.to_string())?;
                 let compressed = zstd::bulk::compress(&fs::read(cubin)?, LEVEL)?;

@@ -16,12 +16,22 @@ pub(crate) struct Assembler {
 }
 
 impl Assembler {
-    /// The one that makes the cubins: the last whose output loads on every driver for CUDA 12. The limits on
-    /// spills are for it.
-    pub(crate) const SHIPPED: Self = Self { package: "nvidia-cuda-nvcc-cu12", version: "12.9.86" };
     pub(crate) const V12_8: Self = Self { package: "nvidia-cuda-nvcc-cu12", version: "12.8.93" };
+    pub(crate) const V12_9: Self = Self { package: "nvidia-cuda-nvcc-cu12", version: "12.9.86" };
     pub(crate) const V13_0: Self = Self { package: "nvidia-cuda-nvcc", version: "13.0.88" };
-    pub(crate) const NEWEST: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
+    pub(crate) const V13_5: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
+
+    /// The one that makes the cubins for `arch`. The limits on spills are for it, and the library's
+    /// `driver/machine.rs` says which drivers load its output.
+    pub(crate) fn shipped_for(arch: &str) -> Self {
+        match arch {
+            // The last whose output loads on every driver for CUDA 12.
+            "sm_80" | "sm_90" => Self::V12_9,
+            // NVIDIA lists miscompiles of 12.8 to 13.0 for Blackwell. One comes with high register pressure,
+            // and our kernels spill most there.
+            _ => Self::V13_5,
+        }
+    }
 }
 
 /// Where the tools are.

@@ -34,7 +34,7 @@ pub(super) struct Job<'a> {
 }
 
 /// The compilers of drivers in use, for the fallback.
-const OF_DRIVERS: [Assembler; 3] = [Assembler::V12_8, Assembler::V13_0, Assembler::NEWEST];
+const OF_DRIVERS: [Assembler; 4] = [Assembler::V12_8, Assembler::V12_9, Assembler::V13_0, Assembler::V13_5];
 
 impl<'a> Job<'a> {
     /// `stored` is the text of `module`.
@@ -57,7 +57,7 @@ impl<'a> Job<'a> {
 
     /// Whether its cubin ships. The limits on spills apply to these.
     pub(super) fn ships(&self) -> bool {
-        self.assembler == Assembler::SHIPPED
+        self.assembler == Assembler::shipped_for(&self.assembly.arch)
     }
 
     /// The lower, the sooner it is done: a long run shows first what is wrong where the kernels are run most.
@@ -91,10 +91,15 @@ impl<'a> Job<'a> {
 fn cases(module: &Module, extent: Extent) -> Result<Vec<(Assembler, &'static str)>> {
     let target = TARGETS.iter().find(|target| target.name == module.target);
     let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
-    let others: &[Assembler] = if extent == Extent::All { &OF_DRIVERS } else { &[] };
-    let assemblers = [Assembler::SHIPPED].into_iter().chain(others.iter().copied());
     let archs = target.assembled_for.iter().filter(|arch| extent != Extent::InGit || IN_GIT.contains(arch));
-    Ok(assemblers.flat_map(|assembler| archs.clone().map(move |&arch| (assembler, arch))).collect())
+    let mut cases = Vec::from_iter(archs.clone().map(|&arch| (Assembler::shipped_for(arch), arch)));
+    if extent == Extent::All {
+        for assembler in OF_DRIVERS {
+            let others = archs.clone().filter(|arch| Assembler::shipped_for(arch) != assembler);
+            cases.extend(others.map(|&arch| (assembler, arch)));
+        }
+    }
+    Ok(cases)
 }
 
 #[cfg(test)]
@@ -110,11 +115,12 @@ mod tests {
 
     #[test]
     fn each_module_is_assembled_where_it_can_run() {
-        let from_sm_90 = "12.9/sm_90 12.9/sm_100 12.9/sm_120";
+        let from_sm_90 = "12.9/sm_90 13.5/sm_100 13.5/sm_120";
         assert_eq!(listed("sm_80", Extent::InGit), "12.9/sm_80 12.9/sm_90");
         assert_eq!(listed("sm_80", Extent::Shipped), format!("12.9/sm_80 {from_sm_90}"));
         assert_eq!(listed("sm_90", Extent::Shipped), from_sm_90);
-        assert!(listed("sm_90", Extent::All).starts_with(&format!("{from_sm_90} 12.8/sm_90")));
-        assert!(listed("sm_90", Extent::All).ends_with("13.5/sm_120"));
+        let of_drivers = "12.8/sm_90 12.8/sm_100 12.8/sm_120 12.9/sm_100 12.9/sm_120 \
+                          13.0/sm_90 13.0/sm_100 13.0/sm_120 13.5/sm_90";
+        assert_eq!(listed("sm_90", Extent::All), format!("{from_sm_90} {of_drivers}"));
     }
 }

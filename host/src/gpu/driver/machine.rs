@@ -4,8 +4,10 @@ use super::embedded::Cubin;
 use crate::error::{Error, Fallback};
 use cluster_topk_abi::arch::ComputeCapability;
 
-/// The cubins are made by ptxas 12.9, and so load on every driver for CUDA 12.0 or newer.
+/// The cubins for sm_80 and sm_90 are made by ptxas 12.9, and so load on every driver for CUDA 12.0 or newer.
 const LOADS_CUBINS: u32 = 12_000;
+/// Those for sm_100 and sm_120 are made by ptxas 13.5, and so need CUDA 13.0, which is driver 580.
+const LOADS_CUBINS_OF_BLACKWELL: u32 = 13_000;
 /// Before CUDA 12.5 the compiler for sm_90 loses a result of `redux.sync` that becomes the high half of a
 /// word of 64 bits. Many kernels have such a result.
 const COMPILES_FOR_SM_90: u32 = 12_050;
@@ -33,10 +35,16 @@ impl Machine {
             return Err(Fallback::Forced);
         }
         let cubin = self.arch().and_then(|arch| Cubin::find(arch, module)).ok_or(Fallback::NoCubin)?;
-        if self.driver < LOADS_CUBINS {
+        if !self.loads_cubins() {
             return Err(Fallback::OldDriver);
         }
         Ok(cubin)
+    }
+
+    /// Whether the driver is new enough for the cubins of this GPU.
+    const fn loads_cubins(self) -> bool {
+        let required = if self.capability.major >= 10 { LOADS_CUBINS_OF_BLACKWELL } else { LOADS_CUBINS };
+        self.driver >= required
     }
 
     /// A cubin also runs on later GPUs of its generation. NVIDIA does not promise that for Tegra, such as
@@ -57,5 +65,21 @@ impl Machine {
             return Err(Error::FaultyCompiler { found: self.driver, fallback });
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ComputeCapability, Machine};
+
+    #[test]
+    fn the_cubins_of_blackwell_need_a_newer_driver_than_the_others() {
+        let loads = |major, driver| Machine::of(ComputeCapability::new(major, 0), driver).loads_cubins();
+        for major in [8, 9] {
+            assert!(!loads(major, 11_080) && loads(major, 12_000));
+        }
+        for major in [10, 12] {
+            assert!(!loads(major, 12_090) && loads(major, 13_000));
+        }
     }
 }
