@@ -229,18 +229,31 @@ fn log(module: &str, entry: &str, code: KernelCode) {
     }
 }
 
-/// Whether the driver does not take a cubin, but might take the PTX.
-const fn is_refusal(error: DriverError) -> bool {
-    matches!(
-        error.0,
-        CUresult::CUDA_ERROR_NO_BINARY_FOR_GPU
-            | CUresult::CUDA_ERROR_INVALID_IMAGE
-            | CUresult::CUDA_ERROR_INVALID_SOURCE
-            | CUresult::CUDA_ERROR_INVALID_PTX
-            | CUresult::CUDA_ERROR_UNSUPPORTED_PTX_VERSION
-            | CUresult::CUDA_ERROR_NOT_SUPPORTED
-    )
+/// Whether the driver does not take a cubin, but might take the PTX. No list of such errors is sure to be
+/// whole, so all count but those that say nothing about the cubin: a lack of memory, and a lost context.
+fn is_refusal(error: DriverError) -> bool {
+    error.0 != CUresult::CUDA_ERROR_OUT_OF_MEMORY && !OF_LOST_CONTEXT.contains(&error.0)
 }
+
+/// The errors that every call gives once its context is gone, or a kernel in it has failed.
+const OF_LOST_CONTEXT: &[CUresult] = &[
+    CUresult::CUDA_ERROR_NOT_INITIALIZED,
+    CUresult::CUDA_ERROR_DEINITIALIZED,
+    CUresult::CUDA_ERROR_INVALID_CONTEXT,
+    CUresult::CUDA_ERROR_CONTEXT_IS_DESTROYED,
+    CUresult::CUDA_ERROR_ECC_UNCORRECTABLE,
+    CUresult::CUDA_ERROR_NVLINK_UNCORRECTABLE,
+    CUresult::CUDA_ERROR_ILLEGAL_ADDRESS,
+    CUresult::CUDA_ERROR_LAUNCH_TIMEOUT,
+    CUresult::CUDA_ERROR_ASSERT,
+    CUresult::CUDA_ERROR_HARDWARE_STACK_ERROR,
+    CUresult::CUDA_ERROR_ILLEGAL_INSTRUCTION,
+    CUresult::CUDA_ERROR_MISALIGNED_ADDRESS,
+    CUresult::CUDA_ERROR_INVALID_ADDRESS_SPACE,
+    CUresult::CUDA_ERROR_INVALID_PC,
+    CUresult::CUDA_ERROR_LAUNCH_FAILED,
+    CUresult::CUDA_ERROR_EXTERNAL_DEVICE,
+];
 
 /// The error of PTX that is not loaded.
 fn not_compiled(call: &'static str) -> impl Fn(DriverError) -> Error {
@@ -270,4 +283,25 @@ fn kernels_for(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'static str,
         }
     }
     Ok(kernels)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CUresult, DriverError, is_refusal};
+
+    #[test]
+    fn every_error_of_a_cubin_leads_to_ptx_but_a_lack_of_memory_and_a_lost_context() {
+        for (error, leads_to_ptx) in [
+            (CUresult::CUDA_ERROR_NO_BINARY_FOR_GPU, true),
+            (CUresult::CUDA_ERROR_INVALID_VALUE, true),
+            (CUresult::CUDA_ERROR_SHARED_OBJECT_INIT_FAILED, true),
+            (CUresult::CUDA_ERROR_NOT_FOUND, true),
+            (CUresult::CUDA_ERROR_UNKNOWN, true),
+            (CUresult::CUDA_ERROR_OUT_OF_MEMORY, false),
+            (CUresult::CUDA_ERROR_CONTEXT_IS_DESTROYED, false),
+            (CUresult::CUDA_ERROR_ILLEGAL_ADDRESS, false),
+        ] {
+            assert_eq!(is_refusal(DriverError(error)), leads_to_ptx, "{error:?}");
+        }
+    }
 }
