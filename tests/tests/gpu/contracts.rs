@@ -21,7 +21,8 @@ use half::f16;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("sanitized::the_worked_example", worked_example);
-    tests.add("contracts::ties_at_every_tile", |device| {
+    // On a GPU each group has a process, and one group of all these would outlast the others.
+    tests.add("contracts_1::ties_at_every_tile", |device| {
         macro_rules! tied {
             ($name:ident, $t:ty) => {
                 ties::<$t>(device)
@@ -29,9 +30,10 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         each_key_type!(tied);
     });
-    tests.add("contracts::many_long_segments", many_long_segments);
-    tests.add("contracts::as_many_items_as_there_are_keys", many_items);
-    tests.add("contracts::the_same_a_hundred_times", repeated);
+    tests.add("contracts_2::many_long_segments", many_long_segments);
+    tests.add("contracts_2::as_many_items_as_there_are_keys", many_items);
+    tests.add("contracts_3::short_rows_a_hundred_times", repeated_short_rows);
+    tests.add("contracts_4::longer_rows_a_hundred_times", repeated_longer_rows);
 }
 
 fn sorted(mut selected: Vec<usize>) -> Vec<usize> {
@@ -140,11 +142,16 @@ fn many_items(device: &'static Device) {
     }
 }
 
-fn repeated(device: &'static Device) {
-    for seed in 0..100 {
+fn repeated_short_rows(device: &'static Device) {
+    for _ in 0..100 {
         rows::<f32>(device, 7, 1000, 100, 100, Distribution::FewDistinct, all());
+    }
+}
+
+fn repeated_longer_rows(device: &'static Device) {
+    for round in 0..100 {
         rows::<f32>(device, 8, 5000, 700, 20, Distribution::Boundary, all());
-        if seed % 10 == 0 {
+        if round % 10 == 0 {
             rows::<i64>(device, 9, 16_384, 3000, 3, Distribution::Outliers, all());
         }
     }
