@@ -242,15 +242,16 @@ def test_a_driver_that_would_compile_wrongly_fails_the_check():
 
 
 @pytest.mark.only("emulated")
-def test_the_last_line_counts_what_a_gpu_without_clusters_cannot_run():
+def test_only_the_checks_that_apply_to_a_gpu_without_clusters_are_counted():
     program = """
 from cluster_topk._commands import main, servers
 servers.BLOCK_SIZES = (256,)
 main.rounds_of_checks = lambda gpu: [servers.of_indexer(0, "float32")[:12:4]]
 raise SystemExit(main.main(["--no-times"]))
 """
-    last = run(program, EMULATED_CAPABILITY="80").splitlines()[-1]
-    assert last == "All answers are right. Left out of 3 checks: 1 for which this GPU has no kernel."
+    said = run(program, EMULATED_CAPABILITY="80")
+    assert said.count("does not apply to this GPU") == 1
+    assert said.splitlines()[-3:] == ["  2 of 2 are right", "", "All answers are right. No check was left out."]
 
 
 @pytest.mark.only("numpy")
