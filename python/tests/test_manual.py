@@ -90,6 +90,8 @@ def test_every_selection_from_long_rows_takes_the_fast_path_on_an_h200(kind, mon
 def test_a_plan_names_the_argument_that_rules_out_the_fast_path(kind):
     keys, mask = kind.put(np.zeros((2, 40_000), "float32")), kind.put(np.ones(1250, "int32"))
     assert "path      not the fast path, because of `mask`" in cluster_topk.plan(keys, 50, mask=mask)
+    ks = kind.put(np.array([10, 100], "int32"))
+    assert "path      not the fast path, because of `ks`" in cluster_topk.plan(keys, 100, ks=ks)
 
 
 @pytest.mark.only("numpy")

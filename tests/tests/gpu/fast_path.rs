@@ -87,7 +87,9 @@ fn obstacles() {
     assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 2000), 48))), "the page size");
     let of_any_length = Segments::rows(&keys, ROWS, DeferredSequence::new(&words).bounds(0..=LENGTH));
     assert_eq!(obstacle(of!(of_any_length, K, paged(PageTable::rows(&words, 8), 64))), "the page table");
-    assert_eq!(obstacle(of!(rows(), DeferredSequence::new(&words).bounds(0..=K))), "`k`");
+    assert_eq!(obstacle(of!(rows(), DeferredSequence::new(&words).bounds(0..=K))), "`ks`");
+    let one = zeros::<u32>(1);
+    assert_eq!(obstacle(of!(rows(), Deferred::new(&one).bounds(0..=K))), "`k`");
     let narrow = Segments::rows(&keys, ROWS, DeferredSequence::new(&halves).bounds(0..=LENGTH));
     assert_eq!(obstacle(of!(narrow, K)), "`lengths` or `ends`");
     assert_eq!(obstacle(of!(Segments::ragged(&keys, &halves), K)), "the offsets of the segments");

@@ -75,7 +75,8 @@ impl DeviceCall {
             ),
             (self.kth == KthRegions::NONE, "the k-th keys or their counts", "a call without these results"),
             (self.element_stride == 1, "the stride of the keys", "adjacent keys in each row"),
-            (matches!(self.k.source, NumberSource::Immediate(_)), "`k`", "one number that the host knows"),
+            (!matches!(self.k.source, NumberSource::Sequence(_)), "`ks`", "the same `k` for all rows"),
+            (!matches!(self.k.source, NumberSource::Deferred(_)), "`k`", "a number that the host knows"),
             (
                 size.is_none_or(is_known_or_words),
                 "`lengths` or `ends`",

@@ -381,7 +381,7 @@ const RULE_OUT_BOTH: &[(&str, &str)] = &[
     ("mask", "`mask`"),
     ("first keys", "`always_first`"),
     ("magnitudes", "`by_magnitude`"),
-    ("a k for each row", "`k`"),
+    ("a k for each row", "`ks`"),
     ("stride", "the stride of the keys"),
     ("narrow lengths", "`lengths` or `ends`"),
     ("ragged", "the offsets of the segments"),
