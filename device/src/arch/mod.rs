@@ -3,7 +3,8 @@
 //! Everything that threads share goes through here: [`shared`] and [`global`] memory, the [`block`] and
 //! [`warp`] operations, and on sm_90 (feature `cluster`) [`cluster`], [`mbarrier`], [`bulk`] and [`grid`]. On
 //! a GPU the modules below come from `nvptx`, elsewhere from `emulated`, which runs the same agents on a CPU
-//! and checks what they promise. Both offer the same names and signatures, and no code above can tell.
+//! and checks what they promise. What both offer has the same names and signatures. But some modules exist
+//! only for a GPU, so code that needs them, such as the serving and prefill kernels, is compiled only there.
 //!
 //! # Who promises what
 //!
