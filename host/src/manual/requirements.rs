@@ -34,30 +34,14 @@
 //! | | [`StableSorted`] | best key first; equal keys by ascending index, whichever tie-break chose them |
 //! | | [`SortedByIndex`] | by ascending index, whatever the keys are |
 //!
-//! # Determinism × tie-break
-//!
-//! Five pairs of a determinism and a tie-break are valid. Give both, or leave both out.
-//!
-//! | | `Unspecified` | `PreferSmallerIndex` | `PreferLargerIndex` |
-//! | --- | --- | --- | --- |
-//! | `NotGuaranteed` | free choice, the fastest | does not compile | does not compile |
-//! | `RunToRun` | the library's choice, repeatable on this device | does not compile | does not compile |
-//! | `GpuToGpu` | the library's choice, the same on every device of an architecture | the first ones, **the default** | the last ones |
-//!
-//! A tie-break by index fixes the set on every device. So it requires `GpuToGpu`; other levels do not
+//! Give a determinism and a tie-break together, or leave both out. `Unspecified` goes with every determinism.
+//! A tie-break by index fixes the set on every device, so it requires `GpuToGpu`; other levels do not
 //! compile.
 //!
 //! # Defaults
 //!
 //! Each question has its own default: the pair (`GpuToGpu`, `PreferSmallerIndex`), and the ordering
 //! `StableSorted`. Together they are the strongest contract. Tokens may come in any order.
-//!
-//! | written | means |
-//! | --- | --- |
-//! | nothing, or `()` | (`GpuToGpu`, `PreferSmallerIndex`, `StableSorted`) |
-//! | an ordering, `Sorted` or `(Sorted,)` | that ordering, with (`GpuToGpu`, `PreferSmallerIndex`) |
-//! | a pair, `(Unspecified, RunToRun)` | that pair, with `StableSorted` |
-//! | a pair and an ordering | exactly those three |
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -110,9 +94,7 @@
 //! ```
 //!
 //! x86 processors make negative NaNs: 0.0 / 0.0 is the smallest key there, where [`f32::NAN`] is the largest.
-//! torch and NumPy put every NaN above +∞, whatever its sign:
-//! [`nan_order`](crate::Request::nan_order)`(NanOrder::Largest)` does so, too, and `NanOrder::Last` selects a
-//! NaN only where no other key is left.
+//! [`nan_order`](crate::Request::nan_order) gives all NaNs one end of the order, as torch and NumPy do.
 //!
 //! # Worked example
 //!
@@ -134,8 +116,8 @@
 //!
 //! Going down a column changes which items are selected. Going along a row keeps the items (except in the
 //! first row), and makes their order stricter. The last row shows that `PreferLargerIndex` affects the set
-//! alone: `StableSorted` still writes 8@2 before 8@3. The sections below assert exactly what each cell
-//! promises.
+//! alone: `StableSorted` still writes 8@2 before 8@3. This program asserts what each cell promises:
+//!
 #![doc = include_str!("worked_example.md")]
 //!
 //! # Which requirement for which use
@@ -158,7 +140,7 @@
 //! # Coming from elsewhere
 //!
 //! **CUB.** The tokens have the names of `cuda::execution::determinism`, `tie_break` and `output_ordering`,
-//! in camel case, and the table of legal pairs is the same. What differs: in the version compared
+//! in camel case, and the legal pairs are the same. What differs: in the version compared
 //! (`cuda-cccl` 1.2.1), CUB's batched top-k writes unsorted output only, and serves deterministic sets on
 //! sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
 //! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not
