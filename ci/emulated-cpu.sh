@@ -1,5 +1,11 @@
 #!/usr/bin/env bash
-# Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. CONTRIBUTING.md lists the packages to install.
+# Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. On Debian:
+#
+#   apt-get install qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+#   ci/emulated-cpu.sh neon                          # also takes arguments of cargo test
+#
+#   apt-get install bochs bochs-term bochsbios vgabios isolinux syslinux-common xorriso busybox-static cpio
+#   ci/emulated-cpu.sh avx512 /path/to/vmlinuz       # tested with Linux 6.1 of linux-image-cloud-amd64
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tests=(--features forced-level --lib --test calls --test instruction_sets)

@@ -80,20 +80,23 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// It is 0 except on the GPU engine, for these kinds of request:
     ///
     /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on
-    ///   at once, 25 KiB and candidate buffers of at most twice a block's shared memory. On sm_90 and newer
-    ///   the call also works without, on clusters; the [plan](Self::plan) says so. Older GPUs need it for few
-    ///   segments of more than 16,384 keys.
+    ///   at once, 25 KiB and candidate buffers of at most twice a block's shared memory, which is at most
+    ///   480 KiB in all. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan)
+    ///   says so. Older GPUs need it for few segments of more than 16,384 keys.
     /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up
     ///   to 227 KiB for every two blocks. The call also works without.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
     ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
     ///   for more than about 5,000 items of a shorter segment, if the host knows `k` and the lengths; such a
-    ///   call also works without, but is expected to be slower.
+    ///   call also works without, but is expected to be slower. The serving kernel sorts up to 4,096 items
+    ///   without a workspace.
     /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first),
     ///   [`always_last`](Self::always_last), `skip_negative_infinity`, `by_magnitude`,
     ///   [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for each
     ///   key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length,
     ///   except ragged ones, each count as long as the longest.
+    /// * Large interleaved rows, which have a pitch of 1: a copy of the keys, and 4 bytes for each item. The
+    ///   call also works without.
     /// * `SortedByIndex`: 8 bytes for each item, and at least 16 more for each if a segment gives more than
     ///   16,384. Keys with a [pitch of their own](Self::keys_pitch), `raw_indices`, `item_counts` and
     ///   `fill_to_pitch`: 4 bytes for each item.

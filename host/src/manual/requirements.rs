@@ -153,6 +153,8 @@
 //! | --- | --- |
 //! | `topk(x, k)`, `sorted=True` | [`max_keys_and_indices`](crate::max_keys_and_indices), `(NotGuaranteed, Unspecified, Sorted)` or stronger |
 //! | `sorted=False` | `(NotGuaranteed, Unspecified, Unsorted)` or stronger |
+//! | `dim` | [`Segments::axis`](crate::Segments::axis) |
+//! | NaN is the largest key | [`nan_order`](crate::Request::nan_order)`(NanOrder::Largest)` |
 //! | `largest=False` | [`min_keys_and_indices`](crate::min_keys_and_indices) |
 //! | int64 indices | an index buffer of `i64` |
 //! | `sort(stable=True)`, then the first k | the default |

@@ -20,6 +20,11 @@
 //! stable-sorted, or in the order of the keys under [`SortedByIndex`](crate::requirement::SortedByIndex). The
 //! target architectures and the backend of the environment are ignored.
 //!
+//! For that, each list must hold its part's `k` best, selected with the same tie-break and with equal keys by
+//! ascending index, as the default contract writes them. Parts that are interleaved, and not consecutive, can
+//! give other ids than one top-k. For `k` = 3, the keys `[0, 0]` with the ids `[0, 2]` and `[0, 7]` with
+//! `[1, 3]` merge to the ids `[3, 0, 2]`. One top-k of `[0, 0, 0, 7]` gives `[3, 0, 1]`.
+//!
 //! Ids are written as `i64`. The id −1 marks an empty place, in lists, in chunks and in results. If a query
 //! has fewer than `k` items, the rest of its row gets that id and the worst number of the key type, such as
 //! +∞ for the smallest floats, or 0 for the largest magnitudes. An item whose id an offset takes to −1 or

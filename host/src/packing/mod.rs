@@ -18,6 +18,7 @@
 //! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So
 //! the rows between the steps have at most eight places for each key and segment. A GPU takes three or more
 //! launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a workspace.
+//! That has what the selections need, and up to 32 bytes for each key and 56 for each segment.
 //! The target architectures and the backend of the environment are ignored.
 
 #[cfg(feature = "gpu")]

@@ -124,8 +124,8 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         Ok(plan_of_search::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
     }
 
-    /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): the sorted candidates, and what their selection
-    /// needs. A call that sorts nothing runs without a workspace, and answers 1.
+    /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): a logit and 4 bytes for each sorted candidate,
+    /// and what their selection needs. A call that sorts nothing runs without a workspace, and answers 1.
     pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         match self.search(gpu, shape)? {

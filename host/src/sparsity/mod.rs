@@ -18,9 +18,10 @@
 //! selection under the same determinism and tie-break gives. The order, the target architectures and the
 //! backend of the environment are ignored.
 //!
-//! The GPU engine needs a workspace, which holds the items. In host memory a large call that may keep a
-//! sixteenth or more of rows of at least 256 keys lists no items, and for long rows a sixty-fourth suffices:
-//! it compares each key with the k-th of its row.
+//! The GPU engine needs a workspace: that of the selection, and a key and 4 bytes for each item.
+//!
+//! In host memory a large call that may keep a sixteenth or more of rows of at least 256 keys lists no items,
+//! and for long rows a sixty-fourth suffices: it compares each key with the k-th of its row.
 
 #[cfg(feature = "gpu")]
 mod device;

@@ -315,7 +315,7 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile PTX"
     )
-    add("--again", action="store_true", help="also tune what has an entry")
+    add("--again", action="store_true", help="also tune what has an entry; PATH.again-... keeps the progress")
     return parser
 
 

@@ -1,4 +1,12 @@
-//! `release`: the files of a release, built and then run away from the checkout.
+//! `release`: the files of a release, built and then run away from the checkout. Each must agree with a
+//! stable sort, on the CPU and on the emulated driver.
+//!
+//! | file | tried with |
+//! | --- | --- |
+//! | x86-64 wheel | Python 3.10, glibc 2.28, an emulated H200 |
+//! | aarch64 wheel | the same under QEMU, an emulated GB10 |
+//! | source package | pip, unoptimised |
+//! | five crates | the program in `ci/release`; candle only on the CPU |
 
 mod crates;
 mod driver;
