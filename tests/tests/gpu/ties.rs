@@ -1,4 +1,4 @@
-//! Ties, clustered keys, sizes and variable lengths: the cases of `tests/CASES.md` that fit the baseline
+//! Ties, clustered keys, sizes and variable lengths: the cases of `cpu/cases` that fit the baseline
 //! kernels, on every backend.
 
 use super::device::{Device, SERVED};

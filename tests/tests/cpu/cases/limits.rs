@@ -8,6 +8,8 @@ use std::sync::{Mutex, PoisonError};
 /// The tests that hold gigabytes take turns.
 static GIGABYTES: Mutex<()> = Mutex::new(());
 
+/// Input: 2^31 − 1 keys, the largest ones at the end. Right: those largest keys; a longer segment is an
+/// error.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn sz5_two_to_the_31_minus_one_keys() {
@@ -50,6 +52,7 @@ fn sz5_two_to_the_31_minus_one_keys() {
     assert_eq!(place, [i32::MAX - 3, i32::MAX - 2, i32::MAX - 1, 0, 1]);
 }
 
+/// Input: more than 2^32 keys, or bytes of keys, in one call. Right: each segment has its own answer.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn sz6_more_than_two_to_the_32_elements() {
@@ -86,6 +89,7 @@ fn sz6_more_than_two_to_the_32_elements() {
     }
 }
 
+/// Input: the largest keys at odd indices above 2^24, which an `f32` cannot hold. Right: these indices.
 #[test]
 fn sz8_indices_beyond_two_to_the_24() {
     let n = (1 << 24) + 9;
@@ -103,6 +107,7 @@ fn sz8_indices_beyond_two_to_the_24() {
     assert_eq!(as_i64.map(|i| i as usize), odd);
 }
 
+/// Input: a machine without CUDA. Right: the CPU engine works, and a missing driver is an error value.
 #[test]
 fn bp3_no_cuda_needed() {
     let (keys, mut out) = ([3, 1, 4, 1, 5], [0; 2]);

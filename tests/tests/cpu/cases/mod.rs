@@ -1,22 +1,30 @@
-//! Inputs that broke other implementations, one test each, named after its id in `tests/CASES.md`.
+//! Inputs from public bug reports, which broke other implementations. A test's name begins with the id of its
+//! case, here and among the GPU tests: `git grep sf1_ tests` finds those of SF1.
 //!
-//! Each asserts the answer that is stated there and, through the matrix, what holds for every request: how
+//! Each asserts the answer that its comment states and, through the matrix, what holds for every request: how
 //! many items are written, canaries, indices distinct and in range, keys bit-equal, values at their index,
 //! the exact multiset, the exact set where a tie rule is given, the order that was asked for, inputs
 //! unchanged.
 //!
-//! Not here, because no CPU engine can show them:
+//! The times of PF2 and PF4 are in `benches`. These further cases have no test here; most need a GPU, the
+//! planner, the compiler or CI:
 //!
-//! | ids | what it takes |
-//! | --- | --- |
-//! | LA1, LA2, LA4, LA5, LA8, LA10 | devices, streams, clusters, co-residency, a GPU workspace |
-//! | LA6 | the planner of the GPU engine; its arithmetic is tested in `abi` |
-//! | RA1, RA2, VL5 | barriers between thread blocks |
-//! | AL1 | here without the memory checker that a GPU adds |
-//! | AL4 | the borrow checker: safe code for it does not compile |
-//! | TD2 | here without the memory-bound kernel beside it |
-//! | PF2, PF4 | their inputs are here, their times in `benches` |
-//! | BP1 | a package file and the oldest compiler, in CI |
+//! | id | input | right |
+//! | --- | --- | --- |
+//! | SZ1 | `k` negative, 0 or above the length; empty or no segments | min(`k`, length) items and nothing else; a negative `k` is an error |
+//! | AL4 | an output that overlaps its input | safe code does not compile |
+//! | DT1 | the least and the largest value, −1, 0 and 1 of every key type | the same on every engine |
+//! | VL5 | empty and short segments among long ones, on clusters | no barrier waits for thread blocks without keys; the answers as if each were alone |
+//! | LA1 | buffers on a GPU other than the current one | the work runs where the buffers are |
+//! | LA2 | calls on several streams at once | each call gets the answer that it would get alone |
+//! | LA4 | a cluster width that the driver does not launch | a smaller width, and the same answer |
+//! | LA5 | thread blocks that wait for each other, while the GPU has no room for all | the launch waits or fails, but does not hang |
+//! | LA6 | GPUs with less shared memory | every planned launch fits |
+//! | LA8 | a request that needs no workspace, repeated | the output is written every time |
+//! | LA10 | keys that are overwritten during the call | any items, but no access outside the buffers, and the call ends |
+//! | RA1 | many launches with barriers between thread blocks | all of them end |
+//! | RA2 | a histogram that one thread block writes and others read | they read it complete |
+//! | BP1 | the published package files alone, on the oldest supported compiler | they build |
 
 mod limits;
 mod shapes;

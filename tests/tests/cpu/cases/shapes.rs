@@ -81,6 +81,7 @@ fn boundaries<K: TestKey>(max_exponent: u32) {
     }
 }
 
+/// Input: lengths next to powers of two. Right: what a full sort gives.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn sz2_either_side_of_powers_of_two() {
@@ -88,6 +89,7 @@ fn sz2_either_side_of_powers_of_two() {
     boundaries::<i64>(18);
 }
 
+/// Input: segments longer than a thread block or its shared memory holds. Right: what a full sort gives.
 #[test]
 fn sz4_wide_rows() {
     for n in [1025, 8192, 8193, 32_000, 128_256] {
@@ -96,6 +98,8 @@ fn sz4_wide_rows() {
     }
 }
 
+/// Input: rows with a pitch, the buffer ends at the last key, a small `k`. Right: only `k` elements of an
+/// output row change; no read past the buffer.
 #[test]
 fn al1_only_the_requested_slots() {
     let keys = normal(1, 512 + 257);
@@ -114,6 +118,8 @@ fn al1_only_the_requested_slots() {
     }
 }
 
+/// Input: strided keys; output rows with a pitch. Right: elements between them are neither selected nor
+/// written.
 #[test]
 fn al3_strides() {
     let every_other = Request { stride: 2, ..Request::single(2) };
@@ -132,6 +138,8 @@ fn al3_strides() {
     run(&CpuRunner::default(), &Request { form, ..Request::single(20) }, &wide);
 }
 
+/// Input: segments shorter than `k` between long ones. Right: each segment gets the answer that it would get
+/// alone.
 #[test]
 fn vl1_trivial_rows_between_real_ones() {
     let mut lens: Vec<usize> = [100_000, 3, 0, 100_000, 2048, 2049, 70_000].repeat(10);
@@ -151,6 +159,8 @@ fn vl1_trivial_rows_between_real_ones() {
     }
 }
 
+/// Input: negative lengths; offsets that decrease. Right: a negative length counts as 0; decreasing offsets
+/// in host memory are an error.
 #[test]
 fn vl3_negative_lengths() {
     let keys = normal(3, 7 * 50);
@@ -168,6 +178,7 @@ fn vl3_negative_lengths() {
     assert_eq!(out, [-7.0; 9]);
 }
 
+/// Input: long segments, `k` up to the length. Right: what a full sort gives, and no slower than sorting.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn pf4_large_segments() {

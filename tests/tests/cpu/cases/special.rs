@@ -28,6 +28,8 @@ fn signed_zeros<K: TestKey>(one: u64) {
     }
 }
 
+/// Input: −0.0 and +0.0 in one segment, such as `[1, −0, +0, −0, −1]`. Right: they tie, so the tie-break
+/// decides; each selected zero keeps its sign.
 #[test]
 fn sf1_signed_zeros_tie() {
     signed_zeros::<f32>(1f32.to_bits().into());
@@ -36,6 +38,8 @@ fn sf1_signed_zeros_tie() {
     signed_zeros::<bf16>(bf16::ONE.to_bits().into());
 }
 
+/// Input: fewer finite keys than `k`: `[0.5, −∞, −∞, −∞, −∞]`, or NaNs in place of −∞. Right: `k` different
+/// indices, each with its own key.
 #[test]
 fn sf2_fewer_finite_keys_than_k() {
     let (inf, nan) = (f32::INFINITY, f32::from_bits(0x7FC0_0000));
@@ -48,6 +52,8 @@ fn sf2_fewer_finite_keys_than_k() {
     everywhere(&[0.5, nan, nan, nan, nan], &[3]);
 }
 
+/// Input: mostly NaNs with a negative sign, a few other keys. Right: negative NaNs are below −∞, positive
+/// ones above +∞.
 #[test]
 fn sf3_nans_of_negative_sign_come_last() {
     for n in [32, 1024, 4096, 100_000] {
@@ -81,6 +87,8 @@ fn rows_of_nan<K: TestKey>(nan: u64, one: u64, two: u64) {
     }
 }
 
+/// Input: one NaN among numbers; segments of equal NaNs. Right: indices within the segment; equal NaNs are
+/// selected by index.
 #[test]
 fn sf4_a_row_of_nan() {
     rows_of_nan::<f32>(0x7FC0_0000, 1f32.to_bits().into(), 2f32.to_bits().into());
@@ -94,6 +102,8 @@ fn sf4_a_row_of_nan() {
     assert_eq!(run(&CpuRunner::default(), &request, &keys).selected[0], [0, 1, 2, 3]);
 }
 
+/// Input: thousands of segments, half to all of whose keys are NaNs. Right: what a full sort gives, in every
+/// run.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn sf5_rows_mostly_nan() {
@@ -124,12 +134,16 @@ fn every_half<K: TestKey>(narrow: fn(f32) -> K) {
     assert_eq!(sorted[0xFFFF], 0xFFFF);
 }
 
+/// Input: negative 16-bit floats; all 65,536 bit patterns in one segment. Right: IEEE 754 order; the zeros
+/// tie.
 #[test]
 fn sf8_halves_keep_their_order() {
     every_half::<f16>(f16::from_f32);
     every_half::<bf16>(bf16::from_f32);
 }
 
+/// Input: NaNs and infinities among normally distributed keys, sorted output. Right: no panic; the total
+/// order.
 #[test]
 fn sf10_nans_and_infinities_among_others() {
     use rand::RngExt;
@@ -176,6 +190,7 @@ mod dt1_every_type {
     each_key_type!(dt1);
 }
 
+/// Input: keys with and without the sign bit, signed and unsigned. Right: in the order of their type.
 #[test]
 fn dt2_the_sign_bit() {
     macro_rules! signed {

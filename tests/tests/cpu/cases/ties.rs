@@ -3,6 +3,8 @@
 use super::*;
 use half::bf16;
 
+/// Input: a few equal keys, such as `[1, 2, 5, 4, 5]`, and every `k`. Right: the tie-break decides; the items
+/// for `k` are among those for `k` + 1.
 #[test]
 fn td1_which_of_the_equal_keys() {
     macro_rules! of {
@@ -27,6 +29,7 @@ fn td1_which_of_the_equal_keys() {
     of!(i32 f32);
 }
 
+/// Input: many keys that tie with the k-th, the call repeated. Right: always the same items.
 #[test]
 fn td2_the_same_set_every_time() {
     let repeated: Vec<f32> = (0..8208).map(|i| ((i * 2053 % 8208) / 4) as f32).collect();
@@ -54,6 +57,7 @@ fn td2_the_same_set_every_time() {
     }
 }
 
+/// Input: one segment alone, and in batches of many sizes. Right: the same items.
 #[test]
 fn td4_alone_or_in_a_batch() {
     let len = 5000;
@@ -84,6 +88,8 @@ fn td4_alone_or_in_a_batch() {
     }
 }
 
+/// Input: unsorted output with values and indices, `k` up to the length. Right: key, value and index at each
+/// offset belong to one item.
 #[test]
 fn td5_keys_values_and_indices_stay_together() {
     let keys = normal(5, 1000);
@@ -97,6 +103,7 @@ fn td5_keys_values_and_indices_stay_together() {
     everywhere(&keys[..200], &[10, 199, 200]);
 }
 
+/// Input: more keys near the k-th than a candidate buffer holds. Right: no key is lost.
 #[test]
 fn ov1_more_candidates_than_a_buffer_holds() {
     for (rows, len) in [(64, 65_536), (16, 262_144), (4, 1_048_576)] {
@@ -109,6 +116,7 @@ fn ov1_more_candidates_than_a_buffer_holds() {
     }
 }
 
+/// Input: keys that differ in their last 8 to 10 bits only. Right: what a full sort gives.
 #[test]
 fn ov3_only_the_last_bits_differ() {
     use rand::RngExt;
@@ -129,6 +137,7 @@ fn ov3_only_the_last_bits_differ() {
     }
 }
 
+/// Input: 99 % zeros; all keys equal. Right: what a full sort gives.
 #[test]
 fn ov5_mostly_zeros() {
     use rand::RngExt;
@@ -146,6 +155,8 @@ fn ov5_mostly_zeros() {
     }
 }
 
+/// Input: keys whose leading bytes are equal. Right: what a full sort gives, without a pass over all keys for
+/// each byte.
 #[test]
 fn pf2_leading_bytes_equal() {
     use rand::RngExt;
