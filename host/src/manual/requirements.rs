@@ -117,7 +117,6 @@
 //! Going down a column changes which items are selected. Going along a row keeps the items (except in the
 //! first row), and makes their order stricter. The last row shows that `PreferLargerIndex` affects the set
 //! alone: `StableSorted` still writes 8@2 before 8@3. This program asserts what each cell promises:
-//!
 #![doc = include_str!("worked_example.md")]
 //!
 //! # Which requirement for which use
