@@ -18,8 +18,8 @@ import sglang_server
 import torch
 import transformers
 from adapters import (
-    MAY_NOT_REPEAT,
     FAST_ROWS,
+    MAY_NOT_REPEAT,
     Prefill,
     as_sets,
     ascending,

@@ -15,8 +15,8 @@ import pytest
 import torch
 import vllm
 from adapters import (
-    MAY_NOT_REPEAT,
     FAST_ROWS,
+    MAY_NOT_REPEAT,
     Prefill,
     as_sets,
     ascending,
