@@ -11,7 +11,7 @@ import cluster_topk
 
 pytestmark = pytest.mark.only("numpy")
 ROOT = Path(cluster_topk.__file__).parent
-# A part imports only from itself and from those in later rows. The table in ARCHITECTURE.md says what they are.
+# A part imports only from itself and from those in later rows. Their docstrings say what they are.
 LAYERS = [
     ("__main__", "integrations", "jax"),
     ("_commands",),

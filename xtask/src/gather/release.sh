@@ -2,6 +2,10 @@
 # Everything that a release needs from a GPU, in parts that run one after the other, each with a time limit.
 # `run-gpu.sh` starts this script.
 # run-gpu.sh --release|--release-2 [--results FOLDER] [--only PART,...] [--seconds PART=N,...] [-- OPTION of gpu-bench...]
+#   --results FOLDER            where results go; by default $RESULTS, or results
+#   --only peers,options        runs only these parts, after warm
+#   --seconds tests=300,warm=0  changes time limits; 0 leaves a part out
+#   -- f32,1,131072,64          further arguments for gpu-bench; shapes replace its sets
 # shellcheck disable=SC2317,SC2329 # the parts are called by their names
 set -uo pipefail
 

@@ -3,7 +3,7 @@
 # One test needs several GPUs, and is skipped, saying so, on a machine with one.
 # run-gpu.sh [--quick] [--no-tests] [--no-sanitizers] [--jobs N]: N groups of the tests run side by side, each in its own process
 # run-gpu.sh --bench [OPTION...]: instead times this library and the programs in peers/; `./gpu-bench --help` lists the options.
-# run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, in parts; README.md lists the options.
+# run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, in parts; release.sh lists the options.
 set -uo pipefail
 [[ ${1-} != --release && ${1-} != --release-2 ]] || exec "$(dirname "$0")/release.sh" "$@"
 cd "$(dirname "$0")" || exit 2
