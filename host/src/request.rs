@@ -84,7 +84,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///   KiB in all. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says
     ///   so. Older GPUs need it for few segments of more than 16,384 keys.
     /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up
-    ///   to 227 KiB for every two blocks. The call also works without.
+    ///   to 227 KiB for every two blocks, and for each block 8 bytes times the larger of `k` and 2,048. The
+    ///   call also works without.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
     ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
     ///   for more than about 5,000 items of a shorter segment, if the host knows `k` and the lengths; such a
