@@ -10,8 +10,8 @@
 //! OPEN                 the fast path                 any below
 //! GATHERED             the leader sorts              DONE
 //! LEFT                 the general path              DONE, or trouble in a split row
-//! PART_IN_TROUBLE      its rescue of that part       DONE, or the last block goes on with the slab
-//! SLAB_IN_TROUBLE      its rescue of the slab        DONE, or LEFT_TO_THIS_BLOCK
+//! PART_IN_TROUBLE      its rescue of that part       DONE, or in the last block as for the slab
+//! SLAB_IN_TROUBLE      its rescue of the slab        DONE, or LEFT_TO_THIS_BLOCK, as at once if not split
 //! LEFT_TO_THIS_BLOCK   the general path, alone       DONE
 //! ```
 //!

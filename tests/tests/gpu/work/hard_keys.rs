@@ -116,6 +116,7 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
             for (name, key) in all {
                 let work = call.work(key);
                 let factor = work.busiest / normal.busiest;
+                println!("{name}, {ordering:?}: {factor:.2}");
                 if factor > most {
                     cliffs.push(format!("{name}, {ordering:?}: {factor:.2}, by {:?}", work.stages));
                 }
@@ -149,6 +150,8 @@ pub(super) fn rows_in_trouble_are_rescued() {
             ..Indexer::of(&[SHAPE.row], SHAPE.row, SHAPE.k)
         };
         let work = call.work(key);
-        assert!(work.stages.contains("rescue"), "{name}: {work:?}");
+        // A block reads a quarter of the row, at most twice. Only a bound that is too tight defeats that.
+        let is_rescued = work.most_read < 4 * SHAPE.row || name == "good keys only in the sample";
+        assert!(work.stages.contains("rescue") && is_rescued, "{name}: {work:?}");
     }
 }

@@ -6,6 +6,8 @@
 //! SLAB   in the last block: what all have handed over
 //! TIES   if that is too little: the ties of a plateau near the preferred end
 //! ```
+//!
+//! If these have fewer than `k` items, the bound was too tight, and the row is left to the last block.
 
 use super::super::Outcome;
 use super::super::assign::Reader;

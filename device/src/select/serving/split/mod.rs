@@ -1,11 +1,14 @@
 //! A split row. Its blocks take turns at its *pieces*, and put their candidates into the row's *slab* of the
 //! workspace. The block that finishes last selects from these. So no block waits for another.
 //!
-//! The others have left by then, so the last block must not find that it needs the row again:
+//! The others have left by then, so the last block should not find that it needs the row again:
 //!
 //! * If a bound is too tight, the slab lacks items. So the blocks first [check their sample](trust).
 //! * If it is too loose, or a block meets a NaN on the fast path, that block is in [`trouble`]. It selects
 //!   from its own pieces, and hands over at most `k` items. The slab has room for that.
+//!
+//! A sound sample is still too tight about once in 10,000 rows, and always for keys that are made to mislead
+//! it. Only then does the last block read the row alone.
 //!
 //! The blocks count in the slab's *tally*, which must be zero at first. If lengths change during a launch,
 //! its blocks disagree about who is last, so none of them can be trusted to clear the tally. Each slab
