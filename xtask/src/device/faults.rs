@@ -45,71 +45,82 @@ fn has_instruction(code: &str, operation: &str, of_type: &str) -> bool {
 }
 
 /// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such
-/// loads and stores together.
-///
-/// The cluster kernels spill outside the loops over keys: in the machine code every backward branch over a
-/// spill spans more than a thousand instructions. On sm_120 the loops of the cutoff among ties spill, too,
-/// which run once or twice a segment. The streaming kernels on sm_120 have spills in the loops of the
-/// scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most
-/// in the loop of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys
-/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits, and
-/// on some architectures kernels for short segments, spill a few values once or twice a segment: their loops
-/// over keys are unrolled. The grid kernels, which have 64 registers a thread, spill outside of the loops
-/// over keys, but for those that go over all keys again when a sample was misleading. So does
-/// `sampled_cluster`, whose loops that sample and filter have no spill on sm_90; on sm_120 several of its
-/// short loops that load keys have some. The kernels that sort by groups spill about 60 times a warp for a
-/// segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they
-/// rewrite keys, too. The serving kernels spill up to ten words on sm_120, at most once in any short
-/// innermost loop, and their ascending clusters two on sm_90 and sm_100. The searches of the draw and the
-/// filter spill a few words, and only on sm_120 within a pass over the row. Look again before raising a
-/// limit.
+/// loads and stores together. Look at the machine code before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
-    ("radix_resident_", "sm_", 128),
-    ("radix_resident_64", "sm_120", 192),
-    ("radix_ring_", "sm_", 128),
-    ("radix_ring_", "sm_120", 720),
-    ("radix_large_k_", "sm_", 410),
-    ("radix_large_k_64", "sm_", 460),
-    ("radix_large_k_", "sm_120", 960),
-    ("block_", "sm_90", 50),
-    ("block_", "sm_120", 8),
-    ("warp_", "sm_80", 120),
-    ("warp_", "sm_120", 100),
-    ("sampled_cooperative_", "sm_", 1000),
-    ("sampled_cluster_", "sm_", 780),
-    ("sampled_cluster_8", "sm_", 1260),
-    ("sampled_cluster_", "sm_120", 820),
-    ("sort_block_64", "sm_120", 8),
-    ("sort_grid_", "sm_", 640),
-    ("sort_grid_64", "sm_120", 1200),
-    ("warp_32x32", "sm_", 24),
-    ("warp_16x32", "sm_", 24),
-    ("warp_options_", "sm_", 220),
+    // Outside the loops over keys. The kernels for large k also load one word in the loop of the scatter,
+    // and up to 16 in those of passes; they were slower with what would have removed them.
+    ("radix_resident_64", "sm_90", 48),
+    ("radix_ring_", "sm_90", 64),
+    ("radix_large_k_", "sm_90", 270),
+    ("radix_large_k_64", "sm_90", 380),
+    // Once or twice a segment or a tile, whose loops over keys are unrolled.
+    ("warp_16x32", "sm_80", 120),
+    ("warp_32x32", "sm_80", 96),
+    ("warp_32x32", "sm_90", 24),
+    ("warp_options_16x32", "sm_", 220),
+    ("warp_options_32x32", "sm_", 220),
     ("warp_options_16_by_length", "sm_", 400),
     ("warp_options_32_by_length", "sm_", 450),
+    ("compact_8_transpose", "sm_", 48),
+    ("compact_16_transpose", "sm_", 32),
+    ("compact_32_transpose", "sm_", 64),
+    // Outside the loops over keys, but for those that follow a misleading sample, or that rewrite keys.
+    ("sampled_cooperative_", "sm_", 700),
+    ("sampled_cooperative_options_16", "sm_", 1900),
+    ("sampled_cooperative_options_32", "sm_", 1580),
+    ("sampled_cluster_", "sm_", 780),
+    ("sampled_cluster_8", "sm_", 1260),
+    // With keys of 64 bits about 60 times a warp for a segment.
+    ("sort_grid_", "sm_", 180),
+    ("sort_grid_64", "sm_", 440),
+    // A few words once a row, outside the loop over the turns of a stream.
+    ("serving_16", "sm_", 72),
+    ("serving_32", "sm_", 72),
+    ("serving_ascending_", "sm_", 280),
+    ("serving_cluster_16", "sm_90", 8),
+    ("serving_cluster_32_t256", "sm_90", 8),
+    ("serving_cluster_ascending_16_t1024", "sm_90", 20),
+    // Outside the passes over a row.
+    ("draw_cluster_16_unsorted", "sm_90", 24),
+    ("draw_cluster_32_unsorted", "sm_90", 24),
+];
+
+/// The same for the cubins that only the wheels have. On sm_120 kernels also spill within loops: those of the
+/// scatter, of the cutoff among ties, of the draw's passes, and short ones that load keys.
+const BLACKWELL_SPILLS: &[(&str, &str, u32)] = &[
+    ("radix_resident_", "sm_1", 128),
+    ("radix_resident_64", "sm_120", 192),
+    ("radix_ring_", "sm_100", 128),
+    ("radix_ring_", "sm_120", 720),
+    ("radix_large_k_", "sm_100", 410),
+    ("radix_large_k_64", "sm_100", 460),
+    ("radix_large_k_", "sm_120", 960),
+    ("block_", "sm_120", 8),
+    ("warp_", "sm_120", 100),
+    ("warp_16x32", "sm_100", 24),
+    ("warp_32x32", "sm_100", 24),
+    ("warp_options_", "sm_1", 220),
+    ("sampled_cooperative_", "sm_1", 1000),
+    ("sampled_cooperative_options_16", "sm_120", 1960),
+    ("sampled_cluster_", "sm_120", 820),
+    ("sort_block_64", "sm_120", 8),
+    ("sort_grid_", "sm_1", 640),
+    ("sort_grid_64", "sm_120", 1200),
     ("serving_16", "sm_120", 80),
     ("serving_32", "sm_120", 104),
-    ("serving_ascending_32", "sm_120", 24),
     ("serving_cluster_", "sm_120", 128),
     ("serving_cluster_16", "sm_120", 160),
-    ("serving_cluster_ascending_", "sm_90", 12),
     ("serving_cluster_ascending_16", "sm_100", 12),
-    ("draw_16_unsorted", "sm_", 64),
-    ("draw_32_unsorted", "sm_", 64),
-    ("draw_cluster_", "sm_", 48),
+    ("draw_16_unsorted", "sm_1", 64),
+    ("draw_32_unsorted", "sm_1", 64),
+    ("draw_cluster_", "sm_100", 48),
     ("draw_cluster_", "sm_120", 128),
-    ("sampled_cooperative_options_", "sm_", 1300),
-    ("sampled_cooperative_options_16", "sm_", 1700),
-    ("sampled_cooperative_options_16", "sm_80", 1900),
-    ("sampled_cooperative_options_16", "sm_120", 1960),
-    ("sampled_cooperative_options_32", "sm_80", 1450),
-    ("sampled_cooperative_options_32", "sm_120", 1580),
 ];
 
 /// Faults that ptxas reports.
 pub(super) fn usage_faults(name: &str, arch: &str, usage: Usage) -> Vec<String> {
     let mut faults = Vec::new();
-    let is_known = COLD_SPILLS.iter().any(|&(family, of, bytes)| {
+    let is_known = COLD_SPILLS.iter().chain(BLACKWELL_SPILLS).any(|&(family, of, bytes)| {
         name.starts_with(family) && arch.starts_with(of) && usage.spill_stores + usage.spill_loads <= bytes
     });
     if is_known {
