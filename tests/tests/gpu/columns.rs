@@ -41,9 +41,10 @@ fn of_any_size(gpu: &Gpu, seeds: Range<u64>, most: usize) {
     }
 }
 
-/// The rows of a transposed part of a wider matrix. They have just enough keys to be copied.
+/// The rows of a transposed part of a wider matrix. They have just enough keys to be copied, and are too long
+/// for the block kernel.
 fn interleaved_rows(gpu: &Gpu) {
-    let (count, length, stride) = (67, 3913, 70);
+    let (count, length, stride) = (13, 20_167, 16);
     let form = Form::Rows { count, size: Number::plain(length), pitch: Some(1) };
     let keys = keys::<f16>(&mut rng(0), Distribution::random(&mut rng(1)), (length - 1) * stride + count);
     let kernel = run_case(gpu, &Case { request: Request { form, stride, ..Request::single(40) }, keys });

@@ -23,8 +23,8 @@ const LEAST_READERS: u32 = 24;
 /// If the keys of sorted items leave a block room for fewer warps that stream, it takes the general path.
 const LEAST_SORTING_READERS: u32 = 4;
 /// A block of a split row that has more candidates than its room in the slab reads its keys again. So that
-/// room suffices for a run of so many good keys.
-const LEAST_SLAB_OF_PART: u32 = 2048;
+/// room suffices if all of them lie in one run of up to so many keys.
+const RUN_OF_CANDIDATES: u32 = 2048;
 /// The slots of a turn, which is what a warp reads at a time.
 const SLOTS_OF_TURN: u32 = ServingPlan::TURN_BYTES / 4;
 /// The capacity is a multiple of this, so that the rings at the end of both halves of the slots are aligned.
@@ -110,8 +110,9 @@ impl Layout<'_> {
             let one_wave = limits.multiprocessors * resident_blocks(shape, limits);
             shape.blocks = one_wave.min(ServingPlan::MAX_BLOCKS);
             plan.assignment = Assignment::Divided;
-            plan.slab = (2 * self.candidates_of_sample(shared_sample.step)).next_multiple_of(4).min(capacity);
-            plan.slab_of_part = demand.items().max(LEAST_SLAB_OF_PART);
+            let candidates = self.candidates_of_sample(shared_sample.step);
+            plan.slab = (2 * candidates).next_multiple_of(4).min(capacity);
+            plan.slab_of_part = candidates.min(RUN_OF_CANDIDATES).max(demand.items());
         }
         Some((shape, plan))
     }

@@ -90,7 +90,10 @@ pub(super) fn launch(
     if is_divided {
         // Each split row has a slab for its candidates, and at least two blocks.
         let slabs = demand.num_segments.min((shape.blocks / 2).into());
-        let entries = slabs * u64::from(plan.slab) + u64::from(shape.blocks) * u64::from(plan.slab_of_part);
+        let parts_of_row = demand.len() / (ServingPlan::LEAST_KEYS_OF_THREAD * shape.threads);
+        let parts = demand.num_segments * u64::from(parts_of_row.min(ServingPlan::MAX_PARTS));
+        let entries =
+            slabs * u64::from(plan.slab) + parts.min(shape.blocks.into()) * u64::from(plan.slab_of_part);
         launch.zeroed_bytes = ServingPlan::counter_bytes(slabs);
         launch.workspace_bytes = launch.zeroed_bytes + 8 * entries;
     }
