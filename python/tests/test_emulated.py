@@ -66,7 +66,7 @@ import emulated, numpy as np, pathlib, sys
 from cluster_topk import _frameworks, select
 emulated.use(_frameworks.CuPy)
 work, rng = pathlib.Path(sys.argv[1], "work.csv"), np.random.default_rng(0)
-x = rng.permutation(1 << 17).astype("float32")[None]
+x = rng.permutation(1 << 18).astype("float32")[None]
 there, lengths, out = emulated.asarray(x), emulated.asarray(np.int32([100_000])), emulated.empty((1, 8), "int32")
 def thrice():
     for _ in range(3):

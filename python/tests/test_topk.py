@@ -111,7 +111,9 @@ def test_x_is_copied_only_for_its_layout(kind):
         (across, 2),
         (across[0], 0),
     ]:
-        assert "copied" not in planned(view, 2, dim)
+        # A GPU copies keys that lie along another dimension to its workspace, and Python still makes no copy.
+        is_last = dim == len(view.shape) - 1
+        assert ("copied" if is_last else "x is copied") not in planned(view, 2, dim)
     assert "x is copied" in planned(x[:, :5], 2)
 
 

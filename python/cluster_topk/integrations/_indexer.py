@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from .. import _native, select
-from .._frameworks import direct
+from .._frameworks import way_of
 from .._indexer_orders import ORDERS
 from . import _table
 from ._comparison import Keys
@@ -61,7 +61,8 @@ def prepared_select(out: Any, scores: Any, options: Any, raw: Any = False) -> No
     """The first call of a kind loads the kernels for all shapes: a server meets new ones while it answers."""
     k = out.shape[1]
     is_sorted = "order" in options
-    if (framework := direct("scores", scores)) is None:
+    way, framework = way_of("scores", scores)
+    if way != "direct":
         select(scores, k, sorted=is_sorted, values=False, indices=out, raw_indices=raw, **options)
         return
     # What `select` would pass on, after it had taken as long again to sort its keywords.

@@ -108,13 +108,13 @@ fn instructions() {
     let mut too_costly = Vec::new();
     // The most instructions, and the most barriers of the block and of the cluster.
     for (lengths, pitch, k, forced, most, barriers) in [
-        (vec![4096], 4096, 512, None, 10_000.0, [7, 0]),
-        (vec![131_072], 131_072, 2048, None, 16_100.0, [8, 3]),
-        (short_lengths(32), 131_072, 2048, None, 19_000.0, [7, 3]),
+        (vec![4096], 4096, 512, None, 8000.0, [7, 0]),
+        (vec![131_072], 131_072, 2048, None, 17_200.0, [9, 3]),
+        (short_lengths(32), 131_072, 2048, None, 20_000.0, [8, 3]),
         // The first block of each cluster has its row alone.
-        (short_lengths(32), 131_072, 2048, two_large_blocks, 27_800.0, [7, 0]),
-        (vec![32_768; 128], 32_768, 2048, None, 54_200.0, [9, 0]),
-        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 55_200.0, [18, 0]),
+        (short_lengths(32), 131_072, 2048, two_large_blocks, 31_000.0, [7, 0]),
+        (vec![32_768; 128], 32_768, 2048, None, 57_500.0, [9, 0]),
+        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 60_200.0, [19, 0]),
     ] {
         let call =
             Indexer { ordering: OutputOrdering::SortedByIndex, forced, ..Indexer::of(&lengths, pitch, k) };

@@ -49,7 +49,7 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::ClusterRadix, 1, 20_000, 3000, SORTED), &["masked"], [8.5, 0.35, 0.0]),
     ((Family::ClusterRadix, 1, 20_000, 5000, SORTED), &["800 values"], [1.0, 9.5, 0.0]),
     // A block's polls at the grid's barrier count, too. Their number follows the emulator's schedule, and so the launches above.
-    ((Family::ClusterRadix, 4, 65_536, 5000, SORTED), &["masked"], [5.3, 0.4, 0.0]),
+    ((Family::ClusterRadix, 4, 65_536, 5000, SORTED), &["masked"], [5.4, 0.4, 0.0]),
 ];
 
 pub(crate) fn add(tests: &mut Tests) {

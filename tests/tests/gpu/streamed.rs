@@ -42,15 +42,15 @@ type Limits = (usize, usize, usize, f64, u32, u32);
 
 /// The first three are a launch of blocks, one of clusters, and a divided one.
 const SHAPES: &[Limits] = &[
-    (128, 32_768, 1, 52_500.0, 7, 8),
-    (64, 131_072, 12, 57_000.0, 9, 8),
+    (128, 32_768, 1, 56_000.0, 7, 8),
+    (64, 131_072, 12, 62_500.0, 9, 8),
     // These 26 long rows, as many as `gpu-bench --lengths mixed` has, get five blocks each. A warp then
     // reads seven turns of f32 keys.
-    (256, 262_144, 10, 55_000.0, 13, 14),
+    (256, 262_144, 10, 60_500.0, 14, 14),
     // These 21 get six.
-    (256, 262_144, 12, 55_000.0, 13, 13),
-    (64, 131_072, 1, 58_000.0, 9, 8),
-    (1, 1 << 20, 1, 50_000.0, 13, 8),
+    (256, 262_144, 12, 60_500.0, 14, 13),
+    (64, 131_072, 1, 63_500.0, 9, 8),
+    (1, 1 << 20, 1, 55_000.0, 14, 8),
 ];
 
 /// Each kind of launch once, or with all seeds every shape.

@@ -77,22 +77,22 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
     let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
     let place = |index: usize| index as f32 / len as f32;
     type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
-    let common: [(&str, Keys<'_>); 6] = [
+    let common: [(&str, Keys<'_>); 7] = [
         ("probabilities", &|_, z| (3.0 * z - 4.5).exp() / len as f32),
         ("one +∞", &|i, z| if i == len / 3 { f32::INFINITY } else { z }),
         ("a ReLU", &|_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
         ("a mask", &|_, z| if z > 3.0 { z } else { f32::NEG_INFINITY }),
         ("padding", &|i, z| if i < len / 1024 { z } else { f32::NEG_INFINITY }),
         ("one key", &|_, _| 1.0),
+        ("whole numbers", &|_, z| z.round()),
     ];
-    let others: [(&str, Keys<'_>); 17] = [
+    let others: [(&str, Keys<'_>); 16] = [
         ("ascending keys", &|i, _| place(i)),
         ("descending keys", &|i, _| -place(i)),
         ("a running sum", &|_, z| sum.replace(sum.get() + z)),
         ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
         ("NaNs", &|i, z| if i % 4099 == 1000 { f32::NAN } else { z }),
         ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 2)),
-        ("whole numbers", &|_, z| z.round()),
         ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
         ("close keys", &|_, z| 1.0 + z / 1024.0),
         ("runs with a common level", &|i, z| {
@@ -127,20 +127,22 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
 }
 
 pub(super) fn no_keys_are_a_cliff_for_a_block() {
-    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, [3.5, 1.7]);
+    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, [3.5, 1.9]);
 }
 
 /// Its registers hold the shorter row.
 pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
     let forced = Variant::of(Family::ServingCluster(T512)).next().unwrap();
-    for len in [1 << 14, 1 << 17] {
-        no_keys_are_a_cliff(forced, len, 1024, [3.5, 1.7]);
+    // A NaN sends all keys of a short row through the general path, too.
+    for (len, most) in [(1 << 14, 4.0), (1 << 17, 3.5)] {
+        no_keys_are_a_cliff(forced, len, 1024, [most, 1.9]);
     }
 }
 
-/// The row has 32 blocks, so that it shows if it is left to one of them.
+/// The row has 32 blocks, so that it shows if it is left to one of them. Ties that are far apart send all
+/// of them to the general path.
 pub(super) fn no_keys_are_a_cliff_for_a_divided_launch() {
-    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, [3.5, 1.7]);
+    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, [3.5, 3.5]);
 }
 
 pub(super) fn rows_in_trouble_are_rescued() {

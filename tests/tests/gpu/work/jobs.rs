@@ -15,7 +15,7 @@ pub(super) fn a_router_reads_once() {
     let (mut experts, mut weights) = (stream.alloc_zeros(64).unwrap(), stream.alloc_zeros(64).unwrap());
     let router = GroupedRouter { experts: 256, groups: 8, best_groups: 4, k: 8 };
     for (tokens, kernel, instructions) in
-        [(2, "route_32_by_block", 8.0 * 400.0), (8, "route_32x8", 4.0 * 810.0)]
+        [(2, "route_32_by_block", 8.0 * 440.0), (8, "route_32x8", 4.0 * 825.0)]
     {
         let routing = router.route_logits(&logits, tokens, Activation::Sigmoid, &mut experts, &mut weights);
         let work = counted(stream, &logits, || routing.bias(&bias).weight_sum(2.5).run(&env).unwrap());

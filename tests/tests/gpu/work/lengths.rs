@@ -37,8 +37,8 @@ pub(super) fn multiprocessors_read_alike() {
     }
 }
 
-/// Each call must leave them ready for the next, also one whose sample has misled. A split row passes twelve
-/// barriers.
+/// Each call must leave them ready for the next, also one whose sample has misled. A split row passes
+/// fourteen barriers.
 pub(super) fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
     let gpu = counting(stream).with_variant(divided(Family::Serving(T1024)));
@@ -52,7 +52,7 @@ pub(super) fn counters_spare_the_fill() {
         let request = max_indices(Segments::rows(&keys, 2, len), 512, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
-        assert!(work.steps == ["serving_32_t1024"] && (work.path[0] == 13 || nth > 0), "{work:?}");
+        assert!(work.steps == ["serving_32_t1024"] && (work.path[0] == 14 || nth > 0), "{work:?}");
         let mut found = stream.clone_dtoh(&out).unwrap();
         found.chunks_mut(512).chain(expected.chunks_mut(512)).for_each(<[u32]>::sort_unstable);
         assert_eq!(found, expected);
@@ -78,11 +78,11 @@ pub(super) fn short_rows_in_wide_buffers() {
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred
-            // instructions for any row.
+            // instructions for any row. A short row is spread over all of them.
             let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
             // The blocks of a divided launch, which has a workspace, add up the lengths and hand over
             // candidates.
-            let most = if work.workspace > 0 { 2.9 } else { 2.1 };
+            let most = if work.workspace > 0 { 3.2 } else { 2.9 };
             assert!(
                 work.steps.len() == 1 && work.busiest <= most * own.busiest,
                 "{call:?}: {work:?}, {own:?}"
