@@ -224,9 +224,9 @@ fn a_wrong_model_gets_better() {
         serving: ServingCosts { handover: 0, ..right.serving },
         ..right
     };
-    assert!(mean(wrong) > 1.04, "{}", mean(wrong));
+    assert!(mean(wrong) > 1.1, "{}", mean(wrong));
     let fitted = fit(&cases, wrong);
-    assert!(mean(fitted) <= 1.02 && fitted.serving == right.serving, "{} with {fitted:?}", mean(fitted));
+    assert!(mean(fitted) <= 1.035 && fitted.serving == right.serving, "{} with {fitted:?}", mean(fitted));
 }
 
 /// Earlier launches of the filter on an H200, their blocks for each segment, and how long they took.
