@@ -31,11 +31,19 @@ pub(crate) fn add(tests: &mut Tests) {
 /// The kinds of keys of a [`case`].
 const KINDS: u64 = 11;
 
-/// An indexer's call for full rows. Its keys depend on the seed, and lead through each step of the path.
-pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+/// An indexer's call for full rows. `score` takes an index in the row and a standard normal number. The
+/// greatest scores are the best keys, whichever direction the seed gives.
+pub(crate) fn of_scores<K: TestKey>(seed: u64, shape: Shape, score: impl Fn(usize, f32) -> f32) -> Case<K> {
     let mut case = Case::<K>::of_full_rows(seed, shape);
     let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
-    let Shape { segments, row, k } = shape;
+    let normals = normal(seed, shape.segments * shape.row).into_iter().enumerate();
+    case.keys = normals.map(|(at, normal)| of_score(sign * score(at % shape.row, normal))).collect();
+    case
+}
+
+/// Such a call whose keys depend on the seed, and lead through each step of the path.
+pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let Shape { row, k, .. } = shape;
     let score = |index: usize, normal: f32| match seed % KINDS {
         // Many ties in the splitter.
         1 => (normal * 2.0).round(),
@@ -71,8 +79,7 @@ pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
         }
         _ => normal,
     };
-    let scores = normal(seed, segments * row).into_iter().enumerate();
-    case.keys = scores.map(|(at, normal)| of_score(sign * score(at % row, normal))).collect();
+    let mut case = of_scores::<K>(seed, shape, score);
     case.request.options.skips_negative_infinity = seed % KINDS == 8 && !seed.is_multiple_of(3);
     if seed.is_multiple_of(2) { case.into_prefill(shape) } else { case }
 }
@@ -131,10 +138,7 @@ fn in_every_launch(gpu: &Gpu, seeds: Range<u64>) {
 /// registers of a block, and of a cluster.
 fn skewed(gpu: &Gpu) {
     fn select<K: TestKey>(gpu: &Gpu, seed: u64, shape: Shape, score: fn(usize, f32) -> f32) {
-        let mut case = Case::<K>::of_full_rows(seed, shape);
-        let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
-        let scores = normal(seed, shape.row).into_iter().enumerate();
-        case.keys = scores.map(|(index, normal)| of_score(sign * score(index, normal))).collect();
+        let mut case = of_scores::<K>(seed, shape, score);
         case.request.requirement.order = Some(Order::StableSorted);
         assert!(run_case(gpu, &case).starts_with("serving"));
     }

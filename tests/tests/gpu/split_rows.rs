@@ -5,13 +5,14 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::Tests;
 use super::kernels::divided;
+use super::long_rows::of_scores;
 use cluster_topk::Gpu;
 use cluster_topk_abi::plan::BlockSize::T256;
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_abi::scrambled;
-use cluster_topk_tests::generators::{Case, Shape, normal, of_score};
+use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Form, Mask, Order};
+use cluster_topk_tests::request::{Form, Mask, Order};
 use half::{bf16, f16};
 use std::ops::Range;
 
@@ -63,10 +64,7 @@ fn dividing(gpu: &Gpu, multiprocessors: u32) -> Gpu {
 
 /// A call whose contract, direction and order of NaNs depend on the seed.
 fn case<K: TestKey>(seed: u64, shape: Shape, key: impl Fn(usize, f32) -> f32) -> Case<K> {
-    let mut case = Case::<K>::of_full_rows(seed, shape);
-    let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
-    let keys = normal(seed, shape.row).into_iter().enumerate();
-    case.keys = keys.map(|(index, normal)| of_score(sign * key(index, normal))).collect();
+    let mut case = of_scores::<K>(seed, shape, key);
     let orders = [Order::Unsorted, Order::SortedByIndex, Order::StableSorted];
     case.request.requirement.order = Some(orders[seed as usize % if shape.k <= 1024 { 3 } else { 2 }]);
     case.request.options.by_magnitude = false;
