@@ -19,6 +19,7 @@ from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
 
 from cluster_topk import plan, select, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
+from cluster_topk._frameworks import framework_of
 from cluster_topk._indexer_orders import DEFAULT_ORDER
 from cluster_topk._tuning import tune
 from cluster_topk.integrations import _indexer, _order, sglang, vllm
@@ -134,7 +135,7 @@ def untimed_command(file, monkeypatch):
         out = phantom((x.shape[0], k), "int32")
         wanted = wanted[0], out, wanted[2] and phantom(out.shape, "int32"), *wanted[3:]
         arguments = x, k, -1, True, options.pop("sorted"), options
-        status = _indexer._native.tuning_status(_indexer.direct("x", x), arguments, wanted)
+        status = _indexer._native.tuning_status(framework_of("x", x), arguments, wanted)
         numbers = re.findall(r"(rows|length|k) (\d+)\.\.=(\d+)", status.class_name)
         ranges = {name: [int(least), int(most)] for name, least, most in numbers}
         lengths = re.search(r"\((\w+)\)", status.class_name)[1]

@@ -2,7 +2,7 @@
 
 from .base import Framework
 from .cupy import CuPy
-from .lookup import FRAMEWORKS, direct, framework_of, looked_up, way_of
+from .lookup import FRAMEWORKS, framework_of, looked_up, way_of
 from .tracing import is_compiling
 
-__all__ = ["FRAMEWORKS", "CuPy", "Framework", "direct", "framework_of", "is_compiling", "looked_up", "way_of"]
+__all__ = ["FRAMEWORKS", "CuPy", "Framework", "framework_of", "is_compiling", "looked_up", "way_of"]

@@ -49,9 +49,3 @@ def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
         return "operator", framework_of(name, x)
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
     return framework.way(x, out), framework
-
-
-def direct(name: str, x: Any) -> Framework | None:
-    """The framework of an argument, if the call takes the direct way."""
-    way, framework = way_of(name, x)
-    return framework if way == "direct" else None

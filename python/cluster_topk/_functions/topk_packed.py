@@ -3,7 +3,7 @@
 from typing import Any
 
 from .._direction import remember
-from .._frameworks import direct, framework_of
+from .._frameworks import framework_of, way_of
 from .._frameworks.conversions import is_bool
 from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
@@ -67,8 +67,8 @@ def topk_packed(
         "global_indices": global_indices,
     }
     dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
-    framework = direct("x", x)
-    if framework is None:
+    way, framework = way_of("x", x)
+    if way != "direct":
         from .._operators import sparse
 
         found = Packed(*sparse.topk_packed(x, **arguments))
@@ -77,7 +77,7 @@ def topk_packed(
         found = Packed(*run_topk_packed(framework, x, arguments))
     if dtype == "int64":
         return found
-    return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)
+    return Packed(found.values, framework.converted(found.indices, dtype), found.offsets)
 
 
 def _order(order: str | None, is_sorted: bool) -> str:
