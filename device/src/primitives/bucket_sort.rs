@@ -9,8 +9,8 @@
 //!    bucket that is its place.
 //!
 //! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items,
-//! because the keys are far from evenly distributed, counting would take quadratic time, and the
-//! [network](super::sort) sorts all items.
+//! because the keys are far from evenly distributed, counting would take quadratic time, and the caller's
+//! [`Fallback`] sorts all items.
 
 use super::distribution::{BucketMap, Distribution};
 use super::extremes::{block_extremes, extremes_words};
@@ -77,6 +77,36 @@ impl<W: OrderedKey, I: Scalar> Sorted<W, I> {
     }
 }
 
+/// The method for keys that buckets do not spread.
+pub trait Fallback<W, I> {
+    /// Whether it is fast enough to be chosen before the buckets have been tried.
+    const MAY_COME_FIRST: bool = false;
+
+    /// Whether it is so chosen for keys with these extremes. All threads must agree.
+    #[inline(always)]
+    fn comes_first(&self, _least: W, _greatest: W) -> bool {
+        false
+    }
+
+    /// Sorts the first `count` items in place, and ends with a barrier.
+    ///
+    /// # Safety
+    ///
+    /// All `THREADS` threads of the block call it together, behind a barrier.
+    unsafe fn sort<const THREADS: u32>(self, items: Items<W, I>, count: u32);
+}
+
+/// The [sorting network](super::sort), which needs no further memory.
+#[derive(Clone, Copy, Debug)]
+pub struct Network;
+
+impl<W: OrderedKey, I: Scalar> Fallback<W, I> for Network {
+    #[inline(always)]
+    unsafe fn sort<const THREADS: u32>(self, items: Items<W, I>, count: u32) {
+        sort::<THREADS>(count, |low, high| items.exchange(low, high));
+    }
+}
+
 /// An item in registers.
 #[derive(Clone, Copy)]
 struct Held<W> {
@@ -100,49 +130,20 @@ struct Held<W> {
 /// the scratch, whose buckets are [`OrderPolicy::buckets`] of `count`, and a barrier has followed the last
 /// write to what the closures read.
 #[inline(always)]
-pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const ITEMS: usize>(
+pub unsafe fn bucket_sort<
+    W: OrderedKey,
+    I: Scalar,
+    const THREADS: u32,
+    const ITEMS: usize,
+    F: Fallback<W, I>,
+>(
     items: Items<W, I>,
     scratch: Scratch<W>,
     count: u32,
     index_bits: u32,
     index: impl Fn(u32) -> u32,
     ordered: impl Fn(u32, u32) -> W,
-) -> Sorted<W, I> {
-    let network = || sort::<THREADS>(count, |low, high| items.exchange(low, high));
-    bucket_sort_or::<W, I, THREADS, ITEMS>(
-        items,
-        scratch,
-        count,
-        index_bits,
-        index,
-        ordered,
-        Otherwise { is_wanted: |_, _| false, sort: network },
-    )
-}
-
-/// The method for keys that buckets do not spread.
-#[derive(Clone, Copy, Debug)]
-pub struct Otherwise<P, S> {
-    /// Whether the least and the greatest ordered key already show that. All threads must agree.
-    pub is_wanted: P,
-    /// Sorts the items in place. All threads call it behind a barrier, and it ends with one.
-    pub sort: S,
-}
-
-/// [`bucket_sort`] with another method than the network.
-///
-/// # Safety
-///
-/// As for [`bucket_sort`].
-#[inline(always)]
-pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const ITEMS: usize>(
-    items: Items<W, I>,
-    scratch: Scratch<W>,
-    count: u32,
-    index_bits: u32,
-    index: impl Fn(u32) -> u32,
-    ordered: impl Fn(u32, u32) -> W,
-    otherwise: Otherwise<impl FnOnce(W, W) -> bool, impl FnOnce()>,
+    fallback: F,
 ) -> Sorted<W, I> {
     const { assert!(THREADS.is_power_of_two() && ITEMS.is_power_of_two()) };
     let policy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
@@ -171,8 +172,7 @@ pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const
     let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
 
     let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
-    let mut is_sorted = (otherwise.is_wanted)(least, greatest);
-    if is_sorted {
+    let is_sorted = if F::MAY_COME_FIRST && fallback.comes_first(least, greatest) {
         for (item, own) in held.iter().enumerate() {
             let at = item as u32 * THREADS + thread::index();
             if at < count {
@@ -180,6 +180,7 @@ pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const
             }
         }
         block::sync();
+        true
     } else {
         // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
         // segment.
@@ -242,10 +243,11 @@ pub unsafe fn bucket_sort_or<W: OrderedKey, I: Scalar, const THREADS: u32, const
             }
         }
         block::sync();
-        is_sorted = total > 0xffff;
-    }
+        total > 0xffff
+    };
     if is_sorted {
-        (otherwise.sort)();
+        // SAFETY: the extremes and the sum, and so the branch, are the same in all threads.
+        unsafe { fallback.sort::<THREADS>(items, count) };
     }
     Sorted { items, starts, distribution, is_sorted }
 }

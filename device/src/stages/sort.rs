@@ -2,11 +2,10 @@
 //! for each of its threads, and writes them to the output row.
 
 use crate::arch::{begin_stage, thread};
-use crate::primitives::bucket_sort::{Otherwise, Scratch, bucket_sort_or};
+use crate::primitives::bucket_sort::{Fallback, Network, Scratch, bucket_sort};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
-use crate::primitives::sort::sort;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
 
@@ -98,11 +97,11 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         ordered: impl Fn(u32, u32) -> W,
     ) {
         let write = |offset, ordered, index| segment.write_ordered(offset, index, ordered, key_order);
-        self.sort(count, segment.len().wrapping_sub(1), index, ordered, write);
+        self.sort(count, segment.len().wrapping_sub(1), index, ordered, Network, write);
     }
 
     /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the
-    /// ordered key and the index of this thread's.
+    /// ordered key and the index of this thread's. The `fallback` sorts keys that buckets do not spread.
     ///
     /// If keys have changed while the kernel ran, an index is whatever the memory held. So it is cut to
     /// `last`, that of the segment's last key.
@@ -117,39 +116,21 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         last: u32,
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32, u32) -> W,
-        each: impl Fn(u32, W, u32),
-    ) {
-        let network = || sort::<THREADS>(count, |low, high| self.items.exchange(low, high));
-        self.sort_or(count, last, index, ordered, Otherwise { is_wanted: |_, _| false, sort: network }, each);
-    }
-
-    /// [`sort`](Self::sort) with another method for keys that buckets do not spread.
-    ///
-    /// # Safety
-    ///
-    /// As for [`write_sorted_of`](Self::write_sorted_of).
-    #[inline(always)]
-    pub unsafe fn sort_or(
-        &self,
-        count: u32,
-        last: u32,
-        index: impl Fn(u32) -> u32,
-        ordered: impl Fn(u32, u32) -> W,
-        otherwise: Otherwise<impl FnOnce(W, W) -> bool, impl FnOnce()>,
+        fallback: impl Fallback<W, u32>,
         each: impl Fn(u32, W, u32),
     ) {
         begin_stage!("order");
         let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
         let scratch = Scratch::of(Self::POLICY, &memory, self.start, count);
         let index = |at| index(at).min(last);
-        let sorted = bucket_sort_or::<W, u32, THREADS, ITEMS>(
+        let sorted = bucket_sort::<W, u32, THREADS, ITEMS, _>(
             self.items,
             scratch,
             count,
             last.bit_length(),
             index,
             ordered,
-            otherwise,
+            fallback,
         );
         for own in strided(thread::index(), count, THREADS) {
             let (offset, ordered, index) = sorted.item(own);

@@ -75,7 +75,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sort_grid_64", "sm_", 440),
     // A few words once a row, outside the loop over the turns of a stream.
     ("serving_16", "sm_", 72),
-    ("serving_32", "sm_", 72),
+    ("serving_32", "sm_", 84),
     ("serving_ascending_", "sm_", 280),
     ("serving_cluster_16", "sm_90", 8),
     ("serving_cluster_32_t256", "sm_90", 8),

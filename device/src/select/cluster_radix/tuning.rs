@@ -48,13 +48,14 @@ macro_rules! cluster_sort {
                 let order = Self::POLICY.order();
                 assert!(order.threads == $threads && order.items_per_thread == 4);
             }
-            $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4>(
+            $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4, _>(
                 items,
                 scratch,
                 count,
                 $crate::primitives::ordered_key::OrderedKey::bit_length(last_index),
                 |at| items.index(at).min(last_index),
                 |at, _| items.ordered(at),
+                $crate::primitives::bucket_sort::Network,
             )
         }
     };

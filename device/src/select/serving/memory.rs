@@ -22,11 +22,12 @@ use super::assign::Job;
 use super::fast::SortNotes;
 use super::general::Place;
 use super::split::trouble::Trouble;
-use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
+use crate::arch::{Scalar, Vec16};
 use crate::output::team::Team;
 use crate::primitives::region::Region;
+use crate::primitives::strided;
 use cluster_topk_abi::policy::ServingMemory;
 use core::marker::PhantomData;
 
@@ -245,4 +246,11 @@ impl SurveyMemory {
         let mut area = Area::OF_PATH;
         Self { totals: area.take(4 * WARP), jobs: area.take(WARP), extents: Region::new(slots, rows) }
     }
+}
+
+/// Clears a region of whole vectors. All threads of the block, and a barrier follows.
+#[inline(always)]
+pub(super) fn clear<const THREADS: u32>(region: &mut Region<u32>, thread_index: u32) {
+    let words = region.get_mut();
+    strided(4 * thread_index, words.len(), 4 * THREADS).for_each(|at| words.store16(at, Vec16([0; 4])));
 }

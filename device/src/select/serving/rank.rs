@@ -14,6 +14,12 @@ pub(super) const LANES_OF_ITEM: u32 = 8;
 /// The loads of such a lane that are in flight together.
 const AT_ONCE: u32 = 4;
 
+/// The item of a `value`. Where nothing is left to decide, the key's index stands for its `preference`.
+#[inline(always)]
+pub(super) fn item_of(value: u32, preference: u32) -> u64 {
+    u64::from(value) << 32 | u64::from(preference)
+}
+
 /// An item with its rank, from 0 on.
 #[derive(Clone, Copy)]
 pub(super) struct Ranked {

@@ -19,7 +19,7 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
 use crate::group::{Grid, Group};
-use crate::primitives::bucket_sort::{self, bucket_sort};
+use crate::primitives::bucket_sort::{self, Network, bucket_sort};
 use crate::primitives::distribution::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
@@ -217,13 +217,14 @@ unsafe fn sort_run<W: OrderedKey, const THREADS: u32>(
         let records = halves.0;
         // SAFETY: nothing is written that the closures read.
         let sorted = unsafe {
-            bucket_sort::<W, u32, THREADS, ITEMS>(
+            bucket_sort::<W, u32, THREADS, ITEMS, _>(
                 items,
                 scratch,
                 count,
                 range.last_index.bit_length(),
                 |at| records.get(at).1,
                 |at, _| records.get(at).0,
+                Network,
             )
         };
         for own in strided(thread::index(), count, THREADS) {

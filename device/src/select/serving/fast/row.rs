@@ -4,6 +4,7 @@
 
 use super::super::extent::Extent;
 use super::super::memory::{Note, Noted};
+use super::super::rank::item_of;
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
@@ -241,6 +242,6 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'p, K, THREADS,
     /// A key of the splitter as an item to [rank](super::super::rank).
     #[inline(always)]
     pub(super) fn item(&self, value: u32, index: u32) -> u64 {
-        u64::from(value) << 32 | u64::from(self.preference().of_index(index))
+        item_of(value, self.preference().of_index(index))
     }
 }

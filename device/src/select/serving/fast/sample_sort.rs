@@ -3,7 +3,7 @@
 //! keys.
 
 use super::super::memory::Exchange;
-use super::super::rank::each_rank;
+use super::super::rank::{each_rank, item_of};
 use super::super::runs::drawn;
 use super::super::{lane, thread_index};
 use super::memory::SampleSortMemory;
@@ -11,6 +11,8 @@ use crate::arch::compare::{count_if_less, highest_bit};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, block, warp};
+use crate::primitives::bucket_sort::Fallback;
+use crate::primitives::items::Items;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use crate::stages::sort::ITEMS;
@@ -36,6 +38,31 @@ pub(super) unsafe fn has_many_ties(items: Shared<u64>) -> bool {
     warp::ballot(warp::ALL, value == other).count_ones() >= WARP / 4
 }
 
+/// This sort, in place of the buckets of equal width.
+pub(super) struct SampleSort<'m> {
+    /// The buckets are not even tried if the ordered keys span more values than this, and the items are
+    /// enough.
+    pub(super) most_values: u32,
+    pub(super) has_enough_items: bool,
+    pub(super) spare: &'m mut Region<u64>,
+    pub(super) memory: &'m mut SampleSortMemory,
+    pub(super) exchange: &'m mut Exchange,
+}
+
+impl Fallback<u32, u32> for SampleSort<'_> {
+    const MAY_COME_FIRST: bool = true;
+
+    #[inline(always)]
+    fn comes_first(&self, least: u32, greatest: u32) -> bool {
+        (greatest - least > self.most_values) & self.has_enough_items
+    }
+
+    #[inline(always)]
+    unsafe fn sort<const THREADS: u32>(self, items: Items<u32, u32>, count: u32) {
+        sort::<THREADS>(items.words().slice(0, count), self.spare, self.memory, self.exchange);
+    }
+}
+
 /// Sorts the `items`: from [`STEP`] to [`ITEMS`] for each thread. It overwrites as many `spare` ones and
 /// [`PADDING`], and ends with a barrier.
 ///
@@ -43,7 +70,7 @@ pub(super) unsafe fn has_many_ties(items: Shared<u64>) -> bool {
 ///
 /// All threads of the block call it together, behind a barrier.
 #[inline(always)]
-pub(super) unsafe fn sort<const THREADS: u32>(
+unsafe fn sort<const THREADS: u32>(
     items: Shared<u64>,
     spare: &mut Region<u64>,
     SampleSortMemory { sample, bounds, starts }: &mut SampleSortMemory,
@@ -61,7 +88,7 @@ pub(super) unsafe fn sort<const THREADS: u32>(
     }
     block::sync();
     each_rank::<THREADS>(sample.get().slice(0, sampled), 0..sampled, |bound| {
-        bounds.get_mut().store(bound.rank, u64::from(bound.value) << 32 | u64::from(bound.preference));
+        bounds.get_mut().store(bound.rank, item_of(bound.value, bound.preference));
     });
     block::sync();
 

@@ -7,18 +7,18 @@
 
 use super::super::group::Group;
 use super::super::memory::{Exchange, Note, Noted};
-use super::super::rank::each_winner;
+use super::super::rank::{each_winner, item_of};
 use super::super::thread_index;
+use super::Outcome;
 use super::memory::{SortMemory, SortNotes};
 use super::output::Item;
 use super::row::{NotedRow, Row, key_of};
-use super::{Outcome, sample_sort};
+use super::sample_sort::{self, SampleSort};
 use crate::arch::compare::count_if_less;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
-use crate::primitives::bucket_sort::Otherwise;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
@@ -63,12 +63,6 @@ impl Noted for Gathering {
         let Vec16([better, count, wanted, _]) = words.load16(0);
         Self { better, count, wanted }
     }
-}
-
-/// The item of a better key.
-#[inline(always)]
-pub(super) fn item_of(value: u32, index: u32) -> u64 {
-    u64::from(value) << 32 | u64::from(index)
 }
 
 impl Gathering {
@@ -208,25 +202,19 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let halves = unsorted.cast::<u32>();
     let buffer = memory.buffer::<THREADS>(unsorted.len());
     let has_many_ties = sample_sort::has_many_ties(unsorted);
-    let most_values = if has_many_ties { FEW_VALUES } else { WIDE_RANGE >> lacking };
-    buffer.sort_or(
+    let by_sample = SampleSort {
+        most_values: if has_many_ties { FEW_VALUES } else { WIDE_RANGE >> lacking },
+        has_enough_items: unsorted.len() > COMPARED,
+        spare: &mut memory.items,
+        memory: &mut memory.by_sample,
+        exchange,
+    };
+    buffer.sort(
         unsorted.len(),
         row.len - 1,
         |at| halves.load(2 * at),
         |at, _| halves.load(2 * at + 1) >> lacking,
-        Otherwise {
-            is_wanted: |least: u32, greatest: u32| {
-                (greatest - least > most_values) & (unsorted.len() > COMPARED)
-            },
-            sort: || {
-                sample_sort::sort::<THREADS>(
-                    buffer.items.words(),
-                    &mut memory.items,
-                    &mut memory.by_sample,
-                    exchange,
-                )
-            },
-        },
+        by_sample,
         |place, value, index| {
             if place < better + wanted {
                 let bits = key_of(value << lacking).to_bits() & u32::MAX << lacking;

@@ -6,6 +6,7 @@
 
 use super::super::Outcome;
 use super::super::keys::each_bit;
+use super::super::rank::item_of;
 use super::fill::Slots;
 use super::memory::{Counts, Memory};
 use super::search::Splitter;
@@ -143,7 +144,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             } else if value <= splitter.greatest {
                 let at = splitter.ahead + sent.fetch_add(0, 1);
                 if at < ServingMemory::ranked(THREADS) {
-                    self.group.send(undecided, at, u64::from(value) << 32 | u64::from(preference));
+                    self.group.send(undecided, at, item_of(value, preference));
                 }
             }
         }
@@ -185,8 +186,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
                 next += 1;
             });
             each_bit(within & !better, |bit| {
-                let item =
-                    u64::from(values.load(slot_of(bit))) << 32 | u64::from(preference_of(slot_of(bit)));
+                let item = item_of(values.load(slot_of(bit)), preference_of(slot_of(bit)));
                 let at = splitter.ahead + counts.sent.get_mut().fetch_add(0, 1);
                 self.group.send(undecided, at, item);
             });

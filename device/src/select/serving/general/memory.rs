@@ -1,13 +1,11 @@
 //! The layout of shared memory on the general path. See [that of the block](super::super::memory).
 
-use super::super::memory::{Area, ClusterSums, Note};
+use super::super::memory::{Area, ClusterSums, Note, clear};
 use super::super::split::CandidateCounts;
 use super::buckets::Buckets;
 use super::{best, bound, place, thread_index};
-use crate::arch::Vec16;
 use crate::arch::thread::WARP;
 use crate::primitives::region::Region;
-use crate::primitives::strided;
 use crate::stages::sort::{ITEMS, SortBuffer};
 use cluster_topk_abi::params::ServingPlan;
 use cluster_topk_abi::policy::ServingMemory;
@@ -172,8 +170,7 @@ impl Counts {
 impl CandidateCounts for Counts {
     #[inline(always)]
     fn clear<const THREADS: u32>(&mut self) {
-        let all = self.all.get_mut();
-        strided(4 * thread_index(), all.len(), 4 * THREADS).for_each(|at| all.store16(at, Vec16([0; 4])));
+        clear::<THREADS>(&mut self.all, thread_index());
     }
 
     #[inline(always)]

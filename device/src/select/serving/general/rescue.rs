@@ -13,6 +13,7 @@ use super::super::Outcome;
 use super::super::assign::Reader;
 use super::super::fast::ordered_of_signed;
 use super::super::memory::SplitNotes;
+use super::super::rank::item_of;
 use super::super::split::trouble::{NEAR_KEYS_OF_THREAD, Pieces, Trouble};
 use super::super::split::{self, NOT_LAST, TOO_MANY, halves_of, ordered_entry, place_in_round};
 use super::best::{Best, NO_ITEM};
@@ -40,11 +41,6 @@ impl Source {
     const PART: Self = Self(0);
     const SLAB: Self = Self(1);
     const TIES: Self = Self(2);
-}
-
-#[inline(always)]
-fn item(ordered: u32, preference: u32) -> u64 {
-    u64::from(ordered) << 32 | u64::from(preference)
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
@@ -97,10 +93,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     unsafe fn take_all(&self, source: Source, notes: &SplitNotes, best: &mut Best<'_, THREADS>) -> u32 {
         let Trouble { cutoff, pieces, .. } = notes.trouble.load();
         let len = if source == Source::TIES {
-            best.limit = item(cutoff.ordered.wrapping_add(1), u32::MAX);
+            best.limit = item_of(cutoff.ordered.wrapping_add(1), u32::MAX);
             self.window().len().min(NEAR_KEYS_OF_THREAD * THREADS)
         } else {
-            best.limit = item(cutoff.ordered, cutoff.preference);
+            best.limit = item_of(cutoff.ordered, cutoff.preference);
             if thread_index() == 0 {
                 let len = if source == Source::SLAB {
                     split::entries(&self.params, self.split.size, notes)
@@ -180,7 +176,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         from_fn(|nth| {
             let ordered = order.ordered(keys[nth]);
             let is_item = are_there[nth] & !order.skips(keys[nth]) & (ordered >= least);
-            if is_item { item(ordered, preference.of_index(indices[nth])) } else { NO_ITEM }
+            if is_item { item_of(ordered, preference.of_index(indices[nth])) } else { NO_ITEM }
         })
     }
 
@@ -199,9 +195,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             let (key, index, is_ordered) = halves_of(entries[nth]);
             // If keys or lengths have changed, the slab may have anything.
             let index = index.min(preference.greatest());
-            let of_fast_path =
-                item(ordered_of_signed::<K>(f32::from_bits(key), &self.params), preference.of_index(index));
-            let of_entry = if is_ordered { item(key, index) } else { of_fast_path };
+            let of_fast_path = item_of(
+                ordered_of_signed::<K>(f32::from_bits(key), &self.params),
+                preference.of_index(index),
+            );
+            let of_entry = if is_ordered { item_of(key, index) } else { of_fast_path };
             if places[nth] < len { of_entry } else { NO_ITEM }
         })
     }

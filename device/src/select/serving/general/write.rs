@@ -12,6 +12,7 @@ use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block};
 use crate::output::index_map::{NarrowMap, SegmentMap};
 use crate::output::row::{self, Part};
+use crate::primitives::bucket_sort::Network;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
@@ -215,7 +216,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             // Equal keys are sorted by index.
             let key =
                 |_, index| if self.params.call.flags.contains(Flags::SORTED) { ordered(index) } else { 0 };
-            buffer.sort(all, preference.greatest(), index, key, |at, _, index| {
+            buffer.sort(all, preference.greatest(), index, key, Network, |at, _, index| {
                 list.store(at, preference.of_index(index))
             });
             block::sync();

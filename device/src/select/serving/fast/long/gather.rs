@@ -2,7 +2,7 @@
 
 use super::super::Outcome;
 use super::super::row::value_of;
-use super::super::sorted::{Gathering, item_of};
+use super::super::sorted::Gathering;
 use super::LongRow;
 use super::batch::{Decided, WITH_KEYS, places};
 use super::memory::Memory;
@@ -11,6 +11,7 @@ use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
 use crate::select::serving::lanes::take_places;
 use crate::select::serving::memory::Note;
+use crate::select::serving::rank::item_of;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// Sends the leader the keys that are better than the splitter, and those in it.

@@ -1,5 +1,5 @@
-//! The ascending form's end of the path for a row in registers. Each block holds adjacent keys, so sums
-//! over the marks give each item its place, and nothing is sorted.
+//! The end of the path for a row in registers that writes the items by index. Each block holds adjacent keys,
+//! so sums over the marks give each item its place, and nothing is sorted.
 
 use super::super::output::LOST_KEY;
 use super::Decided;

@@ -2,7 +2,7 @@
 
 use super::super::Outcome;
 use super::super::memory::SortNotes;
-use super::super::sorted::{Gathering, item_of};
+use super::super::sorted::Gathering;
 use super::Decided;
 use super::memory::Counts;
 use super::tile::Tile;
@@ -11,6 +11,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::select::serving::keys::each_bit;
 use crate::select::serving::lanes::take_places;
+use crate::select::serving::rank::item_of;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
     /// Sends the leader the keys that are better than the splitter, and those in it.

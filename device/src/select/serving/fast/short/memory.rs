@@ -3,11 +3,10 @@
 
 use super::super::memory::gathered_items;
 use super::splitter::BUCKETS;
+use crate::arch::block;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Vec16, block};
 use crate::primitives::region::Region;
-use crate::primitives::strided;
-use crate::select::serving::memory::{Area, ClusterSums};
+use crate::select::serving::memory::{Area, ClusterSums, clear};
 use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::policy::ServingMemory;
 
@@ -20,9 +19,9 @@ pub(super) struct Memory {
     pub(super) undecided: Region<u64>,
     /// For each of these, its translated index, if the items come in any order.
     pub(super) translated: Region<u32>,
-    /// For each of these, whether it is selected, in the ascending form.
+    /// For each of these, whether it is selected, if they come by index.
     pub(super) has_won: Region<u32>,
-    /// For each warp, its selected keys, in the ascending form, and its ties of a plateau.
+    /// For each warp, its selected keys, if they come by index, and its ties of a plateau.
     pub(super) of_warps: Region<u32>,
     pub(super) of_warps_with_ties: Region<u32>,
     /// The list: the places of the block's selected keys, or else the items that the leader sorts.
@@ -39,7 +38,7 @@ pub(super) struct Counts {
     pub(super) listed: Region<u32>,
     /// The items of the splitter that it has sent.
     pub(super) sent: Region<u32>,
-    /// The selected ones that it has ranked for other blocks, in the ascending form.
+    /// The selected ones that it has ranked for other blocks, if they come by index.
     pub(super) won_by_peers: Region<u32>,
     /// How often the keys have been counted again. No register is free for that.
     pub(super) recounts: Region<u32>,
@@ -107,7 +106,7 @@ impl Counts {
     /// All threads of the block, and a barrier follows.
     #[inline(always)]
     pub(super) fn clear<const THREADS: u32>(&mut self) {
-        clear::<THREADS>(&mut self.all);
+        clear::<THREADS>(&mut self.all, thread::index());
     }
 
     /// Clears the histogram for recount `nth`.
@@ -117,16 +116,10 @@ impl Counts {
     /// All threads of the block call it together, and nobody still reads the histogram.
     #[inline(always)]
     pub(super) unsafe fn begin_recount<const THREADS: u32>(&mut self, nth: u32) {
-        clear::<THREADS>(&mut self.histogram);
+        clear::<THREADS>(&mut self.histogram, thread::index());
         block::sync();
         if thread::index() == 0 {
             self.recounts.get_mut().store(0, nth);
         }
     }
-}
-
-#[inline(always)]
-fn clear<const THREADS: u32>(region: &mut Region<u32>) {
-    let words = region.get_mut();
-    strided(4 * thread::index(), words.len(), 4 * THREADS).for_each(|at| words.store16(at, Vec16([0; 4])));
 }
