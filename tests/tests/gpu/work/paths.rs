@@ -12,9 +12,11 @@ use cluster_topk_abi::plan::{Family, ServingMode};
 pub(super) fn the_fast_path() {
     let stream = &stream();
     for (pitch, k, forced, most, cluster_barriers) in [
-        (4096, 512, Some((Family::Serving(T256), 132)), 7000.0, 0),
+        (4096, 255, Some((Family::Serving(T256), 132)), 7000.0, 0),
+        // With a selected key for each thread a block writes by index: more instructions, less waiting.
+        (4096, 512, Some((Family::Serving(T256), 132)), 7600.0, 0),
         (4096, 512, None, 9000.0, 0),
-        (8192, 2048, None, 16_000.0, 0),
+        (8192, 2048, None, 16_700.0, 0),
         (131_072, 2048, None, 16_000.0, 3),
     ] {
         let call =
