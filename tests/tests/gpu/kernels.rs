@@ -221,6 +221,12 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
                     call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
                     call(dividing(1), 12, 40_000, Kind::Ragged),
                 ]);
+                if form != KernelForm::Ascending {
+                    // With a selected key for each thread, a short row has another end.
+                    let mut many_items = call(gpu.clone(), 2, in_registers, Kind::Indexer);
+                    many_items.shape.k = launch.shape.threads as usize;
+                    calls.push(many_items);
+                }
             }
             calls
         }

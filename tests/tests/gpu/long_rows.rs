@@ -29,7 +29,7 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 /// The kinds of keys of a [`case`].
-const KINDS: u64 = 11;
+pub(crate) const KINDS: u64 = 11;
 
 /// An indexer's call for full rows. `score` takes an index in the row and a standard normal number. The
 /// greatest scores are the best keys, whichever direction the seed gives.

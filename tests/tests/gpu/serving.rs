@@ -3,11 +3,12 @@
 use super::device::Device;
 use super::eligible::{run_anywhere, run_case};
 use super::harness::Tests;
+use super::long_rows;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Mask, Part, Requirement};
+use cluster_topk_tests::request::{Direction, Mask, Order, Part, Requirement};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -16,6 +17,7 @@ pub(crate) fn add(tests: &mut Tests) {
         rows_of_the_best_bits::<bf16>(device);
         rows_of_the_best_bits::<f32>(device);
     });
+    tests.add("small::many_items_in_any_order", many_items_in_any_order);
     tests.add("small::fast_rows", |device| fast_rows(device, 0..4));
     tests.add("sanitized::fast_rows", |device| fast_rows(device, 4..8));
     tests.add("serving::fast_rows", |device| fast_rows(device, 8..200));
@@ -47,6 +49,23 @@ fn fast_rows(device: &Device, seeds: core::ops::Range<u64>) {
                 _ => run_case(&gpu, &Case::<f16>::of_indexer(seed + 500, shape)),
             };
         }
+    }
+}
+
+/// A block whose threads select a key each writes them by index, also where any order is allowed.
+fn many_items_in_any_order(device: &Device) {
+    let gpu = device.runner.gpu().clone().with_variant(Family::Serving(T256));
+    // Even seeds give prefills, whose starts lead to the other end.
+    for seed in (1..2 * long_rows::KINDS).step_by(2) {
+        let shape = Shape { segments: 2, row: 4096, k: [256, 600][seed as usize / 2 % 2] };
+        let case = || long_rows::case::<f32>(seed, shape);
+        for mut case in [case(), case().with_wide_indices(), case().with_skipped_keys()] {
+            case.request.requirement.order = Some(Order::Unsorted);
+            assert_eq!(run_case(&gpu, &case), "serving_32_t256");
+        }
+        let mut narrow = long_rows::case::<bf16>(seed, shape);
+        narrow.request.requirement.order = Some(Order::Unsorted);
+        assert_eq!(run_case(&gpu, &narrow), "serving_16_t256");
     }
 }
 

@@ -71,9 +71,9 @@ pub(super) fn no_keys_are_slow() {
     }
 }
 
-/// Bounds the instructions of the busiest block against those for normal keys, whichever path the keys take:
-/// by `most`, and by `most_of_common` for the scores that models often have.
-fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_common]: [f64; 2]) {
+/// Bounds the instructions of the busiest block against those for normal keys, whichever path the keys take.
+/// The scores that models often have get the tightest bound, and a few NaNs `most_with_nans`.
+fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, most_with_nans: f64) {
     let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
     let place = |index: usize| index as f32 / len as f32;
     type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
@@ -86,13 +86,15 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
         ("one key", &|_, _| 1.0),
         ("whole numbers", &|_, z| z.round()),
     ];
-    let others: [(&str, Keys<'_>); 16] = [
+    let with_nans: [(&str, Keys<'_>); 2] = [
+        ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
+        ("NaNs", &|i, z| if i % 4099 == 1000 { f32::NAN } else { z }),
+    ];
+    let others: [(&str, Keys<'_>); 14] = [
         ("ascending keys", &|i, _| place(i)),
         ("descending keys", &|i, _| -place(i)),
         ("a running sum", &|_, z| sum.replace(sum.get() + z)),
-        ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
-        ("NaNs", &|i, z| if i % 4099 == 1000 { f32::NAN } else { z }),
-        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 2)),
+        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
         ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
         ("close keys", &|_, z| 1.0 + z / 1024.0),
         ("runs with a common level", &|i, z| {
@@ -112,11 +114,10 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
         let lengths = [len];
         let call = Indexer { forced: Some(forced), ordering, ..Indexer::of(&lengths, len, k) };
         let normal = call.work(|_, z| z);
-        for (all, most) in [(&common[..], most_of_common), (&others, most)] {
+        for (all, most) in [(&common[..], 1.9), (&others, 2.2), (&with_nans, most_with_nans)] {
             for (name, key) in all {
                 let work = call.work(key);
                 let factor = work.busiest / normal.busiest;
-                println!("{name}, {ordering:?}: {factor:.2}");
                 if factor > most {
                     cliffs.push(format!("{name}, {ordering:?}: {factor:.2}, by {:?}", work.stages));
                 }
@@ -127,22 +128,21 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, [most, most_of_com
 }
 
 pub(super) fn no_keys_are_a_cliff_for_a_block() {
-    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, [3.5, 1.9]);
+    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, 3.0);
 }
 
 /// Its registers hold the shorter row.
 pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
     let forced = Variant::of(Family::ServingCluster(T512)).next().unwrap();
     // A NaN sends all keys of a short row through the general path, too.
-    for (len, most) in [(1 << 14, 4.0), (1 << 17, 3.5)] {
-        no_keys_are_a_cliff(forced, len, 1024, [most, 1.9]);
+    for (len, most_with_nans) in [(1 << 14, 4.0), (1 << 17, 3.0)] {
+        no_keys_are_a_cliff(forced, len, 1024, most_with_nans);
     }
 }
 
-/// The row has 32 blocks, so that it shows if it is left to one of them. Ties that are far apart send all
-/// of them to the general path.
+/// The row has 32 blocks, so that it shows if it is left to one of them.
 pub(super) fn no_keys_are_a_cliff_for_a_divided_launch() {
-    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, [3.5, 3.5]);
+    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, 3.0);
 }
 
 pub(super) fn rows_in_trouble_are_rescued() {
