@@ -18,7 +18,7 @@
 //! The other modules here are shared by the paths. [`memory`] says who owns which part of shared memory.
 //!
 //! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
-//! each path. The other form writes them in any order, or sorted by key.
+//! each path. The other form writes them in whichever order is fastest, or sorted by key.
 //!
 //! A *group* is one block or a cluster. Items are ordered by key and then by
 //! [preference](crate::primitives::ties), so no contract changes the steps.

@@ -1,5 +1,5 @@
-//! The serving kernel: a block or a cluster for each segment, or a divided launch. It is made for lengths on
-//! the device and options.
+//! The serving kernel: a block or a cluster for each segment, or a divided launch. It serves ordinary calls
+//! of floats, and those with lengths on the device or options.
 
 mod estimate;
 mod layout;

@@ -129,13 +129,13 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return Outcome::LEFT_TO_THIS_BLOCK;
     }
     // The end for any order spares barriers, but its loop goes round once for each key of a warp's busiest
-    // lane. Without a cluster that costs more as soon as the threads select a key each. The compiler knows
-    // these flags; with both ends in the other copies of this path, too, ptxas spills.
+    // lane. Without a cluster that costs more as soon as the threads select a key each. Only the copy of
+    // this path for direct, aligned rows has both ends: ptxas spills if the others have them, too.
     let has_both_ends = !IN_CLUSTER && row.has(FastFlags::DIRECT) && !row.has(FastFlags::UNALIGNED);
     let rows = &row.parameter.get().fast;
     let row = row.with(rows).afresh();
     let decided = Decided { row, group, entries, tile, splitter, better, within };
-    if IS_ASCENDING || has_both_ends && rows.k >= THREADS && !row.has(FastFlags::SORTED) {
+    if IS_ASCENDING || (has_both_ends && rows.k >= THREADS && !row.has(FastFlags::SORTED)) {
         decided.write_ascending(memory);
     } else if row.has(FastFlags::SORTED) {
         return decided.gather(&mut memory.counts, &mut memory.gathered, &mut of_block.for_sort);
