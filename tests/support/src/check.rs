@@ -143,7 +143,7 @@ pub fn assert_are_best(row: &[f32], indices: &[u32]) {
         assert!(!std::mem::replace(&mut is_selected[index as usize], true), "{index} is there twice");
     }
     let worst = indices.iter().map(|&index| row[index as usize]).min_by(f32::total_cmp).unwrap();
-    // If only NaNs are selected, their payloads decide.
+    // No key compares with a NaN, so then signs and payloads decide.
     let is_no_better = |key: f32| if worst.is_nan() { key.total_cmp(&worst).is_le() } else { key <= worst };
     assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || is_no_better(key)));
 }

@@ -58,6 +58,7 @@ fn long_rows_of_servers(device: &'static Device) -> Outcome {
         indexer::<f32>(&clusters(T512, 8), [24, 1 << 16, 512], Mixed, Unsorted),
         indexer::<bf16>(&clusters(T1024, 4), [16, 1 << 18, 512], Mixed, Unsorted),
         indexer::<f32>(&blocks(T512), [140, 20_000, 1024], Uniform, SortedByIndex),
+        indexer::<f32>(&blocks(T256), [2, 4096, 256], Full, Unsorted),
     ];
     let expected = [
         "serving_cluster_ascending_32_t256",
@@ -66,6 +67,7 @@ fn long_rows_of_servers(device: &'static Device) -> Outcome {
         "serving_cluster_32_t512",
         "serving_cluster_16_t1024",
         "serving_ascending_32_t512",
+        "serving_32_t256",
     ];
     // A slice of a GPU may have no room for the widest clusters.
     if device.multiprocessors() > 100 {

@@ -52,7 +52,7 @@ fn fast_rows(device: &Device, seeds: core::ops::Range<u64>) {
     }
 }
 
-/// A block whose threads select a key each writes them by index, also where any order is allowed.
+/// If any order is allowed, a short row has another end once the threads select a key each.
 fn many_items_in_any_order(device: &Device) {
     let gpu = device.runner.gpu().clone().with_variant(Family::Serving(T256));
     // Even seeds give prefills, whose starts lead to the other end.

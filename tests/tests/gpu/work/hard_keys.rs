@@ -94,7 +94,7 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, most_with_nans: f6
         ("ascending keys", &|i, _| place(i)),
         ("descending keys", &|i, _| -place(i)),
         ("a running sum", &|_, z| sum.replace(sum.get() + z)),
-        ("any bits", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
+        ("any bits but the sign", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
         ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
         ("close keys", &|_, z| 1.0 + z / 1024.0),
         ("runs with a common level", &|i, z| {
