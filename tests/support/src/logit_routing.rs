@@ -221,8 +221,11 @@ impl Case {
                 // A subnormal has too few digits for a relative bound. The score is rounded, and then its
                 // product with the scale.
                 let rounding = f64::from(SCALE + 1.0) / 2.0 * f64::from(f32::from_bits(1));
-                let most = (1e-5 * expected.abs()).max(if expected == 0.0 { 0.0 } else { rounding });
-                assert!((f64::from(weight) - expected).abs() <= most, "{weight:e} for {expected:e}");
+                let error = (f64::from(weight) - expected).abs();
+                assert!(
+                    error <= 1e-5 * expected.abs() || (expected != 0.0 && error <= rounding),
+                    "{weight:e} for {expected:e}"
+                );
             }
             let biased =
                 Vec::from_iter(scores.iter().zip(&self.bias).map(|(score, bias)| score + f64::from(*bias)));
