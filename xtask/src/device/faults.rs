@@ -85,36 +85,58 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("draw_cluster_32_unsorted", "sm_90", 24),
 ];
 
-/// The same for the cubins that only the wheels have. On sm_120 kernels also spill within loops: those of the
-/// scatter, of the cutoff among ties, of the draw's passes, and short ones that load keys.
+/// The same for the cubins that only the wheels have, where they spill more than the limits above allow. No
+/// such GPU has measured what that costs.
 const BLACKWELL_SPILLS: &[(&str, &str, u32)] = &[
-    ("radix_resident_", "sm_1", 128),
-    ("radix_resident_64", "sm_120", 192),
-    ("radix_ring_", "sm_100", 128),
-    ("radix_ring_", "sm_120", 720),
-    ("radix_large_k_", "sm_100", 410),
-    ("radix_large_k_64", "sm_100", 460),
-    ("radix_large_k_", "sm_120", 960),
-    ("block_", "sm_120", 8),
-    ("warp_", "sm_120", 100),
-    ("warp_16x32", "sm_100", 24),
-    ("warp_32x32", "sm_100", 24),
-    ("warp_options_", "sm_1", 220),
-    ("sampled_cooperative_", "sm_1", 1000),
+    // On sm_120 also within loops: those of the scatter, of the cutoff among ties, and of the draw's passes.
+    ("radix_resident_", "sm_120", 52),
+    ("radix_resident_64", "sm_100", 16),
+    ("radix_resident_64", "sm_120", 132),
+    ("radix_ring_", "sm_100", 48),
+    ("radix_ring_", "sm_120", 600),
+    ("radix_ring_64", "sm_120", 820),
+    ("radix_large_k_", "sm_100", 260),
+    ("radix_large_k_", "sm_120", 690),
+    ("radix_large_k_64", "sm_120", 830),
+    ("draw_cluster_", "sm_120", 108),
+    // Also a few words in short loops, some of which load keys.
+    ("sampled_cooperative_8", "sm_100", 840),
     ("sampled_cooperative_options_16", "sm_120", 1960),
-    ("sampled_cluster_", "sm_120", 820),
-    ("sort_block_64", "sm_120", 8),
-    ("sort_grid_", "sm_1", 640),
-    ("sort_grid_64", "sm_120", 1200),
-    ("serving_16", "sm_120", 80),
-    ("serving_32", "sm_120", 104),
-    ("serving_cluster_", "sm_120", 128),
-    ("serving_cluster_16", "sm_120", 160),
+    ("sampled_cooperative_options_32", "sm_120", 1630),
+    ("sampled_cluster_8", "sm_100", 1280),
+    ("sampled_cluster_16", "sm_100", 820),
+    ("sampled_cluster_16", "sm_120", 880),
+    ("sort_grid_", "sm_120", 430),
+    ("sort_grid_64", "sm_120", 700),
+    // At most two such instructions in an innermost loop, which may load keys.
+    ("serving_16", "sm_120", 84),
+    ("serving_32", "sm_100", 128),
+    ("serving_32", "sm_120", 88),
+    ("serving_cluster_16", "sm_100", 8),
     ("serving_cluster_ascending_16", "sm_100", 12),
-    ("draw_16_unsorted", "sm_1", 64),
-    ("draw_32_unsorted", "sm_1", 64),
-    ("draw_cluster_", "sm_100", 48),
-    ("draw_cluster_", "sm_120", 128),
+    ("serving_cluster_", "sm_120", 100),
+    // Outside the innermost loops.
+    ("block_8x8192", "sm_120", 8),
+    ("block_16x8192", "sm_120", 8),
+    ("block_32x8192", "sm_120", 8),
+    ("draw_16_unsorted", "sm_120", 40),
+    ("draw_32_unsorted", "sm_120", 40),
+    ("draw_cluster_16_unsorted", "sm_100", 8),
+    ("draw_cluster_32_unsorted", "sm_100", 8),
+    ("prefill_32", "sm_120", 24),
+    ("compact_8_write", "sm_120", 16),
+    // Once or twice a segment, whose loops over keys are unrolled.
+    ("warp_16x32", "sm_100", 24),
+    ("warp_16x32", "sm_120", 108),
+    ("warp_32x32", "sm_100", 24),
+    ("warp_32x32", "sm_120", 76),
+    ("warp_64x16", "sm_120", 60),
+    ("warp_options_32x32", "sm_120", 240),
+    // Up to a tenth of the instructions of the tiled copy, which has no loop.
+    ("compact_8_transpose", "sm_120", 460),
+    ("compact_16_transpose", "sm_120", 640),
+    ("compact_32_transpose", "sm_120", 650),
+    ("compact_64_transpose", "sm_120", 180),
 ];
 
 /// Faults that ptxas reports.
