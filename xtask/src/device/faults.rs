@@ -123,7 +123,8 @@ const BLACKWELL_SPILLS: &[(&str, &str, u32)] = &[
     ("draw_32_unsorted", "sm_120", 40),
     ("draw_cluster_16_unsorted", "sm_100", 8),
     ("draw_cluster_32_unsorted", "sm_100", 8),
-    ("prefill_32", "sm_120", 24),
+    ("prefill_32_t64", "sm_120", 24),
+    ("prefill_32_t128", "sm_120", 24),
     ("compact_8_write", "sm_120", 16),
     // Once or twice a segment, whose loops over keys are unrolled.
     ("warp_16x32", "sm_100", 24),
