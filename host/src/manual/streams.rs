@@ -86,8 +86,22 @@
 //! launched long after they are gone. So [`Request::run`](crate::Request::run) refuses a stream that is being
 //! captured ([`Error::Capturing`](crate::Error::Capturing)); [`Request::capture`](crate::Request::capture)
 //! adds the call to the graph and is unsafe: you keep engine and buffers until the last launch has completed.
-//! A capture that another thread begins while `run` is under way on the same stream cannot be detected in
-//! time, so do not share a stream between threads while you capture it.
+//!
+//! ## Other threads during a capture
+//!
+//! **Give the capturing thread a stream of its own.** If another thread waits for that stream or copies from
+//! it to the host, CUDA ends the capture with `CUDA_ERROR_STREAM_CAPTURE_INVALIDATED`. Nor can `run` detect a
+//! capture that begins while it is under way. Clones of a [`Gpu`](crate::Gpu) share their stream.
+//!
+//! On other streams, threads may prepare and run calls on device buffers, also first calls, which load
+//! kernels. Two things can still invalidate the capture:
+//!
+//! * CUDA's default mode, `CU_STREAM_CAPTURE_MODE_GLOBAL`, forbids all threads to allocate or to wait for a
+//!   stream. Calls on host memory, tuning, sharded calls and the precaution for [the default
+//!   stream](#the-default-stream) can do so. Beside these, capture with
+//!   `CU_STREAM_CAPTURE_MODE_THREAD_LOCAL`.
+//! * No mode allows a wait for the whole context. cudarc makes one in the first `new_stream` of a
+//!   `CudaContext` object that tracks events, so create your streams before the capture.
 //!
 //! # Programmatic dependent launch
 //!

@@ -61,6 +61,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add("graphs::a_context_that_tracks_events_is_refused", tracked);
     tests.add("graphs::a_capture_outlasts_counters_that_are_made_or_dropped", counters_during_a_capture);
+    tests.add("graphs::a_first_call_beside_a_capture", |_| first_call_beside_a_capture());
 }
 
 /// What becomes of a call.
@@ -327,4 +328,20 @@ fn counters_during_a_capture(device: &'static Device) {
     drop(replace(own));
     std::thread::scope(|scope| drop(scope.spawn(|| replace(others)).join().expect("it does not panic")));
     drop(end(&stream));
+}
+
+/// A thread loads a kernel while another one captures in CUDA's default mode, which forbids all threads that.
+fn first_call_beside_a_capture() {
+    // Of its own, so that no kernel is loaded yet.
+    let context = CudaContext::new_non_primary(0, 0).expect("a second context can be made");
+    let [captured, other] = [(); 2].map(|()| untracked(&context));
+    let env = Env::gpu(Gpu::on(other.clone()).expect("the device is there"));
+    let mut batch = Batch::new(&other, 5, 500);
+    let filled = batch.fill(&other, 1);
+
+    captured.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_GLOBAL).expect("a capture can begin");
+    let answer = std::thread::scope(|scope| scope.spawn(|| batch.call(&env, How::Run)).join());
+    drop(end(&captured));
+    assert_eq!(answer.expect("it does not panic"), Ok(()));
+    batch.check(&other, &filled);
 }

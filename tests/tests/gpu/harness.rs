@@ -48,7 +48,8 @@ impl Tests {
         let is_long = emulated::is_used() && runs && emulated::is_long(&name);
         let trial = Trial::ignorable_test(name, move || match Device::get() {
             _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
-            _ if emulated::is_used() && !is_apart() => run_apart(&own, &[]),
+            _ if runs_tests_apart() => run_apart(&own, &[]),
+            _ if !is_main_thread() => Err(Failed::from("tests that share a process must run in turn")),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
             Err(reason) => Ok(Completion::ignored_with(reason)),
             Ok(device) => match quietly(|| test(device))? {
@@ -94,6 +95,17 @@ const APART: &str = "CLUSTER_TOPK_SETTINGS_ARE_MADE";
 
 fn is_apart() -> bool {
     std::env::var_os(APART).is_some()
+}
+
+/// Whether this process only starts others, one for each test. Only then may tests run side by side. Within a
+/// process they share a stream, which some capture, and some change the environment.
+pub(crate) fn runs_tests_apart() -> bool {
+    emulated::is_used() && !is_apart()
+}
+
+/// libtest-mimic runs tests there only if it runs them one after the other.
+fn is_main_thread() -> bool {
+    std::thread::current().name() == Some("main")
 }
 
 /// Runs a test in a process of its own. The emulated driver keeps one core busy, and so several tests run

@@ -221,7 +221,9 @@ fn a_group_by_the_fallback(_: &'static Device) {
     const GROUP: [&str; 3] =
         ["sanitized::the_worked_example", "sanitized::dependent_launches", "routing::few_tokens"];
     let mut tests = Command::new(env::current_exe().unwrap());
-    tests.args(["--require-gpu", "--exact"]).args(GROUP).envs([FORCED, ("CLUSTER_TOPK_LOG_KERNELS", "1")]);
+    // One of the group captures the stream that another one waits for, so the program must not grant threads.
+    tests.args(["--require-gpu", "--test-threads=3", "--exact"]).args(GROUP);
+    tests.envs([FORCED, ("CLUSTER_TOPK_LOG_KERNELS", "1")]);
     let output = tests.output().unwrap();
     let [said, log] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success() && said.contains(" 0 failed"), "{said}{log}");

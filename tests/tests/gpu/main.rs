@@ -13,7 +13,8 @@
 //!                                  race, uninit and sync are for racecheck, initcheck and synccheck
 //! ```
 //!
-//! The arguments of Rust's own test programs are understood, too.
+//! The arguments of Rust's own test programs are understood, too. `--test-threads` counts only on the
+//! emulated driver, where each test has a process of its own.
 
 mod ascending;
 mod beyond;
@@ -141,9 +142,8 @@ fn main() -> ExitCode {
 
     let filters = take_filters(&mut arguments);
     let mut arguments = Arguments::from_iter(arguments);
-    // On a GPU tests share a stream, and what they print should stand beside their names.
-    if !emulated::is_used() {
-        arguments.test_threads.get_or_insert(1);
+    if !harness::runs_tests_apart() {
+        arguments.test_threads = Some(1);
     }
     let mut trials = tests.into_trials();
     let matches =

@@ -5,7 +5,7 @@ use super::function::{Function, Kernel, Module};
 use super::kernel_text::{ENTRY, alone, waiting};
 use super::launchers::Launchers;
 use super::machine::Machine;
-use super::{failed, locked};
+use super::{failed, locked, relaxed};
 use crate::error::{Error, Fallback};
 use crate::plan::KernelCode;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -165,16 +165,22 @@ impl Modules {
             return loaded.clone();
         }
         self.context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
-        let loaded = match self.cubin(module) {
+        // Another stream may be being captured, even by another thread. In other modes loading would fail,
+        // and invalidate that capture.
+        let loaded = relaxed(|| self.load_cubin_or_ptx(module, entry))?;
+        match loaded {
+            Ok(_) | Err(Error::Jit { .. }) => slot.loaded.get_or_init(|| loaded.map(Arc::new)).clone(),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn load_cubin_or_ptx(&self, module: &str, entry: &str) -> Result<Kernel, Error> {
+        match self.cubin(module) {
             Ok(cubin) => match self.load_cubin(cubin, entry)? {
                 Some(kernel) => Ok(kernel),
                 None => self.compile(module, entry, Fallback::Refused),
             },
             Err(fallback) => self.compile(module, entry, fallback),
-        };
-        match loaded {
-            Ok(_) | Err(Error::Jit { .. }) => slot.loaded.get_or_init(|| loaded.map(Arc::new)).clone(),
-            Err(error) => Err(error),
         }
     }
 

@@ -43,8 +43,7 @@ pub(in crate::gpu) fn limits(
     };
     let multiprocessors = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
     let shared_bytes = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
-    // An engine may be made while a stream is being captured.
-    let empty = driver::relaxed(|| modules.function(EMPTY, false))??;
+    let empty = modules.function(EMPTY, false)?;
 
     let clusters = clusters_at_once(&empty, capability, shared_bytes)?;
     // Blocks that fill a multiprocessor are the worst case.
