@@ -79,13 +79,12 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// It is 0 except on the GPU engine, for these kinds of request:
     ///
-    /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on
-    ///   at once, 25 KiB and candidate buffers of at most twice a block's shared memory, which is at most 480
-    ///   KiB in all. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says
-    ///   so. Older GPUs need it for few segments of more than 16,384 keys.
-    /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up
-    ///   to 227 KiB for every two blocks, and for each block 8 bytes times the larger of `k` and 2,048. The
-    ///   call also works without.
+    /// * Few long segments, for which the grid backend uses the whole GPU: up to 480 KiB for each of the
+    ///   segments that are worked on at once. On sm_90 and newer the call also works without, on clusters;
+    ///   the [plan](Self::plan) says so. Older GPUs need it for few segments of more than 16,384 keys.
+    /// * Long rows that a *divided* launch shares among its blocks, with or without lengths and options: up
+    ///   to 227 KiB for every two blocks, and for each block 8 bytes times the larger of `k` and 2,048. On an
+    ///   H200, a plain call on one row of 16 Mi keys asks for a few megabytes. The call also works without.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
     ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
     ///   for more than about 5,000 items of a shorter segment, if the host knows `k` and the lengths; such a
