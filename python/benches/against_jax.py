@@ -1,6 +1,8 @@
 """Times `cluster_topk.jax.top_k` beside `jax.lax.top_k` on normally distributed keys, and prints a CSV file.
 
-With `--programs` it times the calls within larger programs, and prints that table instead.
+With `--programs` it times the calls within larger programs, and prints that table instead. Each program is timed
+twice: with the results of all runs kept, and, as the case `NAME-dropped`, with each result dropped at once. Kept
+results make XLA's temporary buffer move, so that XLA traces our calls again in every run.
 
 Needs the package built with `--release`, and JAX. Exits with 1 if the two disagree in a value or an index.
 """
@@ -9,7 +11,7 @@ import argparse
 import sys
 import time
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from statistics import geometric_mean, median
 from typing import Any, NamedTuple
 
@@ -55,6 +57,7 @@ PROGRAM_SHAPES = [
 LAYERS = 24
 TopK = Callable[[Any, int], Any]
 Program = Callable[[TopK, int, Any], Any]
+Repeat = Callable[[Any, Any, int], None]
 
 
 def alone(select: TopK, k: int, x: Any) -> Any:
@@ -84,22 +87,39 @@ def scan(select: TopK, k: int, x: Any) -> Any:
     return state[1:]
 
 
-def microseconds(program: Any, x: Any, calls: int) -> float:
+def results_kept(program: Any, x: Any, calls: int) -> None:
+    jax.block_until_ready([program(x) for _ in range(calls)])
+
+
+def results_dropped(program: Any, x: Any, calls: int) -> None:
+    for _ in range(calls - 1):
+        program(x)
+    # A GPU runs the programs in order, so the others have ended before the last.
+    jax.block_until_ready(program(x))
+
+
+def microseconds(repeat: Repeat, program: Any, x: Any, calls: int) -> float:
     """Of one call, if so many are dispatched before the host waits."""
     start = time.perf_counter()
-    jax.block_until_ready([program(x) for _ in range(calls)])
+    repeat(program, x, calls)
     return (time.perf_counter() - start) * 1e6 / calls
 
 
-def compare(program: Program, shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
+@cache
+def compiled(program: Program, select: TopK, k: int) -> Any:
+    """Both ways of timing a program share its compilation."""
+    return jax.jit(partial(program, select, k))
+
+
+def compare(program: Program, repeat: Repeat, shape: Shape, calls: int, turns: int) -> tuple[float, float, bool]:
     """The median times of the program with our function and with `lax.top_k`, and whether they agree."""
     x = jax.random.normal(jax.random.key(0), (shape.rows, shape.length)).astype(shape.dtype)
-    ours = jax.jit(partial(program, top_k, shape.k))
-    theirs = jax.jit(partial(program, jax.lax.top_k, shape.k))
+    ours = compiled(program, top_k, shape.k)
+    theirs = compiled(program, jax.lax.top_k, shape.k)
     # These calls also compile the programs, and load the kernels.
     is_right = all((own == other).all() for own, other in zip(ours(x), theirs(x), strict=True))
     # In turns, so that other work on the machine hits both alike.
-    times = [(microseconds(ours, x, calls), microseconds(theirs, x, calls)) for _ in range(turns)]
+    times = [(microseconds(repeat, ours, x, calls), microseconds(repeat, theirs, x, calls)) for _ in range(turns)]
     return median(own for own, _ in times), median(other for _, other in times), is_right
 
 
@@ -114,18 +134,23 @@ def main() -> int:
     calls, turns = (50, 5) if platform == "cuda" else (1, 3)
 
     print(f"# cluster_topk {cluster_topk.__version__} beside JAX {jax.__version__}, {device.device_kind}.")
-    cases: list[tuple[str, Program, Shape]]
+    cases: list[tuple[str, Program, Repeat, Shape]]
     if arguments.programs:
         print(f"# Microseconds of a layer or step, with its other work: on the host's clock, for {calls} in flight.")
-        cases = [(program.__name__, program, shape) for shape in PROGRAM_SHAPES for program in (layers, scan)]
+        cases = [
+            (program.__name__ + suffix, program, repeat, shape)
+            for shape in PROGRAM_SHAPES
+            for program in (layers, scan)
+            for suffix, repeat in (("", results_kept), ("-dropped", results_dropped))
+        ]
         selections = LAYERS
     else:
         print(f"# Microseconds of a call under jit, with its dispatch: on the host's clock, for {calls} in flight.")
-        cases, selections = [("jit", alone, shape) for shape in SHAPES], 1
+        cases, selections = [("jit", alone, results_kept, shape) for shape in SHAPES], 1
     print("section,case,dtype,rows,length,k,ours,lax,verdict")
     ratios, are_right = [], True
-    for name, program, shape in cases:
-        ours, theirs, is_right = compare(program, shape, calls, turns)
+    for name, program, repeat, shape in cases:
+        ours, theirs, is_right = compare(program, repeat, shape, calls, turns)
         verdict = "right" if is_right else "WRONG"
         print(
             "jax", name, *shape, f"{ours / selections:.2f}", f"{theirs / selections:.2f}", verdict, sep=",", flush=True
