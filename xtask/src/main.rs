@@ -15,6 +15,7 @@ mod process;
 mod release;
 mod results;
 mod scratch;
+mod slower;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
 mod tables;

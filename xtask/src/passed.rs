@@ -79,6 +79,16 @@ fn module_of(line: &str) -> &str {
     line.rsplit([' ', '/']).next().unwrap_or_default().trim_end_matches(".zst")
 }
 
+/// Keeps only the modules that are in `tested`. Of a group that reached no others nothing is known any more.
+fn forget_deleted_modules(reached: &mut BTreeMap<&str, Modules<'_>>, tested: &str) {
+    let present = Modules::from_iter(tested.lines().filter(|line| !is_comment(line)).map(module_of));
+    reached.retain(|_, modules| {
+        let reached_none = modules.is_empty();
+        modules.retain(|module| present.contains(module));
+        reached_none || !modules.is_empty()
+    });
+}
+
 /// The text of these lines, without the comments of runs that have no module.
 fn without_empty_runs(lines: &[&str]) -> String {
     let mut text = String::new();
@@ -98,6 +108,7 @@ impl Record {
     pub(crate) fn after(&self, tested: &str, verdicts: &str) -> Self {
         let have_all_passed = !verdicts.is_empty() && verdicts.lines().all(|line| line.starts_with("ended "));
         let mut reached = self.reached_by_group();
+        forget_deleted_modules(&mut reached, tested);
         let verdicts = Verdicts::read(verdicts, &mut reached);
 
         let of_this_run =
@@ -157,6 +168,12 @@ mod tests {
             first.after(&tested("third", 2), "ended one a b\nfailed one::x a\nopen two\n").passed,
             "# first\n2  b.zst\n"
         );
+    }
+
+    #[test]
+    fn deleted_modules_leave_the_record() {
+        let before = Record { reached: "none\nold gone\none a gone\n".into(), ..Record::default() };
+        assert_eq!(before.after("# run\n1  a.zst\n", "").reached, "none\none a\n");
     }
 
     #[test]

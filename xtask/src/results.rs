@@ -2,10 +2,10 @@
 //! model.
 
 use crate::passed::Record;
-use crate::{plan, plot, process, tables, workspace};
+use crate::{plan, plot, process, slower, tables, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -102,12 +102,17 @@ fn has_peers(file: &Path) -> Result<bool> {
 }
 
 /// Copies the parts to the folder `results`. One without peers never replaces a comparison with them.
-fn publish(unpacked: &Path, parts: &[String], results: &Path) -> Result<()> {
+/// Returns a line for each of our rows that is slower than the one which it replaces.
+fn publish(unpacked: &Path, parts: &[String], results: &Path) -> Result<Vec<String>> {
     let mut compared = BTreeSet::new();
     for name in parts {
         if has_peers(&unpacked.join(name))? {
             compared.insert(name.as_str());
         }
+    }
+    let mut before = BTreeMap::new();
+    for name in files(results)? {
+        before.insert(results.join(&name), fs::read_to_string(results.join(&name))?);
     }
     let replaces_all = COMPARISONS.iter().all(|name| compared.contains(name));
     for name in files(results)? {
@@ -115,23 +120,36 @@ fn publish(unpacked: &Path, parts: &[String], results: &Path) -> Result<()> {
             fs::remove_file(results.join(name))?;
         }
     }
+    let mut slower_rows = Vec::new();
     for name in parts {
         let is_alone = !compared.contains(name.as_str());
         let to = results.join(format!("h200-{name}"));
         if is_alone && to.exists() && has_peers(&to)? {
             println!("{name} has no peers, so {} stays as it is.", to.display());
         } else {
-            fs::copy(unpacked.join(name), to)?;
+            let new = fs::read_to_string(unpacked.join(name))?;
+            if let Some(old) = before.get(&to) {
+                slower_rows.extend(slower::rows(old, &new).iter().map(|row| format!("{name}: {row}")));
+            }
+            fs::write(to, new)?;
         }
     }
-    Ok(())
+    Ok(slower_rows)
 }
 
 /// Copies the parts to `benches/results`, and writes the tables and the pictures.
 fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
     let [results, drawn, shown] =
         ["benches/results", "target/plots", "docs/plots"].map(|path| workspace::root().join(path));
-    publish(unpacked, parts, &results)?;
+    let slower_rows = publish(unpacked, parts, &results)?;
+    println!(
+        "Rows of ours that are more than {} % slower than those which they replace: {}",
+        slower::PERCENT,
+        slower_rows.len()
+    );
+    for row in slower_rows {
+        println!("  {row}");
+    }
     if let [Ok(tested), Ok(verdicts)] = TESTED.map(|name| fs::read_to_string(unpacked.join(name))) {
         let [passed, reached, all_passed] =
             RECORD.map(|name| fs::read_to_string(results.join(name)).unwrap_or_default());
@@ -184,6 +202,22 @@ mod tests {
         expected.retain(|(name, _)| name != "h200-indexer.csv");
         expected.insert(file("h200-indexer.csv", new));
         assert_eq!(after(&["indexer.csv"], new), expected);
+    }
+
+    #[test]
+    fn slower_rows_are_named_even_if_a_run_replaces_all_files() {
+        let scratch = Scratch::new().unwrap();
+        let [unpacked, results] = ["unpacked", "results"].map(|name| scratch.join(name));
+        [&unpacked, &results].into_iter().try_for_each(fs::create_dir_all).unwrap();
+        let parts = COMPARISONS.map(String::from);
+        for name in &parts {
+            fs::write(unpacked.join(name), "name\nours-a,30\ncub-a,2\n").unwrap();
+        }
+        assert!(publish(&unpacked, &parts, &results).unwrap().is_empty());
+
+        fs::write(unpacked.join("lengths.csv"), "name\nours-a,81\ncub-a,2\n").unwrap();
+        let slower_rows = publish(&unpacked, &parts, &results).unwrap();
+        assert_eq!(slower_rows, ["lengths.csv: ours-a: from 30 to 81 µs, +170 %"]);
     }
 
     #[test]

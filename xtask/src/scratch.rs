@@ -5,13 +5,17 @@ use anyhow::{Context, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The folder goes away with this value.
 pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     pub(crate) fn new() -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("cluster-topk-packages-{}", std::process::id()));
+        // Tests in threads of one process each need their own.
+        static MADE: AtomicU32 = AtomicU32::new(0);
+        let nth = MADE.fetch_add(1, Ordering::Relaxed);
+        let path = std::env::temp_dir().join(format!("cluster-topk-packages-{}-{nth}", std::process::id()));
         fs::create_dir_all(&path)?;
         Ok(Self(path))
     }
