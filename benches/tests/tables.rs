@@ -3,6 +3,7 @@
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::report::pages::{fill, stale_pages};
 use cluster_topk_benches::report::python::AgainstTorch;
+use cluster_topk_benches::report::python_times;
 use cluster_topk_benches::results::Run;
 use std::path::Path;
 
@@ -140,7 +141,7 @@ eager,host,float32,8,256,8,100,1,right
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
-            "| `topk` from Python, with its defaults | `torch.topk` | **4.00** (2.00–8.00) |",
+            "| `topk` from Python, with its defaults, in a CUDA graph | `torch.topk` | **4.00** (2.00–8.00) |",
             "| unsorted top-k with values and indices | CUB | **3.00** (3.00–3.00) |",
             "",
             "(a GPU, commit 1234567; a GPU, commit 7654321.)",
@@ -151,6 +152,48 @@ eager,host,float32,8,256,8,100,1,right
     assert_eq!(error("7654321", ""), "it needs a line `# commit: …`");
     assert_eq!(error("8,right", "8,WRONG"), "a default call has the verdict `WRONG`");
     assert_eq!(error("default", "other"), "it has no default calls");
+}
+
+#[test]
+fn the_times_from_python_have_a_row_for_each_kind_that_was_measured() {
+    let training = "\
+# machine: a GPU
+# commit: 7654321
+call,library,no gradient,forward and backward,compiled,verdict
+topk,ours,10,40,5,right
+topk,torch,5,80,5,right
+sample,ours,2,,3,not compared
+sample,torch,16,,12,not compared
+route,ours,1,1,1,right
+";
+    let read = |verdict: &'static str| {
+        move |file: &str| {
+            Ok(match file.trim_start_matches("python/benches/") {
+                "h200-training.csv" => training.to_owned(),
+                "h200-jax-programs.csv" => "case,ours,lax,verdict\nlayers-dropped,4,6,right\n".to_owned(),
+                "cpu.csv" => format!("case,ours,torch,verdict\ndefault,3,9,{verdict}\nother,1,1,right\n"),
+                _ => String::new(),
+            })
+        }
+    };
+    let table = python_times::table(read("right")).unwrap().replace("../python/benches/", "");
+    assert_eq!(
+        Vec::from_iter(table.lines().skip(2)),
+        [
+            "| [`topk` with its backward pass](h200-training.csv) | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
+            "| [various eager calls](h200-training.csv) | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
+            "| [various compiled calls](h200-training.csv) | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
+            "| [JAX: a layer, results dropped](h200-jax-programs.csv) | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
+            "| [`topk` on one CPU thread](cpu.csv) | **3.00** (3.00–3.00) | 0/1 | 3.0 |",
+            "",
+            "(a GPU, commit 7654321.)",
+        ]
+    );
+    assert!(python_times::cpu_sentence(read("right")).unwrap().ends_with("is **3.00** (3.00–3.00).\n"));
+    assert_eq!(
+        python_times::table(read("WRONG")).unwrap_err(),
+        "python/benches/cpu.csv: a call has the verdict `WRONG`"
+    );
 }
 
 /// `gpu-bench` leaves the commit empty.

@@ -10,7 +10,7 @@
 //! | report | for |
 //! | --- | --- |
 //! | [`comparison`] | the end of `gpu-bench --peers` |
-//! | [`figures`], placed by [`pages`] | the tables of the documentation |
+//! | [`figures`] and [`python_times`], placed by [`pages`] | the tables of the documentation |
 //! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
 
 pub mod comparison;
@@ -20,6 +20,7 @@ mod line;
 mod modules;
 pub mod pages;
 pub mod python;
+pub mod python_times;
 mod slowdown;
 mod standing;
 mod summary;

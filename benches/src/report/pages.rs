@@ -1,20 +1,21 @@
 //! The tables of GPU times in the documentation, written from the CSV files in `benches/results` and from
-//! that of Python's `topk`.
+//! those in `python/benches`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
-//! [`Figures::table`] lists the names, but for `tested`. With `<!-- table: NAME; HEADING -->` the table gets
+//! [`Figures::table`] lists the names, but for `tested`, `python` and `python-cpu`.
+//! With `<!-- table: NAME; HEADING -->` the table gets
 //! that heading, and both are left out as long as nothing was measured.
 
 use super::figures::Figures;
 use super::python::AgainstTorch;
-use super::tested;
+use super::{python_times, tested};
 use crate::results::Run;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 
 /// The pages with tables, from the root of the workspace.
-const PAGES: [&str; 2] = ["README.md", "docs/gpu-performance.md"];
+const PAGES: [&str; 3] = ["README.md", "docs/gpu-performance.md", "docs/python.md"];
 const RESULTS: &str = "benches/results";
 const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";
@@ -40,7 +41,12 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     let python =
         AgainstTorch::parse(&read(AGAINST_TORCH)?).map_err(|error| format!("{AGAINST_TORCH}: {error}"))?;
     let (figures, tested) = (Figures::of(&runs)?.with_python(&python), tested::sentences(root)?);
-    let table = |name: &str| if name == "tested" { Ok(tested.clone()) } else { figures.table(name) };
+    let table = |name: &str| match name {
+        "tested" => Ok(tested.clone()),
+        "python" => python_times::table(read),
+        "python-cpu" => python_times::cpu_sentence(read),
+        _ => figures.table(name),
+    };
 
     let mut stale = Vec::new();
     for page in PAGES {

@@ -143,7 +143,7 @@ impl<'a> Standing<'a> {
 }
 
 /// The geometric mean, and the least and the greatest ratio.
-fn speed<T>(speedups: &Summary<T>) -> String {
+pub(super) fn speed<T>(speedups: &Summary<T>) -> String {
     format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.least().value, speedups.greatest().value)
 }
 
@@ -168,7 +168,7 @@ pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>
     let mut table = Table::new(&["call", "against", "our speed"]);
     if let Some(AgainstTorch { speedups, .. }) = python {
         table.push(vec![
-            "`topk` from Python, with its defaults".into(),
+            "`topk` from Python, with its defaults, in a CUDA graph".into(),
             "`torch.topk`".into(),
             speed(speedups),
         ]);

@@ -1,0 +1,145 @@
+//! The times from Python beside torch's and JAX's, from what the scripts in `python/benches` have printed.
+
+use super::standing::speed;
+use super::{Ratio, Summary, Table};
+use crate::results::{described, rounded};
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+const FOLDER: &str = "python/benches";
+
+/// A row of a file, by the names of its columns.
+type Record = BTreeMap<String, String>;
+
+/// A row of the table: what it is called, and where its times are.
+struct Kind {
+    words: &'static str,
+    file: &'static str,
+    times: Times,
+}
+
+enum Times {
+    /// The rows of a `case`, with our time in the column `ours`, and the other library's in the column
+    /// `peer`.
+    SideBySide { case: &'static str, peer: &'static str },
+    /// A `column` of `--training`, where torch's row follows ours; of one `call`, or of all.
+    Training { call: Option<&'static str>, column: &'static str },
+}
+
+const fn beside_torch(words: &'static str, file: &'static str, case: &'static str) -> Kind {
+    Kind { words, file, times: Times::SideBySide { case, peer: "torch" } }
+}
+
+const fn beside_lax(words: &'static str, file: &'static str, case: &'static str) -> Kind {
+    Kind { words, file, times: Times::SideBySide { case, peer: "lax" } }
+}
+
+const fn training(words: &'static str, call: Option<&'static str>, column: &'static str) -> Kind {
+    Kind { words, file: "h200-training.csv", times: Times::Training { call, column } }
+}
+
+const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default");
+const KINDS: [Kind; 11] = [
+    beside_torch("`topk` in a CUDA graph", "h200.csv", "default"),
+    beside_torch("eager `topk`, the host's time", "h200.csv", "host"),
+    training("`topk` with its backward pass", Some("topk"), "forward and backward"),
+    training("various eager calls", None, "no gradient"),
+    training("various compiled calls", None, "compiled"),
+    beside_lax("JAX: one call", "h200-jax.csv", "jit"),
+    beside_lax("JAX: a layer, results kept", "h200-jax-programs.csv", "layers"),
+    beside_lax("JAX: a layer, results dropped", "h200-jax-programs.csv", "layers-dropped"),
+    beside_lax("JAX: a `scan` step, results kept", "h200-jax-programs.csv", "scan"),
+    beside_lax("JAX: a `scan` step, results dropped", "h200-jax-programs.csv", "scan-dropped"),
+    CPU,
+];
+
+fn field<'a>(record: &'a Record, column: &str) -> Result<&'a str, String> {
+    record.get(column).map(String::as_str).ok_or_else(|| format!("it has no column `{column}`"))
+}
+
+/// The other library's time over ours, of our time.
+fn ratio(ours: &str, other: &str) -> Result<Ratio<f64>, Box<dyn Error>> {
+    let (ours, other): (f64, f64) = (ours.parse()?, other.parse()?);
+    Ok(Ratio { value: other / ours, of: ours })
+}
+
+impl Times {
+    fn ratios(&self, text: &str) -> Result<Vec<Ratio<f64>>, Box<dyn Error>> {
+        let mut reader = csv::ReaderBuilder::new().comment(Some(b'#')).from_reader(text.as_bytes());
+        let records: Vec<Record> = reader.deserialize().collect::<Result<_, _>>()?;
+        if records.iter().any(|record| field(record, "verdict") == Ok("WRONG")) {
+            return Err("a call has the verdict `WRONG`".into());
+        }
+        let mut ratios = Vec::new();
+        match *self {
+            Self::SideBySide { case, peer } => {
+                for record in &records {
+                    if field(record, "case")? == case {
+                        ratios.push(ratio(field(record, "ours")?, field(record, peer)?)?);
+                    }
+                }
+            }
+            Self::Training { call, column } => {
+                // A run that was cut may end between the two rows.
+                for [ours, torch] in records.as_chunks().0 {
+                    if [field(ours, "library")?, field(torch, "library")?] != ["ours", "torch"] {
+                        return Err("a row of torch must follow each of ours".into());
+                    }
+                    if call.is_none() || call == Some(field(ours, "call")?) {
+                        ratios.push(ratio(field(ours, column)?, field(torch, column)?)?);
+                    }
+                }
+            }
+        }
+        Ok(ratios)
+    }
+}
+
+impl Kind {
+    fn path(&self) -> String {
+        format!("{FOLDER}/{}", self.file)
+    }
+
+    /// `text` is that of its file.
+    fn ratios(&self, text: &str) -> Result<Vec<Ratio<f64>>, String> {
+        self.times.ratios(text).map_err(|error| format!("{}: {error}", self.path()))
+    }
+}
+
+/// The table of `docs/python.md`, without the rows that nobody has measured. `read` gives the text of a file,
+/// by its path from the root of the workspace.
+///
+/// # Errors
+///
+/// Those of `read`, and if a file is not its script's output, or has a wrong result.
+pub fn table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    let mut table = Table::new(&["call", "our speed", "cases lost", "our least time, µs"]);
+    let mut origins = BTreeSet::new();
+    for kind in &KINDS {
+        let text = read(&kind.path())?;
+        let ratios = kind.ratios(&text)?;
+        let least_time = ratios.iter().map(|ratio| ratio.of).min_by(f64::total_cmp);
+        let (Some(least_time), Some(speedups)) = (least_time, Summary::of(ratios)) else { continue };
+        table.push(vec![
+            format!("[{}](../{})", kind.words, kind.path()),
+            speed(&speedups),
+            format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
+            rounded(least_time),
+        ]);
+        if let (Some(machine), Some(commit)) = (described(&text, "machine"), described(&text, "commit")) {
+            origins.insert(format!("{machine}, commit {commit}"));
+        }
+    }
+    Ok(format!("{}\n({}.)\n", table.markdown(), Vec::from_iter(origins).join("; ")))
+}
+
+/// README's sentence on the CPU.
+///
+/// # Errors
+///
+/// As for [`table`], and if the file has no default calls.
+pub fn cpu_sentence(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    let speedups = Summary::of(CPU.ratios(&read(&CPU.path())?)?);
+    let speedups = speedups.ok_or_else(|| format!("{}: it has no default calls", CPU.path()))?;
+    Ok(format!("On one CPU thread, our speed against `torch.topk` is {}.\n", speed(&speedups)))
+}
