@@ -7,7 +7,7 @@ use crate::apps::compact::{collect, kth, transpose, write_items};
 use crate::apps::{draw, join_lists, map_indices, place, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
-use crate::select::{gather, warp};
+use crate::select::{gather, network, warp};
 #[cfg(target_arch = "nvptx64")]
 use crate::select::{prefill, serving};
 use crate::sort;
@@ -144,6 +144,7 @@ mod tiled {
 }
 
 cluster_topk_abi::with_tiles!(tiles_and! {
+    any "network" "", 128: network::run::<K>[KernelParams], 8 => 8, 16 => 8, 32 => 8;
     any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],

@@ -1,6 +1,6 @@
 //! The device code of cluster-topk.
 //!
-//! Start at [`select`], the seven algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes
+//! Start at [`select`], the eight algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes
 //! the layers.
 //!
 //! # How it is compiled

@@ -64,6 +64,8 @@ pub struct Demand {
     pub has_absent_keys: bool,
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
+    /// Whether there are options, but none beside `SortedByIndex` and the order of magnitudes.
+    pub has_only_orders: bool,
     /// Whether the call has [`FastRows`](crate::params::FastRows): among other things, float keys, one `k`
     /// and no mask. No later step checks this or the next again, and the kernels' bounds rest on them.
     pub has_fast_rows: bool,
@@ -91,6 +93,7 @@ impl Demand {
             by_index: false,
             has_absent_keys: false,
             by_magnitude: false,
+            has_only_orders: false,
             has_fast_rows: false,
             has_prefill_rows: false,
             around: Around::Nothing,

@@ -109,6 +109,7 @@ fn demand_on_kernel(variant: Variant, call: &Demand) -> Option<Demand> {
             by_index: false,
             has_absent_keys: false,
             by_magnitude: false,
+            has_only_orders: false,
             ..*call
         });
     }
@@ -120,6 +121,9 @@ fn demand_on_kernel(variant: Variant, call: &Demand) -> Option<Demand> {
 
 /// Whether the family has a kernel with all options of the call.
 fn serves_options(family: Family, call: &Demand) -> bool {
+    if family == Family::Network {
+        return call.has_only_orders;
+    }
     let has_kernel = if call.by_magnitude { family.is_serving() } else { family.has_options_form() };
     has_kernel && call.can_be_listed()
 }

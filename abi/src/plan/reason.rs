@@ -13,7 +13,7 @@ pub(super) fn reason(call: &Call, choice: &Choice) -> &'static str {
         "forced"
     } else if is_for_servers && choice.demand.is_known && !has_options {
         "the least time by estimate"
-    } else if is_for_servers || (has_options && family != Family::Warp) {
+    } else if is_for_servers || (has_options && !matches!(family, Family::Network | Family::Warp)) {
         "the least time by estimate, with options or with lengths on the device"
     } else {
         reason_of_plain_call(call.backend, family.backend())

@@ -8,7 +8,7 @@
 //! and the fitted ones of other families. Fitted families compete by their estimates alone.
 
 use super::call::{Call, CallKind};
-use super::family::prefill;
+use super::family::{network, prefill};
 use super::{Family, Launch, Variant};
 use crate::params::{ServingPlan, Start};
 use crate::selector::Backend;
@@ -26,6 +26,18 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
         && !has_needless_launches(call, variant)
         && !yields_to_serving(call, variant.family)
         && !is_barred_by_share(call, variant.family)
+        && !yields_to_network(call, variant)
+}
+
+/// Only subwarps and warps have costs that compare with the network's, and only for plain calls. Nothing else
+/// is faster on the rows that it takes.
+fn yields_to_network(call: &Call, variant: Variant) -> bool {
+    let competes = match variant.family {
+        Family::Network => !variant.options_in_other_launches,
+        Family::Subwarp | Family::Warp => !call.demand.has_options,
+        _ => false,
+    };
+    network::takes(call.demand) && !competes
 }
 
 /// The prefill kernel competes only for many rows of which many keys are selected. Where these are a large

@@ -41,7 +41,7 @@ pub(super) fn calls_of(module: &str) -> Result<Calls, String> {
     Ok(match without_bits.trim_end_matches('_') {
         "serving" | "serving_ascending" | "serving_cluster" | "serving_cluster_ascending" => Calls::Serving,
         "prefill" => Calls::Prefill,
-        "subwarp" | "warp" | "warp_options" | "block" => Calls::ShortRows,
+        "network" | "subwarp" | "warp" | "warp_options" | "block" => Calls::ShortRows,
         "sampled_cluster" | "sampled_cooperative" | "sampled_cooperative_options" => Calls::LongRows,
         "radix_resident" | "radix_ring" | "radix_large_k" => Calls::LongRows,
         "sort_block" | "sort_grid" => Calls::LargeSorts,

@@ -1,7 +1,8 @@
-//! The seven algorithms that select the k best keys of each segment. Each opens with a page that explains it.
+//! The eight algorithms that select the k best keys of each segment. Each opens with a page that explains it.
 //!
 //! | algorithm | threads on a segment | serves |
 //! | --- | --- | --- |
+//! | [`network`] | a part of a lane, or up to 16 lanes | any k of up to 256 keys, if the host knows their number |
 //! | [`subwarp`] | 4 or 8 lanes | k up to 8 of up to 256 keys |
 //! | [`warp`] | a warp | up to 1,024 keys |
 //! | [`block`] | a thread block | up to 16,384 keys |
@@ -19,6 +20,7 @@ pub mod block;
 #[cfg(feature = "cluster")]
 pub mod cluster_radix;
 pub mod gather;
+pub mod network;
 #[cfg(target_arch = "nvptx64")]
 pub mod prefill;
 #[cfg(target_arch = "nvptx64")]

@@ -43,10 +43,11 @@ fn enough_for_subwarps(device: &Device) -> usize {
 
 /// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
 fn many_short_segments<K: TestKey>(device: &Device) {
+    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::Subwarp));
     for tile in TILES.iter().filter(|tile| tile.family == Family::Subwarp) {
         for seed in (u64::from(tile.capacity() * K::BITS)..).take(20) {
             let case = short_segments::<K>(seed, enough_for_subwarps(device), tile.capacity() as usize, 8);
-            run(&device.runner, &case.request, &case.keys);
+            run(&runner, &case.request, &case.keys);
         }
     }
 }

@@ -15,7 +15,9 @@ use cluster_topk::gpu::Counters;
 use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, PrefillSize, ServingMode};
-use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
+use cluster_topk_tests::generators::{
+    Case, Shape, case, known_rows, log_uniform, pick, rng, with_mapped_indices,
+};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Bound, Form, Number, Order, Part, Written};
@@ -31,6 +33,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
     tests.add("fuzz::fast", |device| fuzz(device, Recipe::of_fast_path, 0..1500));
     tests.add("fuzz::prefill", |device| fuzz(device, Recipe::of_prefill, 0..2000));
+    tests.add("fuzz::network", |device| fuzz(device, Recipe::of_network, 0..3000));
+    let test = || fuzz(Device::get().unwrap(), Recipe::of_network, 0..300);
+    tests.add_on_emulated("fuzz::network_on_H200", &[("EMULATED_GPU", "H200")], test);
     tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
@@ -100,6 +105,8 @@ enum Job {
     FastIndexer,
     /// What the prefill kernel serves, by that kernel.
     Prefill,
+    /// What the sorting network serves, by that kernel.
+    Network,
     /// Any outputs and any form of the arguments.
     Arguments,
     Draw,
@@ -238,6 +245,23 @@ impl Recipe {
         }
     }
 
+    /// A call for the sorting network, with up to three blocks.
+    fn of_network(seed: u64) -> Self {
+        let rng = &mut rng(seed << 1 | 5 << 61);
+        let any = Self::of_any_job(seed, rng);
+        let choices = [threshold(rng, 256), rng.random_range(1..=256)];
+        let row = pick(rng, &choices).clamp(1, 256);
+        let choices = [threshold(rng, row), rng.random_range(1..=row), row, row + 1];
+        let segments = 1 + log_uniform(rng, 5000 / row.next_power_of_two());
+        Self {
+            job: Job::Network,
+            key: pick(rng, &["f32", "f32", "f32", "u32", "i32", "bf16", "f16", "u16", "i8"]),
+            shape: Shape { segments, row, k: pick(rng, &choices).max(1) },
+            forced: Some(Family::Network),
+            ..any
+        }
+    }
+
     /// Rows that no block holds, so that kernels sample, attempt again, read again and form clusters.
     fn with_long_rows(self, rng: &mut ChaCha12Rng) -> Self {
         let row = pick(rng, &[16_385, 20_000, 32_768, 32_768, 40_000, 65_536, 131_072]);
@@ -367,6 +391,9 @@ impl Recipe {
         } else if let Job::Prefill = self.job {
             let kernel = run_anywhere(&gpu, &Case::<K>::of_prefill(self.seed, self.shape));
             assert!(kernel.starts_with("prefill") || self.forced.is_none(), "{kernel} has served");
+        } else if let Job::Network = self.job {
+            let kernel = run_anywhere(&gpu, &known_rows::<K>(self.seed, self.shape));
+            assert!(kernel.starts_with("network") || self.forced.is_none(), "{kernel} has served");
         } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
             // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys.

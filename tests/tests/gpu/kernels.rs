@@ -159,7 +159,11 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
         vec![20_000]
     };
     let of_row = |row: usize| {
-        let k = if family == Family::Subwarp { 8 } else { (row / 9).min(200) };
+        let k = match family {
+            Family::Network => row / 2,
+            Family::Subwarp => 8,
+            _ => (row / 9).min(200),
+        };
         let demand = Demand {
             has_options: form != KernelForm::Plain,
             has_prefill_rows: K::TYPE.kind() == KeyKind::Float,

@@ -47,6 +47,7 @@ mod long_rows;
 mod machines;
 mod matrix;
 mod nccl;
+mod network;
 mod options;
 mod order;
 mod prefill;
@@ -138,6 +139,7 @@ fn main() -> ExitCode {
     images::add(&mut tests);
     fast_path::add(&mut tests);
     nccl::add(&mut tests);
+    network::add(&mut tests);
 
     let filters = take_filters(&mut arguments);
     let mut arguments = Arguments::from_iter(arguments);

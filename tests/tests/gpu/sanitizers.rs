@@ -21,6 +21,7 @@ pub(crate) const FOR_RACECHECK: &[&str] = &[
     "sanitized::a_round_of_ties",
     "sanitized::every_kernel",
     "sanitized::long_rows_of_servers",
+    "sanitized::rows_sorted_whole",
     "sanitized::skewed_segments",
     "sanitized::the_worked_example",
 ];

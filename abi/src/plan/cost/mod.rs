@@ -3,11 +3,13 @@
 //! | costs | from |
 //! | --- | --- |
 //! | [`CostModel`]: long segments, the serving kernel's fast path, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
+//! | `short_rows.rs`: rows that the network takes | read off the times of their three families |
+//! | `guessed.rs`: other short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;
 mod h200;
 mod prefill;
+pub(super) mod short_rows;
 
 pub(super) use guessed::{GUESSED, GeneralCosts, WaveCosts};
 pub use prefill::PrefillCosts;

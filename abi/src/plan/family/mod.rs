@@ -3,6 +3,7 @@
 
 mod block;
 mod cluster_radix;
+pub(super) mod network;
 pub(super) mod prefill;
 mod sampled_cluster;
 mod sampled_grid;
@@ -26,7 +27,9 @@ use super::{Demand, DeviceLimits, Form, GUESSED, KernelName, Launch, LaunchShape
 /// A way to select: kernels that differ only in the width of their keys, or in how many they hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Family {
-    /// Several short segments in a warp.
+    /// Several short rows in a warp, each of which is sorted whole.
+    Network,
+    /// Several short segments in a warp, of which few keys are selected.
     Subwarp,
     /// A warp for each segment.
     Warp,
@@ -51,6 +54,7 @@ pub enum Family {
 impl Family {
     /// All of them, with every block size. Of two variants with equal estimates the earlier one is chosen.
     pub const ALL: &[Self] = &[
+        Self::Network,
         Self::Subwarp,
         Self::Warp,
         Self::Block,
@@ -91,6 +95,7 @@ impl Variant {
     /// Its launch, if it can serve the demand.
     pub(super) fn launch(self, planner: &Planner, demand: &Demand) -> Option<Launch> {
         match self.family {
+            Family::Network => network::launch(planner, demand),
             Family::Subwarp => subwarp::launch(planner, demand),
             Family::Warp => warp::launch(planner, demand),
             Family::Block => block::of_few_threads(planner, demand),

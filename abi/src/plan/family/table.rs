@@ -62,6 +62,11 @@ const GRID: Traits = Traits {
 impl Family {
     pub(in crate::plan) const fn traits(self) -> &'static Traits {
         match self {
+            Self::Network => &Traits {
+                worker: "a sorting network for several segments in a warp",
+                trusted_for: &[Plain, FastRows, Options],
+                ..BASELINE
+            },
             Self::Subwarp => &Traits {
                 worker: "a part of a warp per segment",
                 trusted_for: &[Plain, FastRows, Lengths],
@@ -107,6 +112,7 @@ impl Family {
     /// Saved tables hold these names, so they must not change.
     const fn name(self) -> &'static str {
         match self {
+            Self::Network => "network",
             Self::Subwarp => "subwarp",
             Self::Warp => "warp",
             Self::Block => "block",

@@ -1,7 +1,9 @@
 //! A warp for each segment of up to 1,024 keys.
 
+use super::network;
 use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile, WaveCosts};
 use crate::params::{LaunchParams, ServingPlan};
+use crate::plan::cost::short_rows;
 use crate::policy::{WarpMemory, word_bytes};
 
 /// The largest k that a warp selects fast.
@@ -15,7 +17,11 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(warps);
     let shape = LaunchShape::of(blocks, LANES * warps, warps * warp_bytes);
     let params = LaunchParams { warp_bytes, ..LaunchParams::NONE };
-    let time = WaveCosts::each(wave_time(demand, tile)).time(demand, &planner.limits, LANES);
+    let time = if network::takes(demand) {
+        short_rows::warp(demand, tile.capacity()).time(demand, &planner.limits)
+    } else {
+        WaveCosts::each(wave_time(demand, tile)).time(demand, &planner.limits, LANES)
+    };
     Some(Launch::of(Family::Warp, kernel.name, shape, params, tile.capacity(), time))
 }
 

@@ -5,7 +5,7 @@ use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
 use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
-use crate::gpu::lower::{DeviceCall, DeviceShape, SegmentsForm};
+use crate::gpu::lower::{DeviceCall, DeviceShape, Indexer, KthRegions, SegmentsForm};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -199,12 +199,21 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLa
         by_index: has_options && call.contract.is_by_index(),
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
+        has_only_orders: has_options && has_only_orders(call),
         has_fast_rows: call.obstacle_to_fast_path(shape).is_none(),
         has_prefill_rows: call.obstacle_to_prefill(shape).is_none(),
         around,
         mean_length: mean_length(call, shape),
         ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
     }
+}
+
+/// Whether a call has no option beside `SortedByIndex` and the order of magnitudes.
+fn has_only_orders(call: &DeviceCall) -> bool {
+    call.eligible.keeps_indices()
+        && call.kth == KthRegions::NONE
+        && call.indexer == Indexer::NONE
+        && !call.maps_indices()
 }
 
 /// Ragged segments lie one behind the other, so the host knows their mean length without their offsets.

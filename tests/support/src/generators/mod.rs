@@ -7,7 +7,7 @@
 //! | `limits` | the same in a given shape, at the limits of the kernels |
 //! | `indexer` | the calls of an indexer of sparse attention |
 //! | `prefill` | those that the prefill kernel takes |
-//! | `short`, `skewed` | few items of short segments; best keys that lie together |
+//! | `short`, `skewed` | short segments; best keys that lie together |
 //! | `sparse` | those for sparse and packed rows |
 //!
 //! A seed is how a failure is replayed, so the order in which random numbers are drawn must stay.
@@ -31,7 +31,7 @@ pub use keys::{
 pub use options::{FormKind, Shape, deferred_sizes};
 pub use prefill::{KINDS_OF_PREFILL, misleading_key};
 pub use requests::{Case, case};
-pub use short::short_segments;
+pub use short::{known_rows, short_segments};
 pub use skewed::skewed;
 
 use rand::RngExt;

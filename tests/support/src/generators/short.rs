@@ -1,8 +1,9 @@
-//! Requests for few items of short segments, as in expert routing.
+//! Requests on short segments: for few items, as in expert routing, or for any number.
 
-use super::{Case, Distribution, keys, pick, rng};
+use super::{Case, Distribution, Shape, keys, pick, rng};
 use crate::key::TestKey;
-use crate::request::{Bound, Direction, Form, Int, Number, Request, Requirement, Written};
+use crate::request::{Bound, Direction, Form, IndexType, Int, Number, Order, Request, Requirement, Written};
+use cluster_topk::NanOrder;
 use rand::RngExt;
 
 /// The case of a seed: up to `max_k` items from each of `count` segments of up to `longest` contiguous keys.
@@ -43,4 +44,35 @@ pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k
     };
     let distribution = Distribution::random(rng);
     Case { keys: keys(rng, distribution, count * pitch), request }
+}
+
+/// The case of a seed: rows whose length and `k` the host knows, with any contract, strides and outputs.
+/// Every other case has an order of NaNs, and may compare magnitudes or write its items by index.
+#[must_use]
+pub fn known_rows<K: TestKey>(seed: u64, Shape { segments, row, k }: Shape) -> Case<K> {
+    let rng = &mut rng(seed);
+    let stride = pick(rng, &[1, 1, 1, 3]);
+    let pitch = row * stride + pick(rng, &[0, 0, 1, 16]);
+    let mut request = Request {
+        seed,
+        form: Form::Rows { count: segments, size: Number::plain(row), pitch: Some(pitch) },
+        stride,
+        k: Number::plain(k),
+        output_pitch: pick(rng, &[None, None, Some(k + 3)]),
+        requirement: pick(rng, &Vec::from_iter(Requirement::meanings())),
+        direction: pick(rng, &[Direction::Largest, Direction::Smallest]),
+        written: pick(rng, &Written::ALL),
+        fill: rng.random(),
+        ..Request::single(0)
+    };
+    if rng.random() {
+        request.written = Written::KeysAndIndices(IndexType::U32);
+        request.options.nans = pick(rng, &NanOrder::ALL);
+        request.options.by_magnitude = rng.random();
+        if rng.random_bool(0.3) {
+            request.requirement.order = Some(Order::SortedByIndex);
+        }
+    }
+    let distribution = Distribution::random(rng);
+    Case { keys: keys(rng, distribution, segments * pitch), request }
 }

@@ -122,6 +122,10 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
     let covers = u64::from(params.members) * u64::from(launch.block_keys) >= demand.max_segment_size;
     let has_groups = u64::from(shape.blocks) == demand.num_segments * u64::from(params.members);
     match family {
+        Family::Network => {
+            let slots = u64::from(shape.blocks) * u64::from(shape.threads) * 16;
+            holds(covers && demand.is_known && slots >= demand.num_segments * u64::from(launch.block_keys));
+        }
         Family::Subwarp | Family::Warp => {
             let lanes = if family == Family::Warp { 32 } else { 4 << u32::from(launch.block_keys > 128) };
             holds(covers && u64::from(shape.blocks * (shape.threads / lanes)) >= demand.num_segments);

@@ -1,0 +1,81 @@
+//! Sorts rows of up to 256 keys whole, in registers, and writes the first k of each. A warp takes a *tile* of
+//! 512 *slots*: 2 rows of 256 keys, or 128 rows of 4. The time hardly depends on k.
+//!
+//! 1. *Load* the keys, with adjacent lanes on adjacent keys. The keys of a row lie in its slots in the order
+//!    in which ties are selected. The number of a slot within its row is its *position*.
+//! 2. *Sort.* Each lane takes 16 adjacent slots. It makes a *word* of each ordered key by putting the
+//!    position into the lowest bits, so that a comparator of the [network](sort) is a minimum and a maximum.
+//! 3. *Refine.* Keys of 32 bits have lost their lowest bits to the position. If that leaves the order of a
+//!    selected key in doubt, the warp numbers the runs of words whose other bits are equal. A run's number
+//!    leaves room for the lost bits and the position, so a second sort is exact, whatever the keys.
+//! 4. *Reorder.* If the output has another order than the one that selects, a last sort makes it.
+//! 5. *Write* the items, with adjacent lanes on adjacent items.
+//!
+//! Each key is loaded once. If keys change while the kernel runs, the result is wrong, but no access is out
+//! of bounds.
+
+mod sort;
+mod tile;
+mod words;
+
+use crate::arch::{begin_stage, opaque, thread, warp};
+use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::params::{Flags, KernelParams};
+use cluster_topk_abi::policy::Network;
+use tile::Tile;
+use words::Words;
+
+/// Selects from the rows of one tile with each warp.
+///
+/// # Safety
+///
+/// Launched with blocks of [`Network::WARPS`] warps, and [`Network::warp_bytes`] of dynamic shared memory for
+/// each. `params` describes live device memory, and is [`Flags::CHECKED`]. Rows have at most
+/// [`Network::MAX_LEN`] keys.
+#[inline(always)]
+pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
+    let tile = Tile::<K>::of(params, thread::block_index() * Network::WARPS + thread::warp_index());
+    if tile.rows == 0 {
+        return;
+    }
+    tile.load();
+    // SAFETY: the lanes of a warp have the same tile, so all are here, and take the same branches below.
+    unsafe { warp::sync(warp::ALL) };
+
+    begin_stage!("sort");
+    let mut words = Words::of(&tile);
+    let mut position_flip = 0;
+    if tile.items < tile.len || params.flags.contains(Flags::SORTED) {
+        let mut has_lost_bits = K::BYTES == 4;
+        let mut has_other_order = has_other_order(params.flags, tile.is_reversed);
+        // One loop for all sorts, since a copy of the network for each would overflow the instruction cache.
+        loop {
+            // SAFETY: as above.
+            unsafe { words.sort() };
+            // SAFETY: as above. All lanes get the same answer.
+            if has_lost_bits && unsafe { words.refine(&tile) } {
+                has_lost_bits = opaque(0) != 0;
+            } else if has_other_order {
+                position_flip = words.reorder(&tile, params.flags.contains(Flags::BY_INDEX));
+                (has_lost_bits, has_other_order) = (false, opaque(0) != 0);
+            } else {
+                break;
+            }
+        }
+    }
+
+    begin_stage!("write");
+    // SAFETY: as above. Other lanes may have read this lane's ordered keys to refine their words.
+    unsafe { warp::sync(warp::ALL) };
+    words.store(&tile);
+    // SAFETY: as above.
+    unsafe { warp::sync(warp::ALL) };
+    tile.write(position_flip);
+    tile.fill();
+}
+
+/// Whether the output is not in the order of keys and positions.
+#[inline(always)]
+fn has_other_order(flags: Flags, is_reversed: bool) -> bool {
+    flags.contains(Flags::BY_INDEX) || (flags.contains(Flags::STABLE) && is_reversed)
+}
