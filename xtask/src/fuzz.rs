@@ -26,12 +26,15 @@ pub(crate) struct Fuzz {
     /// Only calls for the prefill kernel.
     #[arg(long, conflicts_with_all = ["indexer", "ascending", "fast"])]
     prefill: bool,
+    /// Only calls for the kernel that sorts short rows whole.
+    #[arg(long, conflicts_with_all = ["indexer", "ascending", "fast", "prefill"])]
+    network: bool,
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
 const BATCH: u64 = 100;
 
-pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, fast, prefill }: &Fuzz) -> Result<()> {
+pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, fast, prefill, network }: &Fuzz) -> Result<()> {
     let tests = || {
         let mut cargo = process::cargo();
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
@@ -45,6 +48,8 @@ pub(crate) fn run(&Fuzz { cases, from, indexer, ascending, fast, prefill }: &Fuz
         "fuzz::fast_on_"
     } else if prefill {
         "fuzz::prefill_on_"
+    } else if network {
+        "fuzz::network_on_"
     } else {
         "fuzz::on_"
     };

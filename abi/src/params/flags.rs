@@ -29,14 +29,14 @@ bitflags! {
         const CHECKED = 1 << 7;
         /// The same but for the sizes, a sequence of 32-bit integers: a row of the greatest size lies within the key buffer.
         const PADDED = 1 << 8;
-        /// Items are written by ascending index. Not together with `SORTED`; a plain selecting kernel ignores it.
+        /// Items are written by ascending index. Not together with `SORTED`; of the plain selecting kernels only the network heeds it.
         const BY_INDEX = 1 << 9;
         /// The selecting kernel serves the [options](super::Options).
         const OPTIONS = 1 << 10;
         /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
         const ENDS = 1 << 11;
-        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the serving kernel is told
-        /// so, by its [`WordOrder`](super::WordOrder).
+        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the network and the serving
+        /// kernel are told so, the latter by its [`WordOrder`](super::WordOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }

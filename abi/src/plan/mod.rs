@@ -32,10 +32,9 @@
 //!
 //! # Many short rows
 //!
-//! The 8 best of 256 keys, in each of 65,536 rows. Many families can serve that, but those for long rows were
-//! never timed on short ones, and are not trusted. The others take a launch of 2,000 ns and then some
-//! *waves*, each for as many rows as the device runs at once. With a warp for each row these are 16 waves of
-//! 700 ns. `subwarp` gives a row only 8 threads, and takes 4 waves of 500 ns.
+//! The 8 best of 256 keys, in each of 65,536 rows. Many families can serve that, but only three have costs
+//! for such rows, and are trusted. Each takes a launch, and then some picoseconds for each row. `network`
+//! would sort all keys, and `warp` gives a row 32 threads. `subwarp` needs only 8, and is the fastest.
 //!
 //! ```
 //! use cluster_topk_abi::key_order::KeyWidth;
@@ -45,11 +44,10 @@
 //! let call = Demand::rows(KeyWidth::W32, 65_536, 256, 8);
 //! let trusted: Vec<_> = Planner::H200.variants(&call, Automatic).filter(|one| one.is_trusted).collect();
 //! let names: Vec<_> = trusted.iter().map(|one| one.variant.to_string()).collect();
-//! assert_eq!(names, ["subwarp", "warp", "block", "block-more-threads"]);
-//! assert_eq!(trusted[0].time, 2000 + 4 * 500);
-//! assert_eq!(trusted[1].time, 2000 + 16 * 700);
+//! assert_eq!(names, ["network", "subwarp", "warp"]);
+//! assert!(trusted[1].time < trusted[2].time && trusted[2].time < trusted[0].time);
 //!
-//! assert_eq!(Planner::H200.choose(&call, Automatic, 0), Ok(trusted[0]));
+//! assert_eq!(Planner::H200.choose(&call, Automatic, 0), Ok(trusted[1]));
 //! ```
 //!
 //! # One long row

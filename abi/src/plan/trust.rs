@@ -1,8 +1,8 @@
 //! Which estimates hold for a call.
 //!
 //! An estimate is *trusted* if it was made for calls like this one. That does not mean that it was measured:
-//! the costs of short segments and of the serving kernel's general path were not. An estimate for another
-//! kind of call may be far off, so the planner takes it only if no trusted variant serves the call.
+//! the costs of most short segments and of the serving kernel's general path were not. An estimate for
+//! another kind of call may be far off, so the planner takes it only if no trusted variant serves the call.
 //!
 //! The rules that bar a family by the shape of a call all stand between the guessed costs of warps and blocks
 //! and the fitted ones of other families. Fitted families compete by their estimates alone.

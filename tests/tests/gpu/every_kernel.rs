@@ -102,7 +102,7 @@ fn of<K: TestKey>(device: &Device) {
 
 /// The kernels that find and count k-th keys have two forms, for short segments and for long ones. Other
 /// tests run the short ones.
-fn kth_of_a_long_segment(device: &Device) {
+pub(crate) fn kth_of_a_long_segment(device: &Device) {
     let keys: Vec<u32> = (0..5000u32).map(|i| i.wrapping_mul(0x9E37_79B9) >> 22).collect();
     let (mut kth, mut better, mut ties) = ([0], [0], [0]);
     let request = kth_largest(&keys, 70, &mut kth).better_counts(&mut better).tie_counts(&mut ties);

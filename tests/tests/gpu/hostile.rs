@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
-use super::{jobs, kernels, sparse};
+use super::{columns, every_kernel, jobs, kernels, mutated, network, sharded, sparse};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::{env, fs};
 
 const CHANGING: &str = "CLUSTER_TOPK_KEYS_CHANGE";
-/// One instance of each kernel: how many of its barriers, fences and scopes cannot be missed, of how many
-/// that the calls reach.
+/// For each [mutated](mutated) kernel: how many of its barriers, fences and scopes cannot be missed, of how
+/// many that the calls reach.
 const MUTATIONS: &str = include_str!("../../mutations.txt");
 
 /// Whether a kernel is to be tested. `CLUSTER_TOPK_KERNELS` may list how the names of those begin.
@@ -24,9 +24,14 @@ fn is_chosen(kernel: &str) -> bool {
     chosen.is_empty() || chosen.split_whitespace().any(|begin| kernel.starts_with(begin))
 }
 
+/// The kernels that lose their barriers.
+fn mutated_kernels() -> Vec<&'static str> {
+    mutated::instances(MUTATIONS).into_iter().filter(|kernel| is_chosen(kernel)).collect()
+}
+
 pub(crate) fn add(tests: &mut Tests) {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutations.csv");
-    let mutated = Vec::from_iter(MUTATIONS.lines().filter(|line| is_chosen(line))).join("\n");
+    let mutated = mutated_kernels().join("\n");
     let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", &*mutated.leak())];
     tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file));
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
@@ -60,26 +65,33 @@ fn jobs(gpu: &Gpu, seed: u64) {
     }
 }
 
-/// `BLESS=1` writes the counts for the kernels that [`MUTATIONS`] names.
+/// `BLESS=1` writes the counts to [`MUTATIONS`].
 fn barriers(file: &str) {
     fs::write(file, "").unwrap();
-    let gpu = Device::get().unwrap().runner.gpu();
+    let (device, mutated) = (Device::get().unwrap(), mutated_kernels());
+    let gpu = device.runner.gpu();
     for call in kernels::calls::<f32>(gpu) {
-        if is_chosen(call.entry) && MUTATIONS.split_whitespace().any(|word| word == call.entry) {
+        if mutated.contains(&call.entry) {
             (0..12).for_each(|seed| _ = run_case(&call.gpu, &call.case::<f32>(seed)));
         }
     }
-    if MUTATIONS.lines().any(|line| line.starts_with("draw") && is_chosen(line)) {
+    if mutated.iter().any(|kernel| kernel.starts_with("draw")) {
         jobs::reach_every_step(gpu);
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
     sparse::of_two_tiles(gpu);
     sparse::under_a_long_mask(gpu);
+    network::lowest_bits(device);
+    columns::of_shape(gpu, 0, [2, 1030, 131]);
+    every_kernel::kth_of_a_long_segment(device);
+    sharded::keys_and_indices::<f32>(&[900, 1200], 1, 640);
     let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
     for row in rows.lines() {
         let [kernel, line, _, noticed] = row.split(',').collect::<Vec<_>>()[..] else { panic!("{row}") };
         *kernels.entry(kernel).or_default().entry(line).or_default() |= noticed == "true";
     }
+    let unreached = Vec::from_iter(mutated.iter().filter(|&kernel| !kernels.contains_key(kernel)));
+    assert!(unreached.is_empty(), "add calls that reach the barriers of {unreached:?}");
     let count = |(kernel, lines): (&&str, &BTreeMap<_, bool>)| {
         format!("{kernel} {} of {}\n", lines.values().filter(|&&noticed| noticed).count(), lines.len())
     };

@@ -20,7 +20,7 @@ const FORCED: (&str, &str) = ("CUDA_FORCE_PTX_JIT", "1");
 const AMPERE: &str = "PTX for sm_80";
 const HOPPER: &str = "PTX for sm_90 that waits";
 /// The kernel of [`select`].
-const KERNEL: &str = "warp_32x2";
+const KERNEL: &str = "network_32";
 
 pub(crate) fn add(tests: &mut Tests) {
     for (name, gpu) in GPUS {

@@ -29,13 +29,17 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add_on_emulated(
         "machines::compiler_fails_for_one_kernel",
-        &[("EMULATED_JIT_FAILS", "32x2(")],
+        &[("EMULATED_JIT_FAILS", "network_32(")],
         || {
             on_the_cpu(&Env::best_available(), "cannot compile");
-            // Another kernel of the same module.
-            select(Gpu::new(0).unwrap(), 100, 3);
+            select(Gpu::new(0).unwrap(), 1000, 3);
         },
     );
+    // Another kernel of the same module is compiled all the same.
+    let settings = [("EMULATED_JIT_FAILS", "warp_32x2(")];
+    tests.add_on_emulated("machines::compiler_fails_for_a_neighbour", &settings, || {
+        select(Gpu::new(0).unwrap(), 1000, 3);
+    });
     for width in ["1", "2", "4"] {
         let name = format!("machines::clusters_of_at_most_{width}");
         tests.add_on_emulated(&name, &[("EMULATED_CLUSTER_WIDTH", width)], narrow_clusters);

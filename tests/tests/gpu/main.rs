@@ -46,6 +46,7 @@ mod long;
 mod long_rows;
 mod machines;
 mod matrix;
+mod mutated;
 mod nccl;
 mod network;
 mod options;

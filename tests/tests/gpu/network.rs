@@ -47,7 +47,7 @@ fn every_length<K: TestKey>(device: &Device, rounds: std::ops::Range<u64>) {
 
 /// The first sort cannot tell such keys apart. Among keys that it can, one pair at the k-th place must be
 /// enough for a second sort; so must keys that are nearly the worst there can be, as the empty slots are.
-fn lowest_bits(device: &'static Device) {
+pub(crate) fn lowest_bits(device: &'static Device) {
     for row in [2, 4, 7, 16, 17, 100, 256] {
         let (segments, k) = (rows_of_two_tiles(row), row / 2);
         let one_pair = |index: usize| match (row - index) as u32 * 1024 {

@@ -126,7 +126,7 @@ fn best_indices(keys: &[f32], k: usize) -> Vec<u32> {
 /// The planner's own choice, under dependent launch: it reads what the call before it has written.
 fn in_a_graph(device: &'static Device) -> Outcome {
     const ROWS: usize = 512;
-    const LEN: usize = 200;
+    const LEN: usize = 260;
     const K: usize = 130;
     device.has_clusters()?;
     let stream = device.stream();

@@ -80,7 +80,7 @@ fn shard<T: Copy + Default>(all: &[T], row: usize, start: usize, len: usize) -> 
 
 /// Every rank has the answer of the CPU engine for the whole segments, with whatever is not written left
 /// alone.
-fn keys_and_indices<K: LongKey>(lengths: &[usize], rows: usize, k: usize) {
+pub(crate) fn keys_and_indices<K: LongKey>(lengths: &[usize], rows: usize, k: usize) {
     let row: usize = lengths.iter().sum();
     let all = keys::<K>(&mut rng(row as u64), Distribution::Boundary, rows * row);
     let other = all[0];

@@ -29,9 +29,10 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add("small::magnitudes_without_a_workspace", |device| {
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
-        let (keys, mut best) = (upload(&gpu, &[1, -3, 2].repeat(100)), upload(&gpu, &[0; 100]));
+        // The rows are too long for the network, which never needs one.
+        let (keys, mut best) = (upload(&gpu, &[1, -3, 2].repeat(10_000)), upload(&gpu, &[0; 100]));
         let (request, env) =
-            (max_keys(Segments::rows(&keys, 100, 3), 1, &mut best).by_magnitude(), Env::gpu(gpu.clone()));
+            (max_keys(Segments::rows(&keys, 100, 300), 1, &mut best).by_magnitude(), Env::gpu(gpu.clone()));
         assert!(request.workspace_bytes(&env).unwrap() > 0);
         request.run(&env).unwrap();
         assert_eq!(download(&gpu, &best), [-3; 100]);

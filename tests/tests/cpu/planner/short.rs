@@ -14,10 +14,37 @@ fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
 }
 
+/// Where the network was the fastest, and where it was not.
+#[test]
+fn the_network_takes_very_short_rows_and_large_k() {
+    let many = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 500_000, 256, 128) };
+    let shaped = |max_segment_size, max_k| Demand { max_segment_size, max_k, ..many };
+    let by_magnitude =
+        Demand { has_options: true, by_magnitude: true, has_only_orders: true, ..shaped(4, 2) };
+    for (demand, entry) in [
+        (many, "network_32"),
+        (shaped(4, 2), "network_32"),
+        (shaped(32, 2), "network_32"),
+        (shaped(64, 32), "network_32"),
+        (shaped(64, 8), "subwarp_32x64"),
+        (shaped(256, 8), "subwarp_32x256"),
+        (shaped(256, 16), "warp_32x8"),
+        (Demand { num_segments: 1, key_width: KeyWidth::W16, ..shaped(128, 128) }, "network_16"),
+        (Demand { num_segments: 1, ..shaped(256, 4) }, "warp_32x8"),
+        (Demand { loads: Loads::Plain, key_width: KeyWidth::W8, ..many }, "network_8"),
+        (by_magnitude, "network_32"),
+        (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
+        (Demand { is_known: false, ..many }, "warp_32x8"),
+    ] {
+        assert_eq!(launch(&Planner::H200, &demand).unwrap().kernel.entry, entry, "{demand:?}");
+    }
+}
+
+/// If only the device knows `k`, the network does not compete.
 #[test]
 fn many_short_segments_with_small_k_share_warps() {
     let of = |demand| launch(&AMPERE, &demand).unwrap();
-    let many = demand(KeyWidth::W32, 8448, 256, 8);
+    let many = Demand { is_known: false, ..demand(KeyWidth::W32, 8448, 256, 8) };
     for (demand, entry) in [
         (many, "subwarp_32x256"),
         (Demand { max_segment_size: 129, ..many }, "subwarp_32x256"),
