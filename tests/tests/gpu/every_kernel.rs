@@ -43,10 +43,11 @@ fn enough_for_subwarps(device: &Device) -> usize {
 
 /// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
 fn many_short_segments<K: TestKey>(device: &Device) {
+    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::Subwarp));
     for tile in TILES.iter().filter(|tile| tile.family == Family::Subwarp) {
         for seed in (u64::from(tile.capacity() * K::BITS)..).take(20) {
             let case = short_segments::<K>(seed, enough_for_subwarps(device), tile.capacity() as usize, 8);
-            run(&device.runner, &case.request, &case.keys);
+            run(&runner, &case.request, &case.keys);
         }
     }
 }
@@ -101,7 +102,7 @@ fn of<K: TestKey>(device: &Device) {
 
 /// The kernels that find and count k-th keys have two forms, for short segments and for long ones. Other
 /// tests run the short ones.
-fn kth_of_a_long_segment(device: &Device) {
+pub(crate) fn kth_of_a_long_segment(device: &Device) {
     let keys: Vec<u32> = (0..5000u32).map(|i| i.wrapping_mul(0x9E37_79B9) >> 22).collect();
     let (mut kth, mut better, mut ties) = ([0], [0], [0]);
     let request = kth_largest(&keys, 70, &mut kth).better_counts(&mut better).tie_counts(&mut ties);

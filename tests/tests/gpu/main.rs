@@ -47,7 +47,9 @@ mod long;
 mod long_rows;
 mod machines;
 mod matrix;
+mod mutated;
 mod nccl;
+mod network;
 mod options;
 mod order;
 mod prefill;
@@ -139,6 +141,7 @@ fn main() -> ExitCode {
     images::add(&mut tests);
     fast_path::add(&mut tests);
     nccl::add(&mut tests);
+    network::add(&mut tests);
 
     let filters = take_filters(&mut arguments);
     let mut arguments = Arguments::from_iter(arguments);
