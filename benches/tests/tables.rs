@@ -180,9 +180,9 @@ route,ours,1,1,1,right
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
-            "| [`topk` with its backward pass](h200-training.csv) | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
-            "| [various eager calls](h200-training.csv) | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
-            "| [various compiled calls](h200-training.csv) | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
+            "| [`topk` with its backward pass, on the host's clock](h200-training.csv) | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
+            "| [selections, routing and sampling: eager, on the host's clock](h200-training.csv) | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
+            "| [the same, compiled](h200-training.csv) | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
             "| [JAX: a layer, results dropped](h200-jax-programs.csv) | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
             "| [`topk` on one CPU thread](cpu.csv) | **3.00** (3.00–3.00) | 0/1 | 3.0 |",
             "",

@@ -29,14 +29,10 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
         && !yields_to_network(call, variant)
 }
 
-/// Only subwarps and warps have costs that compare with the network's, and only for plain calls. Nothing else
-/// is faster on the rows that it takes.
+/// Only subwarps and warps have costs that compare with the network's, and only without further launches.
 fn yields_to_network(call: &Call, variant: Variant) -> bool {
-    let competes = match variant.family {
-        Family::Network => !variant.options_in_other_launches,
-        Family::Subwarp | Family::Warp => !call.demand.has_options,
-        _ => false,
-    };
+    let competes = matches!(variant.family, Family::Network | Family::Subwarp | Family::Warp)
+        && !variant.options_in_other_launches;
     network::takes(call.demand) && !competes
 }
 

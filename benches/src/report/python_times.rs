@@ -42,9 +42,9 @@ const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default")
 const KINDS: [Kind; 11] = [
     beside_torch("`topk` in a CUDA graph", "h200.csv", "default"),
     beside_torch("eager `topk`, the host's time", "h200.csv", "host"),
-    training("`topk` with its backward pass", Some("topk"), "forward and backward"),
-    training("various eager calls", None, "no gradient"),
-    training("various compiled calls", None, "compiled"),
+    training("`topk` with its backward pass, on the host's clock", Some("topk"), "forward and backward"),
+    training("selections, routing and sampling: eager, on the host's clock", None, "no gradient"),
+    training("the same, compiled", None, "compiled"),
     beside_lax("JAX: one call", "h200-jax.csv", "jit"),
     beside_lax("JAX: a layer, results kept", "h200-jax-programs.csv", "layers"),
     beside_lax("JAX: a layer, results dropped", "h200-jax-programs.csv", "layers-dropped"),

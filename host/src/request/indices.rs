@@ -82,6 +82,28 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!(slots, [2 * 4 + 1, 2 * 4 + 3, 2 * 4]); // 9, 6 and 5
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// In an indexer of sparse attention, each query selects the best-scoring tokens of its sequence. This
+    /// call writes their slots in a paged cache, padded with −1:
+    ///
+    /// ```
+    /// use cluster_topk::{Direction::Largest, PageTable, prelude::*};
+    /// let scores = [0.2f32, 0.9, 0.4, 0.0, /**/ 0.0, 0.0, f32::NEG_INFINITY, 0.7]; // two queries
+    /// let (starts, lengths, sequences) = ([0, 2], [3, 2], [1, 0]);
+    /// let pages = [5, 6, /**/ 8, 3]; // two for each sequence, of two tokens each
+    /// let rows = Segments::rows(&scores, 2, DeferredSequence::new(&lengths).bounds(0..=4)).starts(&starts);
+    /// let (mut slots, mut tokens, mut counts) = ([0i32; 4], [0; 4], [0; 2]);
+    /// select(Largest, rows, 2)
+    ///     .indices(&mut slots)
+    ///     .skip_negative_infinity()
+    ///     .paged(PageTable::rows(&pages, 2).row_map(&sequences), 2)
+    ///     .raw_indices(&mut tokens)
+    ///     .item_counts(&mut counts)
+    ///     .fill_with(-1)
+    ///     .run(&Env::cpu())?;
+    /// assert_eq!((slots, tokens, counts), ([17, 6, 11, -1], [1, 2, 1, -1], [2, 1]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
     pub fn paged(mut self, table: PageTable<'i, M>, page_size: usize) -> Self
     where
         O: WithIndices,

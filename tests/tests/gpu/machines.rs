@@ -7,6 +7,7 @@ use cluster_topk::env::{BackendOverride, BestAvailable};
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Gpu};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use std::sync::Arc;
 use std::thread;
@@ -35,10 +36,15 @@ pub(crate) fn add(tests: &mut Tests) {
             select(Gpu::new(0).unwrap(), 1000, 3);
         },
     );
-    // Another kernel of the same module is compiled all the same.
     let settings = [("EMULATED_JIT_FAILS", "warp_32x2(")];
     tests.add_on_emulated("machines::compiler_fails_for_a_neighbour", &settings, || {
-        select(Gpu::new(0).unwrap(), 1000, 3);
+        let gpu = Gpu::new(0).unwrap().with_variant(Family::Warp);
+        let keys = gpu.stream().clone_htod(&keys(40)).unwrap();
+        let mut best = gpu.stream().alloc_zeros::<u32>(1).unwrap();
+        let refused = max_keys(&keys, 1, &mut best).run(&Env::gpu(gpu.clone()));
+        assert!(matches!(refused, Err(Error::Jit { .. })), "{refused:?}");
+        // Another kernel of the same module.
+        select(gpu, 100, 3);
     });
     for width in ["1", "2", "4"] {
         let name = format!("machines::clusters_of_at_most_{width}");

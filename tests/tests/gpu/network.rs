@@ -24,6 +24,13 @@ pub(crate) fn add(tests: &mut Tests) {
             every_length::<i8>(device, 13..15);
         });
     }
+    tests.add("small::empty_rows_are_filled_by_the_network", |device| {
+        let form = Form::Rows { count: 600, size: Number::plain(0), pitch: Some(1) };
+        run(
+            device,
+            &Case { keys: vec![1u16; 600], request: Request { form, fill: true, ..Request::single(9) } },
+        );
+    });
     tests.add("small::keys_that_differ_in_their_lowest_bits", lowest_bits);
 }
 

@@ -3,7 +3,7 @@
 //! | costs | from |
 //! | --- | --- |
 //! | [`CostModel`]: long segments, the serving kernel's fast path, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | `short_rows.rs`: rows that the network takes | read off the times of their three families |
+//! | `short_rows.rs`: rows that the network takes | set by hand |
 //! | `guessed.rs`: other short segments, options, the serving kernel's general path | guessed |
 
 mod guessed;

@@ -1,6 +1,8 @@
 //! The costs of the three families that compete for the rows which the network takes. Unlike the guesses for
-//! other short rows they stand for real times on an H200.
+//! other short rows they are meant as times on an H200. Those of subwarps and warps follow timings there,
+//! and those of the network a model of that GPU.
 
+use super::GUESSED;
 use crate::key_order::KeyWidth;
 use crate::plan::{Demand, DeviceLimits};
 use crate::policy::Network;
@@ -30,8 +32,9 @@ pub(in crate::plan) fn network(demand: &Demand) -> ShortRowCosts {
     const SLOT: [u64; 5] = [1500, 1900, 2600, 3400, 4300];
     let slots_log2 = Network::slots_log2(demand.len());
     let size = if demand.only_copies() { 0 } else { slots_log2.saturating_sub(4) as usize };
-    // Narrow keys are never sorted twice.
-    let percent = if demand.key_width == KeyWidth::W32 { 100 } else { 88 };
+    // Narrow keys lose no bits, and the order of indices takes one more sort.
+    let of_width = if demand.key_width == KeyWidth::W32 { 100 } else { 88 };
+    let percent = of_width + if demand.by_index && !demand.only_copies() { 55 } else { 0 };
     ShortRowCosts {
         launch: LAUNCH[size] * percent / 100,
         row: (SLOT[size] << slots_log2) * percent / 100_000 + 2 * u64::from(demand.items()),
@@ -46,9 +49,11 @@ pub(in crate::plan) fn subwarp(demand: &Demand, capacity: u32) -> ShortRowCosts 
 /// A row costs mostly its items.
 pub(in crate::plan) fn warp(demand: &Demand, capacity: u32) -> ShortRowCosts {
     let (capacity, items) = (u64::from(capacity), u64::from(demand.items()));
-    if demand.only_copies() {
+    if demand.only_copies() && !demand.has_options {
         return ShortRowCosts { launch: 1900, row: 200 + 4 * items };
     }
     let (item_of_launch, item_of_row) = if demand.sorts { (45, 18) } else { (30, 11) };
-    ShortRowCosts { launch: 2850 + item_of_launch * items, row: 330 + capacity / 2 + item_of_row * items }
+    let row = 330 + capacity / 2 + item_of_row * items;
+    let percent = if demand.has_options { GUESSED.options_percent } else { 100 };
+    ShortRowCosts { launch: (2850 + item_of_launch * items) * percent / 100, row: row * percent / 100 }
 }

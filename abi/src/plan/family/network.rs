@@ -3,6 +3,7 @@
 use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::key_order::KeyWidth;
 use crate::params::LaunchParams;
+use crate::plan::Around;
 use crate::plan::cost::short_rows;
 use crate::policy::Network;
 
@@ -13,6 +14,12 @@ pub(in crate::plan) const fn takes(demand: &Demand) -> bool {
         // Keys of 64 bits would not fit the words that it sorts.
         && !matches!(demand.key_width, KeyWidth::W64)
         && (!demand.has_options || demand.has_only_orders)
+}
+
+/// Whether its rivals take their costs from `short_rows.rs`. Within a compaction they are compared with
+/// kernels that serve the options, and the selection there is planned again.
+pub(super) const fn sets_the_costs(demand: &Demand) -> bool {
+    takes(demand) && !matches!(demand.around, Around::Compaction(_))
 }
 
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {

@@ -15,7 +15,7 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let segments_of_block = Subwarps::THREADS / tile.threads;
     let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(segments_of_block);
     let shape = LaunchShape::of(blocks, Subwarps::THREADS, segments_of_block * Subwarps::SEGMENT_BYTES);
-    let (time, has_sound_estimate) = if network::takes(demand) {
+    let (time, has_sound_estimate) = if network::sets_the_costs(demand) {
         (short_rows::subwarp(demand, tile.capacity()).time(demand, &planner.limits), true)
     } else {
         let guess = WaveCosts::each(GUESSED.subwarp_wave).time(demand, &planner.limits, tile.threads);

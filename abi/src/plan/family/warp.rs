@@ -17,7 +17,7 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(warps);
     let shape = LaunchShape::of(blocks, LANES * warps, warps * warp_bytes);
     let params = LaunchParams { warp_bytes, ..LaunchParams::NONE };
-    let time = if network::takes(demand) {
+    let time = if network::sets_the_costs(demand) {
         short_rows::warp(demand, tile.capacity()).time(demand, &planner.limits)
     } else {
         WaveCosts::each(wave_time(demand, tile)).time(demand, &planner.limits, LANES)

@@ -14,13 +14,14 @@ fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
 }
 
-/// Where the network was the fastest, and where it was not.
 #[test]
 fn the_network_takes_very_short_rows_and_large_k() {
     let many = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 500_000, 256, 128) };
     let shaped = |max_segment_size, max_k| Demand { max_segment_size, max_k, ..many };
     let by_magnitude =
         Demand { has_options: true, by_magnitude: true, has_only_orders: true, ..shaped(4, 2) };
+    let by_index =
+        Demand { sorts: false, has_options: true, by_index: true, has_only_orders: true, ..shaped(256, 8) };
     for (demand, entry) in [
         (many, "network_32"),
         (shaped(4, 2), "network_32"),
@@ -33,6 +34,8 @@ fn the_network_takes_very_short_rows_and_large_k() {
         (Demand { num_segments: 1, ..shaped(256, 4) }, "warp_32x8"),
         (Demand { loads: Loads::Plain, key_width: KeyWidth::W8, ..many }, "network_8"),
         (by_magnitude, "network_32"),
+        (Demand { max_k: 128, ..by_index }, "network_32"),
+        (by_index, "warp_options_32x8"),
         (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
         (Demand { is_known: false, ..many }, "warp_32x8"),
     ] {

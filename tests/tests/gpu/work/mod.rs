@@ -37,6 +37,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(hard_keys::rows_in_trouble_are_rescued, "1");
     add!(short_rows::no_keys_are_a_cliff_for_the_network, "1");
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
+    add!(short_rows::the_network_selects_for_other_jobs, "8");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");

@@ -54,7 +54,7 @@ pub(super) fn magnitudes_are_not_copied() {
         assert!(work.steps.len() == 1 && work.workspace == 0 && work.read < 5 * rows * pitch, "{work:?}");
     }
     // A warp for each of many short rows is worth a copy.
-    let work = Call { options: &["magnitude"], ..Call::plain(300, 16, 4) }.of_normal_keys(&stream());
+    let work = Call { options: &["magnitude"], ..Call::plain(300, 260, 4) }.of_normal_keys(&stream());
     assert!(work.steps.iter().all(|step| !step.starts_with("serving")), "{work:?}");
 }
 
