@@ -156,7 +156,7 @@ test_wheel() {
     [[ -z $with_newest ]] || for_jax=projects
     install env --no-index "$work"/wheel/*.whl
     install env --no-index --target "$work/site" "$work"/wheel/*.whl
-    cp -R "$package/tests" "$work"
+    cp -R "$package"/{tests,benches} "$work"
     cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$work/tests"
     cd "$work"
     step "the reference" "$package/reference.sh" "$work/reference"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# gather.sh FOLDER: fills it with the wheel, the tests, run.sh, against_torch.py and against_jax.py, for a machine with a GPU and without Rust or a network.
+# gather.sh FOLDER: fills it with the wheel, the tests, run.sh and the benchmarks, for a machine with a GPU and without Rust or a network.
 set -euo pipefail
 [[ $# == 1 ]] || { echo "usage: $0 FOLDER" >&2; exit 2; }
 mkdir -p "$1/tests"
@@ -13,4 +13,4 @@ python3 -m venv target/maturin
 target/maturin/bin/pip install --quiet --disable-pip-version-check maturin
 target/maturin/bin/maturin build --release --out "$out"
 cp -r tests/{*.py,xla.c,stored,emulated_cuda} ../{README.md,docs/getting-started.md,docs/python.md,host/src/manual/options.md} "$out/tests"
-cp tests/run.sh benches/against_{torch,jax}.py "$out"
+cp tests/run.sh benches/{against_torch,against_jax,anywhere,anywhere_calls}.py "$out"

@@ -130,11 +130,15 @@ def agree(x: Any, dim: int, ours: Any, theirs: Any, *, is_sorted: bool) -> bool:
 
 def in_graph(call: Call) -> Timer:
     graph = torch.cuda.CUDAGraph()
-    start = torch.cuda.Event(enable_timing=True)
-    end = torch.cuda.Event(enable_timing=True)
     with torch.cuda.graph(graph):
         for _ in range(CALLS_IN_GRAPH):
             call()
+    return replaying(graph, CALLS_IN_GRAPH)
+
+
+def replaying(graph: Any, calls: int) -> Timer:
+    start = torch.cuda.Event(enable_timing=True)
+    end = torch.cuda.Event(enable_timing=True)
 
     def microseconds() -> float:
         # The GPU is busy with this replay while the host enqueues the timed one, so the host's time does not count.
@@ -143,7 +147,7 @@ def in_graph(call: Call) -> Timer:
         graph.replay()
         end.record()
         end.synchronize()
-        return float(start.elapsed_time(end)) * 1e3 / CALLS_IN_GRAPH
+        return float(start.elapsed_time(end)) * 1e3 / calls
 
     return microseconds
 

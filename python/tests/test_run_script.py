@@ -18,6 +18,7 @@ NOT_FOR_A_GPU = (
     "run_script",
     "signatures",
     "stored",
+    "torch_anywhere",
     "torch_cuda_adapters",
     *TUNING,
     *ADAPTERS,

@@ -22,7 +22,7 @@ def _on_cpu(call: Callable[[], object]) -> float:
     return time.perf_counter() - start
 
 
-def _fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
+def fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
     """In turns, so that other work on the machine hits all alike."""
     end = time.monotonic() + seconds
     turns = [[timer() for timer in timers]]
@@ -42,7 +42,7 @@ def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], secon
         is_inside = bool(((ours.indices >= 0) & (ours.indices < size[1])).all())
         is_right = is_inside and ours.values.equal(theirs.values) and x.gather(1, ours.indices).equal(ours.values)
         timers = [partial(_on_cpu, call) if gpu is None else in_graph(torch, call) for call in calls]
-        return _fastest(timers, seconds), is_right
+        return fastest(timers, seconds), is_right
 
 
 def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
@@ -50,4 +50,4 @@ def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list
     *size, k = shape
     x = numpy.random.default_rng(0).random(size, "float32")
     best = numpy.sort(numpy.partition(x, -k)[:, -k:])[:, ::-1]
-    return _fastest([partial(_on_cpu, partial(topk, x, k))], seconds), bool((topk(x, k).values == best).all())
+    return fastest([partial(_on_cpu, partial(topk, x, k))], seconds), bool((topk(x, k).values == best).all())
