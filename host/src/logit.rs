@@ -34,7 +34,18 @@ pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
     }
 }
 
-/// The largest logit that is no NaN, or −∞.
+/// The largest logit that is no NaN, or −∞. Of the two zeros it may be either.
+#[inline(always)]
 pub(crate) fn largest(logits: &[f32]) -> f32 {
-    logits.iter().fold(f32::NEG_INFINITY, |best, &logit| if logit > best { logit } else { best })
+    let larger = |best: f32, &logit: &f32| if logit > best { logit } else { best };
+    // The compiler would not reorder one chain of comparisons, so each lane of a vector has its own.
+    let mut lanes = [f32::NEG_INFINITY; 16];
+    let (chunks, rest) = logits.as_chunks::<16>();
+    for chunk in chunks {
+        lanes.iter_mut().zip(chunk).for_each(|(best, logit)| *best = larger(*best, logit));
+    }
+    for half in [8, 4, 2, 1] {
+        (0..half).for_each(|lane| lanes[lane] = larger(lanes[lane], &lanes[lane + half]));
+    }
+    rest.iter().fold(lanes[0], larger)
 }

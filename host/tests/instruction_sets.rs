@@ -2,6 +2,7 @@
 
 use bytemuck::cast_slice;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
+use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::{
     Env, FORCED_LEVEL, Key, Mask, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs,
 };
@@ -125,8 +126,8 @@ fn floats<K>(from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut
     }
 }
 
-#[test]
-fn every_instruction_set_of_this_processor_selects_the_same() {
+/// The instruction sets of this processor.
+fn levels() -> Vec<Level> {
     let best = Level::new();
     let levels = [
         Some(Level::baseline()),
@@ -137,6 +138,34 @@ fn every_instruction_set_of_this_processor_selects_the_same() {
     let mut levels: Vec<Level> = levels.into_iter().flatten().collect();
     levels.dedup_by_key(|level| core::mem::discriminant(level));
     println!("instruction sets: {levels:?}");
+    levels
+}
+
+/// The other tests of routing judge the best instruction set.
+#[test]
+fn every_instruction_set_of_this_processor_routes_the_same() {
+    let (levels, mut random) = (levels(), StdRng::seed_from_u64(1));
+    for (experts, groups, best_groups, k) in [(5, 1, 1, 5), (96, 8, 3, 7), (1001, 1, 1, 32)] {
+        let router = GroupedRouter { experts, groups, best_groups, k };
+        let mut logit = floats(|logit| logit / 16.0, |bits| f32::from_bits((bits >> 32) as u32));
+        let logits = Vec::from_iter((0..4 * experts).map(|_| logit(random.random())));
+        for activation in [Activation::Softmax, Activation::Sigmoid, Activation::SqrtSoftplus] {
+            let mut results = levels.iter().map(|&level| {
+                FORCED_LEVEL.set(Some(level));
+                let (mut selected, mut weights) = (vec![0i32; 4 * k], vec![0.0; 4 * k]);
+                let routing = router.route_logits(&logits, 4, activation, &mut selected, &mut weights);
+                routing.weight_sum(1.0).run(&Env::cpu()).expect("it is served");
+                (selected, cast_slice::<f32, u32>(&weights).to_vec())
+            });
+            let first = results.next();
+            results.for_each(|other| assert_eq!(Some(other), first, "{router:?}, {activation:?}"));
+        }
+    }
+}
+
+#[test]
+fn every_instruction_set_of_this_processor_selects_the_same() {
+    let levels = levels();
     let check_types = |rows: &[Vec<u8>], k| {
         check(rows, k, &levels, |number| number);
         check(rows, k, &levels, |number| i16::from(number) - 200);

@@ -68,11 +68,17 @@ impl Vocabulary {
         })
     }
 
+    /// Two to this power of the rule's buckets count as one. A short row would take less time than a
+    /// histogram with all of them.
+    fn coarsening(&self) -> u32 {
+        (DrawRule::BUCKETS as usize / self.logits.len().max(1)).max(1).ilog2()
+    }
+
     /// The sums of the weighed tokens that count, and the selection among them that
     /// [`DrawRule::draw_unsorted`] describes.
     fn search(&self, counts: impl Fn(usize) -> bool) -> (Sums, impl FnMut(Limit) -> (u64, Mass)) {
         let Self { logits, units, buckets } = self;
-        let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];
+        let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize >> self.coarsening()];
         for (_, (&units, &bucket)) in
             units.iter().zip(buckets).enumerate().filter(|&(token, _)| counts(token))
         {
@@ -160,9 +166,10 @@ impl Vectorized for Weigh<'_> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
+        let coarsening = self.of.coarsening();
         let Self { rule, mask, of: Vocabulary { logits, units, buckets } } = self;
         for ((units, bucket), &logit) in units.iter_mut().zip(buckets).zip(&*logits) {
-            (*units, *bucket) = (rule.admitted_units(logit), rule.bucket(logit) as u16);
+            (*units, *bucket) = (rule.admitted_units(logit), (rule.bucket(logit) >> coarsening) as u16);
         }
         for (units, word) in units.chunks_mut(32).zip(mask.unwrap_or_default()) {
             (0..)

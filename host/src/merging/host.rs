@@ -134,7 +134,10 @@ fn selection<'i, 'o, K: Key>(
 ) -> Call<'i, 'o, K, HostMemory> {
     let request = select(goal.direction, Segments::rows(keys, goal.queries, places), goal.k);
     let request = request.keys_and_indices(keys_out, places_out);
-    let mut call = goal.ranking(request.fill_with(goal.worst(), NO_ID).call);
+    // Looking for places to fill takes longer than selecting from a short row.
+    let are_full = items.is_none() && places >= goal.k;
+    let mut call =
+        goal.ranking(if are_full { request.call } else { request.fill_with(goal.worst(), NO_ID).call });
     call.eligible.mask = items.map(|words| Mask::rows(words, places.div_ceil(32)));
     call
 }
@@ -192,12 +195,7 @@ fn join<K: Key>(
         let offset = offset(part) as i64;
         (part * queries * length..).zip(origins).for_each(|(at, origin)| *origin = (at, offset));
     }
-    for (query, row) in keys.chunks_mut(places.max(1)).enumerate() {
-        row[..held].copy_from_slice(&best.keys[query * held..][..held]);
-        for (part, list) in row[held..].chunks_mut(length.max(1)).enumerate() {
-            list.copy_from_slice(&lists.keys[(part * queries + query) * length..][..length]);
-        }
-    }
+    copy_to_rows(best.keys, lists.keys, [parts, queries, length], (&mut keys, held));
     engine.run(selection(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids), spec)?;
     for (query, row) in best.ids.chunks_mut(goal.k).take(queries).enumerate() {
         for place in row.iter_mut().take_while(|place| **place != NO_ID) {
@@ -211,4 +209,37 @@ fn join<K: Key>(
         }
     }
     Ok(())
+}
+
+/// Fills a row for each query with `held` of the `best` keys, and then with its list of each part.
+fn copy_to_rows<K: Key>(
+    best: &[K],
+    lists: &[K],
+    [parts, queries, length]: [usize; 3],
+    (rows, held): (&mut [K], usize),
+) {
+    /// The short lists of neighbouring queries share a cache line, so a part copies so many together.
+    const QUERIES: usize = 16;
+    let places = held + parts * length;
+    if places == 0 {
+        return;
+    }
+    for (first, rows) in (0..).step_by(QUERIES).zip(rows.chunks_mut(QUERIES * places)) {
+        let count = QUERIES.min(queries - first);
+        let mut copy = |from: &[K], length: usize, place: usize| {
+            let from = &from[first * length..][..count * length];
+            match length {
+                0 => {}
+                // A copy of unknown length is a call.
+                1 => (0..).zip(from).for_each(|(query, &key)| rows[query * places + place] = key),
+                _ => (0..).zip(from.chunks_exact(length)).for_each(|(query, list)| {
+                    rows[query * places + place..][..length].copy_from_slice(list);
+                }),
+            }
+        };
+        copy(best, held, 0);
+        for part in 0..parts {
+            copy(&lists[part * queries * length..], length, held + part * length);
+        }
+    }
 }

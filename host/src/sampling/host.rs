@@ -1,6 +1,7 @@
 //! Sampling from logits in host memory.
 
 use super::{Candidates, SPEC, Sampling, Shape, Survivors};
+use crate::args::Source;
 use crate::call::Form;
 use crate::cpu::{Vocabulary, filled};
 use crate::env::{Engine, Env};
@@ -11,6 +12,9 @@ use crate::memory::HostMemory;
 use crate::plan::Plan;
 use cluster_topk_abi::params::{DrawRule, Mass};
 use std::sync::OnceLock;
+
+/// Whole rows of up to so many logits are sorted, many at a time.
+const LONGEST_SORTED_ROW: usize = 12;
 
 /// What a row has drawn.
 #[derive(Clone, Copy)]
@@ -35,7 +39,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     ///
     /// Those of `run`, except those about parameters in buffers.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.checked()?;
+        let shape = self.checked_for_host()?;
         let all = shape.rows * shape.selected();
         let (mut logits, mut candidates) = (filled(K::zeroed(), all)?, filled(0, all)?);
         env.engine.plan(&self.candidates.selection(shape.selected(), &mut logits, &mut candidates), &SPEC)
@@ -49,7 +53,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run).
     /// Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
-        let shape @ Shape { rows, length, max_k, is_sorted } = self.checked()?;
+        let shape @ Shape { rows, length, max_k, is_sorted } = self.checked_for_host()?;
         let ks = self.rule.ks(rows)?;
         let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
         let (mut logits, mut candidates) =
@@ -118,6 +122,18 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             }
         }
         Ok(())
+    }
+
+    /// The CPU searches a whole row faster than it sorts one, unless that is very short. With min-p it still
+    /// sorts: a search would keep a token whose rounded weight is above that of a better one that is removed.
+    fn checked_for_host(&self) -> Result<Shape, Error> {
+        let shape = self.checked()?;
+        let takes_all = shape.max_k == shape.length && matches!(self.rule.k.source, Source::Immediate(_));
+        let is_searched = takes_all
+            && shape.length > LONGEST_SORTED_ROW
+            && self.rule.min_p.immediate() == Some(0.0)
+            && self.survivors.is_none();
+        Ok(Shape { is_sorted: shape.is_sorted && !is_searched, ..shape })
     }
 }
 

@@ -71,6 +71,28 @@ fn columns_of_any_length_and_number() {
     }
 }
 
+/// Few columns of 32 or 64 bits are copied key by key, in pieces of 128.
+#[test]
+fn few_columns_of_wide_keys() {
+    for shape @ [outer, length, inner] in [[3, 300, 2], [2, 129, 5], [1, 256, 16], [1, 200, 17]] {
+        // Distinct, since the modulus is a prime above their number.
+        let keys = Vec::from_iter((0..outer * length * inner).map(|at| (at * 1237 % 4099) as u32));
+        let mut expected = vec![0; keys.len()];
+        for first in (0..outer * inner).map(|segment| segment / inner * length * inner + segment % inner) {
+            let mut indices = Vec::from_iter(0..length as u32);
+            indices.sort_by_key(|&index| !keys[first + index as usize * inner]);
+            (first..).step_by(inner).zip(indices).for_each(|(to, index)| expected[to] = index);
+        }
+        let (wider, mut found) =
+            (Vec::from_iter(keys.iter().map(|&key| i64::from(key))), vec![0; keys.len()]);
+        max_indices(Segments::axis(&keys, shape), length, &mut found).run(&Env::cpu()).unwrap();
+        assert!(found == expected, "u32 of {shape:?}");
+        found.fill(0);
+        max_indices(Segments::axis(&wider, shape), length, &mut found).run(&Env::cpu()).unwrap();
+        assert!(found == expected, "i64 of {shape:?}");
+    }
+}
+
 #[test]
 fn threads_share_large_outputs() {
     for (shape, k, pitch) in [([1, 4, 40_000], 3, 3), ([3, 24, 2000], 20, 23), ([9000, 5, 3], 3, 4)] {

@@ -23,6 +23,13 @@ const MAX_BYTES: usize = 64 << 20;
 const MAX_SEGMENTS: usize = 128;
 /// The transposition prefetches this many keys ahead in each segment.
 const PREFETCHED_KEYS: usize = 16;
+/// Up to this stride an array is *narrow*: the processor prefetches it by itself, and a row has so few tiles
+/// that the loops around them take longer than copying key by key.
+const MAX_NARROW_STRIDE: usize = 16;
+/// Tiles with a longer side than this pay even in a narrow array.
+const MAX_SMALL_TILE: usize = 4;
+/// So many keys of each segment of a narrow array are copied at a time. Together they fit the L1 cache.
+const PIECE_KEYS: usize = 128;
 
 /// How many strided segments should be copied together. It is 1 unless the first ones are adjacent.
 pub(crate) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
@@ -92,7 +99,10 @@ impl<K: Lane> Gathered<K> {
             let (HostSegment { start, len, .. }, count) = (adjacent[0], adjacent.len());
             let out;
             (out, rest) = rest.split_at_mut(count * pitch::<K>(len));
-            if count >= side && len >= side {
+            let has_tiles = count >= side && len >= side;
+            if has_tiles && side <= MAX_SMALL_TILE && stride <= MAX_NARROW_STRIDE {
+                gather_narrow(&keys[start..], stride, len, out);
+            } else if has_tiles {
                 dispatch(Transposition { keys: &keys[start..], stride, count, len, out });
             } else if len > 0 {
                 for (start, out) in (start..).zip(out.chunks_exact_mut(pitch::<K>(len))) {
@@ -109,6 +119,16 @@ fn gather<K: Lane>(keys: &[K], stride: usize, out: &mut [K], workers: Workers) {
     workers.for_each_part(out, STRIPE, |first, out| {
         out.iter_mut().zip(keys[first * stride..].iter().step_by(stride)).for_each(|(out, key)| *out = *key);
     });
+}
+
+/// Fills `out` with the copies of adjacent segments of `len` keys, a piece of each in turn.
+fn gather_narrow<K: Lane>(keys: &[K], stride: usize, len: usize, out: &mut [K]) {
+    for first in (0..len).step_by(PIECE_KEYS) {
+        let piece = first..len.min(first + PIECE_KEYS);
+        for (start, out) in (first * stride..).zip(out.chunks_exact_mut(pitch::<K>(len))) {
+            gather(&keys[start..], stride, &mut out[piece.clone()], Workers::One);
+        }
+    }
 }
 
 /// Copies `count` adjacent segments of `len` keys. Both numbers are at least [`tile_side`].

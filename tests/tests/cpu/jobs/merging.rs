@@ -32,6 +32,27 @@ fn merged_lists_are_the_best_of_all_keys() {
     }
 }
 
+/// The lists of 16 queries are copied together.
+#[test]
+fn many_queries_keep_their_own_lists() {
+    for shape @ [parts, queries, length] in [[5, 16, 1], [70, 37, 1], [3, 33, 2]] {
+        let all = parts * queries * length;
+        // Distinct, since the modulus is a prime above their number.
+        let keys = Vec::from_iter((0..all).map(|at| (at * 1237 % 3001) as u32));
+        let (ids, mut best) = (Vec::from_iter(0..all as i64), (vec![0; queries * 2], vec![0; queries * 2]));
+        merge(Smallest, Lists::new(&keys, &ids, shape), 2, &mut best.0, &mut best.1)
+            .run(&Env::cpu())
+            .unwrap();
+        for query in 0..queries {
+            let own = (0..all).filter(|at| at / length % queries == query);
+            let mut expected = Vec::from_iter(own.map(|at| (keys[at], ids[at])));
+            expected.sort_unstable();
+            let found = [2 * query, 2 * query + 1].map(|at| (best.0[at], best.1[at]));
+            assert_eq!(found, expected[..2], "query {query} of {shape:?}");
+        }
+    }
+}
+
 #[test]
 fn accumulated_chunks_are_the_best_of_all_keys() {
     for (case, number) in cases().zip(0..) {

@@ -38,6 +38,34 @@ fn a_draw_without_a_sort_gives_the_tokens_of_one_with() {
     }
 }
 
+/// The first call sorts, since it returns the survivors.
+#[test]
+fn a_short_row_draws_the_same_without_a_sort() {
+    for (seed, length) in (0..150).zip([12, 13, 33, 100, 511, 513, 1100].into_iter().cycle()) {
+        let case = Case::random(seed, 5, length, length);
+        let (mask, mut sorted) = (case.mask(), (vec![0; 5 * length], vec![0.0; 5 * length]));
+        let [expected, found] = [Some(&mut sorted), None].map(|survivors| {
+            let (mut tokens, mut log_probabilities) = ([9; 5], [9.0; 5]);
+            let rows = Segments::rows(&case.logits, 5, length).pitch(length + 1);
+            let draw = Draw { seed: DeferredSequence::new(&case.seeds), position: 0 };
+            let mut sampling = sample_all(rows, draw, &mut tokens)
+                .temperature(DeferredSequence::new(&case.temperatures))
+                .top_p(DeferredSequence::new(&case.top_ps))
+                .top_p_among([Among::Survivors, Among::Vocabulary][seed as usize % 2])
+                .log_probabilities(case.among, &mut log_probabilities);
+            if let Some((tokens, probabilities)) = survivors {
+                sampling = sampling.survivors(tokens, probabilities);
+            }
+            if let Some(mask) = &mask {
+                sampling = sampling.mask(mask.mask());
+            }
+            sampling.run(&Env::cpu()).unwrap();
+            (tokens, log_probabilities.map(f32::to_bits))
+        });
+        assert_eq!(found, expected, "seed {seed}");
+    }
+}
+
 /// Sorted and not, against the reference, and against a filter by top-p with a draw behind it.
 #[test]
 fn a_top_p_of_the_vocabulary_draws_the_tokens_of_two_calls() {
