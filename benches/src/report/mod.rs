@@ -13,6 +13,7 @@
 //! | [`figures`], placed by [`pages`] | the tables of the documentation |
 //! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
 
+pub mod anywhere;
 pub mod comparison;
 pub mod cpu;
 pub mod figures;

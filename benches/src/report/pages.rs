@@ -2,9 +2,11 @@
 //! that of Python's `topk`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
-//! [`Figures::table`] lists the names, but for `tested`. With `<!-- table: NAME; HEADING -->` the table gets
-//! that heading, and both are left out as long as nothing was measured.
+//! [`Figures::table`] lists the names, but for `tested` and `anywhere`. With
+//! `<!-- table: NAME; HEADING -->` the table gets that heading, and both are left out as long as nothing was
+//! measured.
 
+use super::anywhere;
 use super::figures::Figures;
 use super::python::AgainstTorch;
 use super::tested;
@@ -40,7 +42,11 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     let python =
         AgainstTorch::parse(&read(AGAINST_TORCH)?).map_err(|error| format!("{AGAINST_TORCH}: {error}"))?;
     let (figures, tested) = (Figures::of(&runs)?.with_python(&python), tested::sentences(root)?);
-    let table = |name: &str| if name == "tested" { Ok(tested.clone()) } else { figures.table(name) };
+    let table = |name: &str| match name {
+        "tested" => Ok(tested.clone()),
+        "anywhere" => anywhere::published(root),
+        _ => figures.table(name),
+    };
 
     let mut stale = Vec::new();
     for page in PAGES {

@@ -1,0 +1,82 @@
+//! Random calls from Python beside the same work in torch, as `python/benches/anywhere.py` has timed them.
+
+use super::{Ratio, Summary, Table};
+use crate::results::described;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::Path;
+use std::{fs, io};
+
+/// The script's file of a run on a GPU, from the root of the workspace.
+const FILE: &str = "python/benches/h200-anywhere.csv";
+/// The most that a call may take of torch's time without being lost. The script has it, too.
+const LOSS: f64 = 1.05;
+
+/// A row of the script's file. Only a right call has times.
+#[derive(Deserialize)]
+struct Timing {
+    function: String,
+    case: String,
+    dtype: String,
+    rows: u64,
+    length: u64,
+    k: u64,
+    ours: Option<f64>,
+    torch: Option<f64>,
+    verdict: String,
+    number: u64,
+}
+
+/// The [`table`] of the workspace at `root`. It is empty as long as no GPU has run the script.
+pub(super) fn published(root: &Path) -> Result<String, String> {
+    match fs::read_to_string(root.join(FILE)) {
+        Ok(text) => table(&text).map_err(|error| format!("{FILE}: {error}")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(format!("{FILE}: {error}")),
+    }
+}
+
+/// A row for each function in the script's file, and a sentence on the run. Whoever publishes the file
+/// completes its line `# commit:`.
+///
+/// # Errors
+///
+/// If the file names no machine or no commit, has no calls, or has one that was not right.
+pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
+    let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
+    let (machine, commit) = (field("machine")?, field("commit")?);
+
+    let mut speeds = BTreeMap::<String, Vec<Ratio<String>>>::new();
+    for timing in csv::ReaderBuilder::new().comment(Some(b'#')).from_reader(text.as_bytes()).deserialize() {
+        let Timing { function, case, dtype, rows, length, k, ours, torch, verdict, number } = timing?;
+        let ("right", Some(ours), Some(torch)) = (verdict.as_str(), ours, torch) else {
+            return Err(format!("call {number} has the verdict `{verdict}`, or no times").into());
+        };
+        let top_k = if k > 0 { format!(", {k}") } else { String::new() };
+        let call = format!("{dtype} {rows} × {length}{top_k}, {case}");
+        speeds.entry(function).or_default().push(Ratio { value: torch / ours, of: call });
+    }
+    if speeds.is_empty() {
+        return Err("it has no calls".into());
+    }
+
+    let mut table = Table::new(&["function", "calls", "our speed", "lost", "worst call"]);
+    for (function, speeds) in speeds {
+        let speeds = Summary::of(speeds).expect("each function has a call");
+        let (worst, lost) = (speeds.least(), speeds.below(1.0 / LOSS).count());
+        table.push(vec![
+            format!("`{function}`"),
+            speeds.count().to_string(),
+            format!("**{:.2}**", speeds.mean()),
+            format!("{lost} ({:.1} %)", 100.0 * lost as f64 / speeds.count() as f64),
+            format!("{:.2}: {}", worst.value, worst.of),
+        ]);
+    }
+    Ok(format!(
+        "{}\n[These calls](../{FILE}) ran beside plain torch code ({machine}, commit {commit}). A call is lost if \
+         it takes over {:.0} % longer.\n",
+        table.markdown(),
+        100.0 * (LOSS - 1.0),
+    ))
+}
