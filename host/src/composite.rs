@@ -27,8 +27,11 @@ impl<K: Key> Outline<'_, K> {
         Ok(plan)
     }
 
+    /// Loads the kernels, also those that a selection takes if it gets less workspace than it asks for.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
-        [&self.first].into_iter().chain(&self.later).try_for_each(|call| gpu.prepare(call, &self.spec))?;
+        for call in [&self.first].into_iter().chain(&self.later) {
+            gpu.prepare_with_substitute(call, &self.spec)?;
+        }
         self.kernels.into_iter().flatten().try_for_each(|kernel| gpu.prepare_kernel(kernel))
     }
 }

@@ -102,7 +102,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
                 let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
                 let lists =
                     lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys.view(), columns.view());
-                (Some(scratch.serve(gpu, first, &spec)?), lists)
+                (Some(first), lists)
             }
         };
         let places = held + lists.places() as usize;
@@ -115,7 +115,11 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         );
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
         let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
+        // The selections use the rest of the workspace one after the other.
+        let mut of_first = *scratch;
+        let first = first.map(|first| of_first.serve(gpu, first, &spec)).transpose()?;
         let last = scratch.serve(gpu, last, &spec)?;
+        scratch.used = scratch.used.max(of_first.used);
         let rows = JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address };
         Ok(Steps { marks, first, lists, rows, last })
     }

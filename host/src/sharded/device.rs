@@ -109,7 +109,7 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         candidates: &Candidates,
         specs: &Specs,
     ) -> Result<usize, Error> {
-        Ok(Workspace::of(candidates, scratch_bytes(gpu, call, candidates, specs)?).bytes())
+        Ok(Workspace::of(candidates, scratch_bytes(gpu, call, candidates, specs, u64::MAX)?).bytes())
     }
 
     /// Loads the kernels, so that calls can be captured, and puts the table on the device.
@@ -120,7 +120,10 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         candidates: &Candidates,
         specs: &Specs,
     ) -> Result<Prepared, Error> {
-        load(gpu, call, candidates, specs, scratch_bytes(gpu, call, candidates, specs)?)?;
+        let scratch = scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
+        load(gpu, call, candidates, specs, scratch)?;
+        // Calls may come with less workspace than they ask for.
+        load(gpu, call, candidates, specs, scratch.saturating_sub(1))?;
         let table = candidates.samples().map_or_else(|| candidates.offsets(), |_| Some(candidates.lists()));
         Ok(Prepared::on_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }

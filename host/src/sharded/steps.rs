@@ -10,6 +10,7 @@ use crate::call::{Call, Eligible, Form, IndexMap, KthOut, PayloadOut, Spec};
 use crate::error::{Error, ShardError, ShardTerm};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu, Lifetimes, Sampled};
 use crate::key::{Direction, Key};
+use crate::memory::Memory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::params::Samples;
 
@@ -55,16 +56,19 @@ fn plan<K: Key>(
     each(&Call { workspace: Some(nowhere(scratch)), ..merging }, &specs.merging)
 }
 
-/// The bytes that the two selections need, one after the other.
+/// The bytes that the two selections need, one after the other. They take slower kernels if only these fit a
+/// whole workspace of `given` bytes.
 pub(super) fn scratch_bytes<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
     candidates: &Candidates,
     specs: &Specs,
+    given: u64,
 ) -> Result<usize, Error> {
+    let room = given.saturating_sub(Workspace::of(candidates, 0).bytes() as u64);
     let mut scratch = 0;
     plan(call, candidates, specs, 0, |call, spec| {
-        scratch = gpu.workspace_bytes(call, spec)?.max(scratch);
+        scratch = gpu.workspace_bytes_within(call, spec, room)?.max(scratch);
         Ok(())
     })?;
     Ok(usize::try_from(scratch).unwrap_or(usize::MAX))
@@ -101,7 +105,9 @@ pub(super) unsafe fn enqueue<K: Key>(
         let (agreed, given) = ("the host's".into(), "the device's".into());
         return Err(ShardError::NotAgreed { term: ShardTerm::Memory, agreed, given }.into());
     }
-    let parts = Workspace::of(candidates, scratch_bytes(gpu, &call, candidates, specs)?);
+    let given =
+        call.workspace.as_ref().map_or(u64::MAX, |workspace| DeviceMemory::view_mut_len(workspace) as u64);
+    let parts = Workspace::of(candidates, scratch_bytes(gpu, &call, candidates, specs, given)?);
     let required = parts.bytes();
     // Whatever can be refused is refused here: behind an all-reduce the other ranks have gone on, and the
     // call cannot be repeated.

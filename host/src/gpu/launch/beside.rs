@@ -292,14 +292,17 @@ impl Scratch {
         Part { address, count, elements: PhantomData }
     }
 
-    /// A selection with the part that it needs as its own workspace.
+    /// A selection with the part that it needs as its own workspace. It takes slower kernels if only these
+    /// fit what is left, so it must be the last part.
     pub(crate) fn serve<'i, 'o, K: Key>(
         &mut self,
         gpu: &Gpu,
         mut call: Call<'i, 'o, K, DeviceMemory>,
         spec: &Spec,
     ) -> Result<Call<'i, 'o, K, DeviceMemory>, Error> {
-        let bytes = usize::try_from(gpu.workspace_bytes(&call, spec)?).unwrap_or(usize::MAX);
+        let left = self.given.map_or(u64::MAX, |given| given.saturating_sub(self.used) as u64);
+        let room = left - left % Workspace::ALIGN;
+        let bytes = usize::try_from(gpu.workspace_bytes_within(&call, spec, room)?).unwrap_or(usize::MAX);
         call.workspace = Some(self.take(bytes).view_mut());
         Ok(call)
     }

@@ -164,7 +164,17 @@ impl Gpu {
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,
     ) -> Result<u64, Error> {
-        let planned = self.plan_kernels(DeviceCall::of(call, spec.contract), spec, u64::MAX)?;
+        self.workspace_bytes_within(call, spec, u64::MAX)
+    }
+
+    /// The same if there are only `room` bytes, which may mean slower kernels. More than that if none fit.
+    pub(crate) fn workspace_bytes_within<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+        room: u64,
+    ) -> Result<u64, Error> {
+        let planned = self.plan_kernels(DeviceCall::of(call, spec.contract), spec, room)?;
         Ok(planned.steps().workspace_bytes())
     }
 

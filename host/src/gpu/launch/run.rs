@@ -24,6 +24,19 @@ impl Gpu {
         self.load(&self.plan_call(call, spec)?)
     }
 
+    /// The same, and those that it takes if its workspace is a little smaller.
+    pub(crate) fn prepare_with_substitute<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<(), Error> {
+        let planned = self.plan_call(call, spec)?;
+        if let Some(less) = planned.steps().workspace_bytes().checked_sub(1) {
+            self.load(&self.plan_kernels(planned.numbers, spec, less)?)?;
+        }
+        self.load(&planned)
+    }
+
     /// Loads the kernels of a call and allows them their shared memory.
     pub(crate) fn load(&self, planned: &Planned) -> Result<(), Error> {
         // If all kernels are loaded already, nothing else does this.
