@@ -3,6 +3,7 @@
 //! An item's *offset* is its place in the row, below min(k, length).
 
 use crate::arch::global::Global;
+use crate::arch::thread::WARP;
 use crate::arch::{Scalar, opaque};
 use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -96,6 +97,41 @@ impl<K: Key> Segment<'_, K> {
                 let offset = first + nth as u32 * step;
                 if offset < count {
                     row.write(offset, item, key);
+                }
+            }
+        }
+    }
+
+    /// Writes those of a thread's `keys` whose offsets lie within the row. Their indices are [`WARP`] apart,
+    /// from `first` on. It asks for the kind of output once, and not for each item.
+    #[inline(always)]
+    pub fn write_tile<const N: usize>(&self, mut offsets: [u32; N], first: u32, keys: &[K; N]) {
+        #[inline(always)]
+        fn store<T: Scalar>(row: Global<T>, offsets: &[u32], value: impl Fn(usize) -> T) {
+            for (nth, &offset) in offsets.iter().enumerate() {
+                row.store_if(offset, offset < row.len() as u32, value(nth));
+            }
+        }
+        let (row, len) = (self.row(), self.selected().into());
+        let index = |nth: usize| first + nth as u32 * WARP;
+        if self.params.flags.contains(Flags::WRITE_KEYS) {
+            store(self.keys_out().slice(row, len), &offsets, |nth| keys[nth]);
+        }
+        match self.params.value_kind {
+            ValueKind::None => {}
+            ValueKind::IndexU32 | ValueKind::IndexI32 => {
+                store(self.values_out().slice(row, len), &offsets, index)
+            }
+            ValueKind::IndexI64 => {
+                store(self.values_out().slice(row, len), &offsets, |nth| index(nth) as u64)
+            }
+            // The loop stays rolled, so it rotates the offsets: only constants can index registers.
+            ValueKind::Payload => {
+                for nth in 0..opaque(N as u32) as usize {
+                    if offsets[0] < self.selected() && index(nth) < self.len() {
+                        self.copy_payload(row + u64::from(offsets[0]), self.range.element(index(nth)));
+                    }
+                    offsets = core::array::from_fn(|at| offsets[(at + 1) % N]);
                 }
             }
         }

@@ -5,7 +5,7 @@
 //! | [`subwarp`] | 4 or 8 lanes | k up to 8 of up to 256 keys |
 //! | [`warp`] | a warp | up to 1,024 keys |
 //! | [`block`] | a thread block | up to 16,384 keys |
-//! | [`gather`] | any number of blocks | longer segments, mostly with k up to 4,096 |
+//! | [`gather`] | any number of blocks | longer segments with k up to 4,096, and the longest with any k |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
 //! | `serving` | a thread block or a cluster | long rows of floats, lengths on the device and options, with k up to 4,096 |
 //! | `prefill` | a small thread block | thousands of rows of up to 65,536 floats, with k up to 4,096 |

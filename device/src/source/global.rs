@@ -7,15 +7,13 @@
 
 use super::marks::{self, Marks};
 use super::{BATCH, Source};
+use crate::arch::Vec16;
 #[cfg(feature = "cluster")]
 use crate::arch::bulk;
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Vec16, opaque};
-use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::strided;
 use cluster_topk_abi::scrambled;
 
 /// A vector in registers.
@@ -95,23 +93,6 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     #[inline(always)]
     fn first(&self) -> u32 {
         (thread::index() & !(WARP - 1)) * self.members + self.rank * WARP + thread::lane()
-    }
-
-    /// Calls `each` with the ordered keys of vector `number` and their indices. For narrow keys the loop
-    /// stays rolled, which halves the time that some kernels take to compile.
-    #[inline(always)]
-    pub fn each_key(&self, mut vector: Vec16, number: u32, mut each: impl FnMut(K::Ordered, u32)) {
-        for lane in 0..if K::BYTES < 4 { opaque(Self::PER_VECTOR) } else { Self::PER_VECTOR } {
-            each(self.key_order.ordered(vector.get(0)), self.index_of(number) + lane);
-            let ([a, b, c, d], by) = (vector.0, 8 * K::BYTES);
-            let joined =
-                |low: u32, high: u32| ((u64::from(high) << 32 | u64::from(low)) >> by.min(32)) as u32;
-            vector = Vec16(if by == 64 {
-                [c, d, 0, 0]
-            } else {
-                [joined(a, b), joined(b, c), joined(c, d), joined(d, 0)]
-            });
-        }
     }
 
     /// Calls `each` with this thread's vectors, [`BATCH`] at a time. Any thread.
@@ -196,13 +177,6 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
 impl<K: Key, const THREADS: u32> Source<K::Ordered> for Keys<'_, K, THREADS> {
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
-        // With options the code for a batch is long, and only a misleading sample leads here.
-        if has_options(self.segment.params) {
-            for number in strided(self.first(), self.vectors, self.members * THREADS) {
-                self.each_key(self.load([number])[0], number, &mut each);
-            }
-            return self.each_edge(each);
-        }
         self.each_batch(|batch| {
             for Loaded { vector, number } in batch {
                 if *number < self.vectors {
@@ -217,13 +191,6 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Keys<'_, K, THREADS> {
 
     #[inline(always)]
     fn each_that(&self, test: impl Fn(K::Ordered, u32) -> bool, mut act: impl FnMut(K::Ordered, u32)) {
-        if has_options(self.segment.params) {
-            return self.each(|ordered, index| {
-                if test(ordered, index) {
-                    act(ordered, index)
-                }
-            });
-        }
         let mark = &|Loaded { vector, number }: &Loaded| {
             marks::of_vector::<K>(|lane| {
                 test(self.key_order.ordered(vector.get(lane)), self.index_of(*number) + lane as u32)

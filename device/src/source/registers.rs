@@ -31,7 +31,7 @@ impl<K: Key> Segment<'_, K> {
     /// loaded again, but for warps and small blocks: 65,536 segments of 256 keys take 2 % less time without
     /// that.
     #[inline(always)]
-    fn load_tile<const ITEMS: usize, const STEP: u32, T>(
+    pub(crate) fn load_tile<const ITEMS: usize, const STEP: u32, T>(
         &self,
         first: u32,
         key_order: KeyOrder<K>,

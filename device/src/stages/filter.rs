@@ -93,7 +93,7 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
 
 /// Completes this thread's part of the first `count` candidates, which have indices only.
 #[inline(always)]
-fn add_keys<K: Key, const THREADS: u32>(
+pub fn add_keys<K: Key, const THREADS: u32>(
     keys: &Keys<'_, K, THREADS>,
     candidates: Items<K::Ordered, u32>,
     count: u32,

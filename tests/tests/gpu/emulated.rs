@@ -60,6 +60,7 @@ const LONG: &[&str] = &[
     "small::many_short_segments",
     "small::many_split_rows",
     "small::options_in_every_kernel",
+    "small::partitions_",
     "small::rows_by_length",
     "small::sparse_and_packed_rows",
     "small::whole_rows_with_",

@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
-use super::{jobs, kernels, sparse};
+use super::{jobs, kernels, partition, sparse};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
@@ -72,6 +72,9 @@ fn barriers(file: &str) {
     if MUTATIONS.lines().any(|line| line.starts_with("draw") && is_chosen(line)) {
         jobs::reach_every_step(gpu);
     }
+    if is_chosen("sampled_cooperative_32") {
+        partition::much_of_a_row::<f32>(gpu, 2..3);
+    }
     (0..12).for_each(|seed| jobs(gpu, seed));
     sparse::of_two_tiles(gpu);
     sparse::under_a_long_mask(gpu);
@@ -97,11 +100,8 @@ fn barriers(file: &str) {
 /// rows. The first seed of `f32` has a short test of its own.
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
-    // More items than a block has room for: it counts them, and then reads all keys again to write them.
-    let reads_again = |entry: &str| entry == "sampled_cooperative_32" && is_chosen(entry);
-    for mut call in kernels::calls::<f32>(gpu).into_iter().filter(|call| reads_again(call.entry)) {
-        (call.shape.row, call.shape.k) = (40_000, 30_000);
-        (0..8).for_each(|nth| _ = run_case(&call.gpu, &call.case::<f32>(6 * nth)));
+    if is_chosen("sampled_cooperative_32") {
+        partition::much_of_a_row::<f32>(gpu, 0..9);
     }
     select::<f32>(gpu, 1..some(24));
     select::<bf16>(gpu, 6..6 + some(12));

@@ -73,13 +73,13 @@ fn full_rows<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
-fn plain<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+pub(crate) fn plain<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     let mut case = full_rows(seed, shape);
     case.request.remove(&Part::ALL);
     case
 }
 
-fn with_options<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+pub(crate) fn with_options<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     let mut case = full_rows(seed, shape);
     let request = &mut case.request;
     let pages = request.index_map.pages.take().filter(|_| seed % 4 < 2);

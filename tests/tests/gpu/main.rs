@@ -49,6 +49,7 @@ mod matrix;
 mod nccl;
 mod options;
 mod order;
+mod partition;
 mod prefill;
 mod routing;
 mod sanitizers;
@@ -100,6 +101,7 @@ fn main() -> ExitCode {
     sparse::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
+    partition::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);

@@ -21,6 +21,13 @@ pub(in crate::plan) struct Guessed {
     /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the
     /// instructions of the other sorts, all in one block.
     pub network_kilo_item: u64,
+    /// A wave of the grid's blocks that partition their segments, besides keys and items. This and the
+    /// next two are on the high side, so that the partition replaces a timed kernel only for a clear gain.
+    pub partition_wave: u64,
+    /// 1,024 keys of such a block. Keys of 64 bits count twice.
+    pub partition_kilo_key: u64,
+    /// 1,024 items that it writes.
+    pub partition_kilo_item: u64,
     /// A form with options beside the plain kernel, as in the mean on an H200.
     pub options_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
@@ -74,6 +81,9 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     block_wave: 2000,
     more_threads_wave: 1500,
     network_kilo_item: 12_000,
+    partition_wave: 20_000,
+    partition_kilo_key: 410,
+    partition_kilo_item: 190,
     options_percent: 140,
     behind_warps_percent: 50,
     general_launch: 596,

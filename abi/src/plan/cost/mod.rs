@@ -3,7 +3,7 @@
 //! | costs | from |
 //! | --- | --- |
 //! | [`CostModel`]: long segments, the serving kernel's fast path, the prefill kernel | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | `guessed.rs`: short segments, options, the serving kernel's general path | guessed |
+//! | `guessed.rs`: short segments, options, the grid's partition, the serving kernel's general path | guessed |
 
 mod guessed;
 mod h200;
@@ -52,7 +52,7 @@ pub struct CostModel {
     /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one
     /// block writes them, in nanoseconds.
     pub unlisted_kilo_item: u64,
-    /// What each KiB of such a block adds if its candidates overflow, so that every pass reads all keys.
+    /// What each KiB of such a block adds if its candidates overflow, so that it reads all keys again.
     pub overflow_kib: u64,
     /// The serving kernel's fast path.
     pub serving: ServingCosts,

@@ -3,6 +3,7 @@
 
 use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, ReadLaunch};
 use crate::params::LaunchParams;
+use crate::plan::GUESSED;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
 const POLICY: GridPolicy = GridPolicy::DEFAULT;
@@ -24,7 +25,14 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     let shape = LaunchShape::of(groups * members, POLICY.threads, shared_bytes);
     let params = LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE };
     let workspace = GridWorkspace::of(POLICY, word, groups, members, candidates);
-    let time = time(demand, limits, members, &buffers);
+    // Cluster radix is estimated as if ragged segments were all as long as may be. Beside that the partition
+    // would seem to gain even where it leaves most of the GPU idle, so it gets the filter's higher estimate.
+    let is_ragged = demand.mean_length.is_some();
+    let time = if !is_ragged && GridPolicy::partitions(demand.items(), demand.len(), members, candidates) {
+        time_of_partition(demand, limits, members)
+    } else {
+        time_of_filter(demand, limits, members, &buffers)
+    };
     Launch {
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
@@ -85,8 +93,17 @@ fn room(demand: &Demand, listed: u32, limits: &DeviceLimits) -> u64 {
     u64::from(limits.smem_per_block_optin_bytes.saturating_sub(other_bytes) / candidate_bytes)
 }
 
-/// The time in nanoseconds, if each segment has `members` blocks.
-fn time(demand: &Demand, limits: &DeviceLimits, members: u32, buffers: &Buffers) -> u64 {
+/// The time in nanoseconds, if `members` blocks partition each segment.
+fn time_of_partition(demand: &Demand, limits: &DeviceLimits, members: u32) -> u64 {
+    let keys = u64::from(demand.len()) * u64::from(word_bytes(demand.key_width) / 4);
+    let work = GUESSED.partition_kilo_key * keys + GUESSED.partition_kilo_item * u64::from(demand.items());
+    let wave = GUESSED.partition_wave + work / 1024 / u64::from(members);
+    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
+    waves.saturating_mul(wave).saturating_add(GUESSED.launch)
+}
+
+/// The same if they filter it.
+fn time_of_filter(demand: &Demand, limits: &DeviceLimits, members: u32, buffers: &Buffers) -> u64 {
     let costs = &limits.costs;
     let k = u64::from(demand.items());
     let launch = ReadLaunch {

@@ -91,6 +91,14 @@ impl<T: Scalar> Global<T> {
         if position < end { self.load(index) } else { otherwise }
     }
 
+    /// Sets element `index` if that `is_wanted`. Any thread.
+    #[track_caller]
+    pub fn store_if(self, index: u32, is_wanted: bool, value: T) {
+        if is_wanted {
+            self.store(index.into(), value);
+        }
+    }
+
     /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
     #[track_caller]
     pub fn prefetch(self, index: u64) {

@@ -48,6 +48,21 @@ fn the_grid_takes_few_long_segments() {
     }
 }
 
+/// A cluster would leave most of the GPU idle. It still serves a call that has no workspace for the grid.
+#[test]
+fn the_grid_takes_much_of_few_long_segments() {
+    for (segments, size, k) in [(1, 1 << 25, 1 << 25), (2, 1 << 23, 1 << 22), (4, 1 << 22, 1 << 21)] {
+        let family = |workspace| {
+            Planner::H200
+                .choose(&demand(segments, size, k, false), Automatic, workspace)
+                .unwrap()
+                .launch
+                .family
+        };
+        assert_eq!([u64::MAX, 0].map(family), [Family::SampledCooperative, Family::ClusterRadix]);
+    }
+}
+
 /// Programs rely on it, also where the fastest launch has a workspace.
 #[test]
 fn many_long_segments_need_no_workspace() {

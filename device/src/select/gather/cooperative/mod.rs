@@ -5,15 +5,18 @@
 //! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its
 //!    candidates.
 //! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the
-//!    barrier goes on with them alone. Otherwise each block goes on with its own. If the bound was wrong, or
-//!    a block has more candidates than fit its buffer, all keys are candidates again.
+//!    barrier goes on with them alone. Otherwise each block goes on with its own.
 //! 4. *Select.* A block that is alone selects, sorts and writes the items in one pass, if it can. Otherwise:
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
 //! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block
 //!    gathers, sorts and writes them instead.
 //!
+//! A *partition* replaces the first three steps if k is large. It follows them if the bound was wrong, or
+//! if a block has more candidates than fit its buffer.
+//!
 //! If a segment is short, one block of the group selects from it alone.
 
+mod partition;
 mod steps;
 
 use super::find::find;
@@ -25,11 +28,12 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
-use crate::source::{Keys, Remaining};
+use crate::source::Keys;
 use crate::stages::refine::{Search, refine};
 use crate::stages::select::{BucketSelect, Outcome};
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
+use core::ops::ControlFlow;
 use steps::Gathered;
 
 /// The most keys for each thread of a block in segments that one block of a group selects from alone.
@@ -145,27 +149,30 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) -> bool {
         let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
-        let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
-        // SAFETY: what is branched on is the same in the whole group.
-        let sampled = unsafe { self.sample(&keys, k, segment.len(), preference) };
-        let (list, room) = self.candidates();
-        let own = find(&self.grid.block, &keys, sampled.cutoff, preference, list, room).count;
-        let Some(gathered) = self.gather(own, k, sampled) else { return false };
-        let Gathered { mut group, candidates, mut search } = gathered;
+        let mut filtered = None;
+        if !GridPolicy::partitions(k, segment.len(), self.grid.size(), call.launch.candidates) {
+            let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
+            // SAFETY: what is branched on is the same in the whole group.
+            let sampled = unsafe { self.sample(&keys, k, segment.len(), preference) };
+            let (list, room) = self.candidates();
+            let own = find(&self.grid.block, &keys, sampled.cutoff, preference, list, room).count;
+            let ControlFlow::Continue(gathered) = self.gather(own, k, sampled) else { return false };
+            filtered = gathered;
+        }
+        let Gathered { mut group, candidates, mut search, written } = match filtered {
+            Some(gathered) => gathered,
+            None => self.partition(segment, k),
+        };
         let (memory, listed) = self.memory();
-        if let Some(candidates) = &candidates
-            && group.size() == 1
-            && k <= listed
-        {
+        if group.size() == 1 && k <= listed {
             // SAFETY: the launch provides the memory.
             let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
             // SAFETY: each thread reads the candidates that it has written.
-            let outcome = unsafe { select.write_best(segment, key_order, candidates) };
+            let outcome = unsafe { select.write_best(segment, key_order, &candidates) };
             let Outcome::Declined { least, greatest } = outcome else { return true };
             search = Search { least, greatest, has_better: false, ..search };
         }
-        let source = Remaining { candidates, keys: &keys };
-        let cutoff = refine(&mut group, &source, preference, search);
-        self.write(segment, &mut group, &source, cutoff, preference)
+        let cutoff = refine(&mut group, &candidates, preference, search);
+        self.write(segment, &mut group, &candidates, written, cutoff, preference)
     }
 }

@@ -4,12 +4,12 @@ use super::Worker;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
 use crate::primitives::options::has_options;
-use crate::primitives::ordered_key::Key;
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::radix_sort::Records;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;
-use crate::source::{Candidates, Keys, Remaining};
+use crate::source::{Candidates, Keys};
 use crate::stages::bound::group_sample::GroupSample;
 use crate::stages::bound::sample::{Sampled, sample};
 use crate::stages::cutoff::Cutoff;
@@ -18,15 +18,18 @@ use crate::stages::scatter::scatter;
 use crate::stages::sort::{ITEMS, SortBuffer};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::GridWorkspace;
+use core::ops::ControlFlow;
 
-/// What [`Worker::gather`] leaves to select from.
+/// What [`Worker::gather`] or [`Worker::partition`] leaves to select from.
 pub(super) struct Gathered<W, const THREADS: u32, const BUCKETS: u32> {
     /// The blocks that go on with the segment: the whole group, or this block alone.
     pub(super) group: Grid<THREADS, BUCKETS>,
-    /// The candidates of this block; `None` if all keys of its part count as candidates.
-    pub(super) candidates: Option<Candidates<W, THREADS>>,
+    /// The candidates of this block.
+    pub(super) candidates: Candidates<W, THREADS>,
     /// Where the k-th item is searched for.
     pub(super) search: Search<W>,
+    /// The items that are in the output row already, at its front.
+    pub(super) written: u32,
 }
 
 impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS> {
@@ -74,8 +77,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         unsafe { Records::half(buffers, candidates, group.buffer_parity()) }
     }
 
-    /// Brings the candidates together, of which this block has `own`. Returns `None` if another block goes on
-    /// with the segment alone.
+    /// Brings the candidates together, of which this block has `own`. Breaks if another block goes on with
+    /// the segment alone, and continues with `None` if they are too few or too many.
     ///
     /// # Safety
     ///
@@ -86,7 +89,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         own: u32,
         k: u32,
         sampled: Sampled<K::Ordered>,
-    ) -> Option<Gathered<K::Ordered, THREADS, BUCKETS>> {
+    ) -> ControlFlow<(), Option<Gathered<K::Ordered, THREADS, BUCKETS>>> {
         begin_stage!("gather");
         let (candidates, capacity) = self.candidates();
         let (least, greatest) = (sampled.least.widen(), sampled.cutoff.ordered.widen());
@@ -116,24 +119,24 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
             limits = group.limits();
             if k <= total && total <= capacity {
                 if !is_last {
-                    return None;
+                    return ControlFlow::Break(());
                 }
                 buffer.copy_to(candidates, total, THREADS);
                 (group, count) = (group.alone(), total);
             }
         }
         let all = Search::among_all::<K>(k);
-        Some(if k <= total && overflows == 0 {
+        ControlFlow::Continue(if k <= total && overflows == 0 {
             let (least, greatest) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
             let search = Search { least, greatest: greatest.min(all.greatest), has_better: true, ..all };
-            Gathered { group, candidates: Some(Candidates { items: candidates, count }), search }
+            Some(Gathered { group, candidates: Candidates { items: candidates, count }, search, written: 0 })
         } else {
-            Gathered { group, candidates: None, search: all }
+            None
         })
     }
 
-    /// Writes the items within the cutoff to the segment's output row. Returns whether this block has written
-    /// all.
+    /// Writes the items within the cutoff to the segment's output row, behind those that are `written`.
+    /// Returns whether this block has written all.
     ///
     /// # Safety
     ///
@@ -143,11 +146,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         &self,
         segment: &Segment<'_, K>,
         group: &mut Grid<THREADS, BUCKETS>,
-        source: &Remaining<'_, '_, K, Candidates<K::Ordered, THREADS>, THREADS>,
+        source: &Candidates<K::Ordered, THREADS>,
+        written: u32,
         cutoff: Cutoff<K::Ordered>,
         preference: Preference,
     ) -> bool {
-        let key_order = source.keys.key_order;
+        let key_order = KeyOrder::of(self.params);
         let ((memory, listed), capacity) = (self.memory(), self.params.launch.candidates);
         let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
         let buffer = self.buffer(group);
@@ -157,7 +161,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         let is_buffered = !is_alone && (is_sorted || has_options(self.params));
         let store = |place, ordered, index| {
             if !is_buffered {
-                sort.set_or_write(segment, key_order, place, ordered, index);
+                sort.set_or_write(segment, key_order, written.wrapping_add(place), ordered, index);
             } else if place < capacity {
                 buffer.set(place, ordered, index);
             }
