@@ -52,6 +52,7 @@ mod nccl;
 mod network;
 mod options;
 mod order;
+mod partition;
 mod prefill;
 mod routing;
 mod sanitizers;
@@ -103,6 +104,7 @@ fn main() -> ExitCode {
     sparse::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
+    partition::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);

@@ -8,6 +8,7 @@ pub(crate) mod indexer;
 mod jobs;
 mod lengths;
 mod options;
+mod partition;
 mod paths;
 mod prefill;
 mod short_rows;
@@ -38,6 +39,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(short_rows::no_keys_are_a_cliff_for_the_network, "1");
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
     add!(short_rows::the_network_selects_for_other_jobs, "8");
+    add!(partition::much_of_a_row_has_no_cliffs, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");
