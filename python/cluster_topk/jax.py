@@ -5,7 +5,7 @@ import math
 import operator
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import jax
 
@@ -124,10 +124,34 @@ def _batched(operands: Any, batch_axes: Any, **parameters: Any) -> Any:
     return _top_k_p.bind(operand, **parameters), (batch_axis, batch_axis)
 
 
-def _workspace_per_row(dtype: str, rows: int, length: int, k: int, devices: int = 1) -> int:
-    """Bytes for each row that suffice on every GPU, however XLA divides the rows among the `devices`."""
+class _Workspaces(NamedTuple):
+    """The bytes of the two workspaces of a call. A device takes the larger one."""
+
+    # This one is divided among the devices with the rows.
+    per_row: int
+    # Of this one each device has all, however few rows it has.
+    per_device: int
+
+
+def _workspaces(dtype: str, rows: int, length: int, k: int, devices: int = 1) -> _Workspaces:
+    """Workspaces that suffice on every GPU, however XLA divides the rows among the `devices`.
+
+    Few rows can need as much as many. Bytes for each row alone would then have a device with all rows reserve that
+    many times over. Bytes for each device alone would waste as much on a device with few rows if the need does grow.
+    """
     shares = {-(-rows // parts) for parts in range(1, devices + 1) if devices % parts == 0}
-    return max(-(-_native.xla_workspace_bytes(dtype, share, length, k) // share) for share in shares)
+    needs = {share: _native.xla_workspace_bytes(dtype, share, length, k) for share in shares}
+
+    def completed(per_row: int) -> _Workspaces:
+        return _Workspaces(per_row, max(need if need > share * per_row else 0 for share, need in needs.items()))
+
+    def reserved(workspaces: _Workspaces, share: int) -> int:
+        return share * workspaces.per_row + workspaces.per_device
+
+    choices = [completed(per_row) for per_row in (0, *(-(-needs[share] // share) for share in sorted(shares)))]
+    # The first choice is always among these.
+    modest = [each for each in choices if reserved(each, rows) <= max(2 * needs[rows], *needs.values())]
+    return min(modest, key=lambda each: reserved(each, min(shares)))
 
 
 def _dividing_devices(context: Any) -> int:
@@ -139,12 +163,19 @@ def _dividing_devices(context: Any) -> int:
     return getattr(axes, "num_devices", 1)
 
 
-def _sharding_rule(leading: Sequence[int], last_sizes: Sequence[int]) -> Any:
-    """Tells Shardy, XLA's partitioner, that the operand and the results share their leading dimensions."""
-    sizes = [*leading, *last_sizes]
+def _sharding_rule(shapes: Sequence[Sequence[int]]) -> Any:
+    """Tells Shardy, XLA's partitioner, which of the results share the leading dimensions of the operand, the first."""
+    leading = shapes[0][:-1]
+    # A factor is the size of dimensions that are divided alike.
+    sizes = list(leading)
+    factors_by_array = []
+    for shape in shapes:
+        shared = len(leading) if shape[:-1] == leading else 0
+        factors_by_array.append([*range(shared), *range(len(sizes), len(sizes) + len(shape) - shared)])
+        sizes += shape[shared:]
     # Shardy calls its factors i to z, and then z_1, z_2 and so on.
     names = [*"ijklmnopqrstuvwxyz", *(f"z_{number}" for number in range(1, len(sizes)))][: len(sizes)]
-    operand, *results = (f"[{', '.join([*names[: len(leading)], last])}]" for last in names[len(leading) :])
+    operand, *results = (f"[{', '.join(names[factor] for factor in each)}]" for each in factors_by_array)
     factors = ", ".join(f"{name}={size}" for name, size in zip(names, sizes, strict=True))
     rule = f"({operand})->({', '.join(results)}) {{{factors}}}, custom"
     return mlir.ir.Attribute.parse(f"#sdy.op_sharding_rule<{rule}>")
@@ -166,12 +197,14 @@ def _lower_to_custom_call(platform: str, context: Any, operand: Any, *, k: int, 
     *leading, length = shape
     results = list(context.avals_out)
     if platform == "cuda":
-        # XLA divides all results by their leading dimensions, so the workspace has those, too.
-        row_bytes = _workspace_per_row(dtype.name, math.prod(leading), length, k, _dividing_devices(context))
-        if row_bytes:
-            results.append(results[1].update(shape=(*leading, row_bytes), dtype=jax.numpy.dtype("uint8")))
+        per_row, per_device = _workspaces(dtype.name, math.prod(leading), length, k, _dividing_devices(context))
+        # XLA divides the leading dimensions of all results as it does those of the operand. It rounds up, so a 1 stays.
+        if per_row:
+            results.append(results[1].update(shape=(*leading, per_row), dtype=jax.numpy.dtype("uint8")))
+        if per_device:
+            results.append(jax.core.ShapedArray((*[1] * len(leading), per_device), jax.numpy.dtype("uint8")))
     attributes = {
-        "sdy.sharding_rule": _sharding_rule(leading, [length, *(result.shape[-1] for result in results)]),
+        "sdy.sharding_rule": _sharding_rule([shape, *(result.shape for result in results)]),
         # For the pass that divides the call among the devices.
         "mhlo.frontend_attributes": mlir.ir.Attribute.parse(f'{{num_batch_dims = "{len(leading)}"}}'),
     }

@@ -17,7 +17,7 @@ from oracle import assert_same, expected, keys
 from process import run
 from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
 
-from cluster_topk.jax import _workspace_per_row
+from cluster_topk.jax import _workspaces
 
 pytestmark = pytest.mark.only("emulated")
 NOT_READY = 600
@@ -46,7 +46,7 @@ def wanted_of(x, k):
 def problem(shape=(2, 3, 100), dtype="float32", k=5):
     """The buffers on the current device, as `top_k` asks XLA for them, and what the first two results must become."""
     x = keys(shape, dtype)
-    return buffers(x, k, _workspace_per_row(x.dtype.name, shape[0] * shape[1], shape[2], k)), wanted_of(x, k)
+    return buffers(x, k, *_workspaces(x.dtype.name, shape[0] * shape[1], shape[2], k)), wanted_of(x, k)
 
 
 def is_untouched(arrays):
@@ -71,6 +71,16 @@ def test_the_third_result_is_the_workspace(kind, xla):
     assert has_work(emulated.state.stream)
     assert_same(kind, arrays[1:3], wanted)
     assert (arrays[3].get() != 77).any()
+
+
+@pytest.mark.parametrize("place", [3, 4])
+def test_of_two_workspaces_the_larger_is_taken(xla, place):
+    arrays, _ = problem(**LARGE)
+    arrays.insert(place, emulated.full((1, 1, 64), 77, "uint8"))
+    assert xla.call(INITIALIZE, arrays) is None
+    # The graph is never launched. The smaller workspace would be refused, as below.
+    with emulated.graph():
+        assert xla.call(EXECUTE, arrays) is None
 
 
 @pytest.mark.parametrize("workspace", [[], [(1, 1, 64)]], ids=["none", "small"])
@@ -225,7 +235,12 @@ CALLS = [
 # One of each size of shared memory with and without clusters, a slice of a GPU, and the largest that a call can use.
 GPUS = [{"EMULATED_GPU": name} for name in ("A100", "RTX-4090", "H200", "H100-MIG-1g", "RTX-5090")]
 GPUS.append({"EMULATED_GPU": "B200", "EMULATED_MULTIPROCESSORS": "256"})
-reserved_per_row = cache(_workspace_per_row)
+workspaces_of = cache(_workspaces)
+
+
+def usable(workspaces, rows):
+    """The bytes of the larger one on a device with so many rows."""
+    return max(rows * workspaces.per_row, workspaces.per_device)
 
 
 def needs_on(gpu, calls):
@@ -239,27 +254,38 @@ def needs_on(gpu, calls):
 
 @pytest.mark.parametrize("gpu", GPUS, ids=lambda gpu: " ".join(gpu.values()))
 def test_the_workspace_suffices_for_what_the_planner_likes_best(gpu):
-    assert [call for call, need in needs_on(gpu, CALLS).items() if need > call[1] * reserved_per_row(*call)] == []
+    assert [call for call, need in needs_on(gpu, CALLS).items() if need > usable(workspaces_of(*call), call[1])] == []
 
 
 def test_the_workspace_suffices_however_the_rows_are_divided_among_devices():
     cases = [("float32", 2**19, 50), ("int32", 3_000_000, 2048), ("float64", 20_000, 9000)]
     calls = [(dtype, 300 // parts, length, k) for dtype, length, k in cases for parts in (1, 2, 3, 6)]
     for (dtype, share, length, k), need in needs_on({"EMULATED_GPU": "H200"}, calls).items():
-        assert need <= share * reserved_per_row(dtype, 300, length, k, devices=6)
+        assert need <= usable(workspaces_of(dtype, 300, length, k, devices=6), share)
+
+
+@pytest.mark.parametrize("devices", [2, 8, 64])
+@pytest.mark.parametrize(("dtype", "length", "k"), [("float32", 131_072, 2048), ("float64", 20_000, 9000)])
+def test_no_device_reserves_much_more_than_its_own_rows_need(dtype, length, k, devices):
+    """Whether it has all rows or its share. The second call needs more for each further row, the first does not."""
+    per_row, per_device = workspaces_of(dtype, 4096, length, k, devices)
+    alone = usable(workspaces_of(dtype, 4096, length, k), 4096)
+    assert 4096 * per_row + per_device <= 2 * alone
+    assert 4096 // devices * per_row + per_device <= 2 * alone / devices + (100 << 20)
 
 
 # With several multiprocessors for each row, blocks would sort together, and exchange histograms in the workspace.
 # No block holds such a row, so there is no launch that does without. The graph is never launched.
 ON_A_LARGER_GPU = """
 import os, emulated
-from cluster_topk.jax import _workspace_per_row
+from cluster_topk.jax import _workspaces
 from xla_runtime import EXECUTE, INITIALIZE, Xla
 
 xla, rows, length, k = Xla(os.environ["XLA"]), 129, 17_000, 4200
-sizes = [(length, "uint8"), (k, "uint8"), (k, "int32"), (_workspace_per_row("uint8", rows, length, k), "uint8")]
+sizes = [(length, "uint8"), (k, "uint8"), (k, "int32")]
 with emulated.stream():
     arrays = [emulated.empty((1, rows, last), dtype) for last, dtype in sizes]
+    arrays.append(emulated.empty((1, 1, _workspaces("uint8", rows, length, k).per_device), "uint8"))
     assert xla.call(INITIALIZE, arrays) is None
     with emulated.graph():
         print(xla.call(EXECUTE, arrays))

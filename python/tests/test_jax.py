@@ -389,6 +389,7 @@ def test_wrong_arguments(x, k, axis, error, text):
     [
         ("float32", [((2, 3), "float32")], "takes one array, and returns two"),
         ("float32", [((2, 3), "float32"), ((2, 3), "int32"), ((2, 8), "int32")], "workspace must be an array of uint8"),
+        ("float32", [((2, 3), "float32"), ((2, 3), "int32"), *[((2, 8), "uint8")] * 3], "at most two workspaces"),
         ("bool", [((2, 3), "bool"), ((2, 3), "int32")], "a dtype that the library lacks"),
         ("float32", [((), "float32"), ((), "int32")], "has no dimension"),
         ("float32", [((2, 3), "float32"), ((2, 3), "int8")], "and the indices int32"),

@@ -54,17 +54,17 @@ XLA_FFI_Error *ask_for_metadata(XLA_FFI_Handler *handler, const Runtime *runtime
     return status;
 }
 
-// The buffers are the operand, the values, the indices and perhaps the workspace, of three dimensions each.
+// The buffers are the operand, the values, the indices and up to two workspaces, of three dimensions each.
 XLA_FFI_Error *call(XLA_FFI_Handler *handler, Runtime *runtime, int stage, int count, int dtypes[], void *data[], int64_t shapes[][3]) {
     XLA_FFI_Api api = api_of(runtime);
-    XLA_FFI_Buffer buffers[4];
-    void *entries[4];
+    XLA_FFI_Buffer buffers[5];
+    void *entries[5];
     for (int i = 0; i < count; i++) {
         buffers[i] = (XLA_FFI_Buffer){XLA_FFI_Buffer_STRUCT_SIZE, NULL, dtypes[i], data[i], 3, shapes[i]};
         entries[i] = &buffers[i];
     }
     XLA_FFI_ArgType operand_types[] = {XLA_FFI_ArgType_BUFFER};
-    XLA_FFI_RetType result_types[] = {XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER};
+    XLA_FFI_RetType result_types[] = {XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER, XLA_FFI_RetType_BUFFER};
     XLA_FFI_CallFrame frame = {
         .struct_size = XLA_FFI_CallFrame_STRUCT_SIZE,
         .api = &api,

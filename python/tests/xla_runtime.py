@@ -41,7 +41,11 @@ class Xla:
         return error and error.decode()
 
 
-def buffers(x: np.ndarray, k: int, workspace_per_row: int) -> list[emulated.ndarray]:
+def buffers(x: np.ndarray, k: int, per_row: int = 0, per_device: int = 0) -> list[emulated.ndarray]:
     """The operand and the results, which hold 77, on the current device. A workspace of no bytes is left out."""
-    results = [(k, x.dtype), (k, "int32"), (workspace_per_row, "uint8")]
-    return [emulated.asarray(x), *(emulated.full((*x.shape[:-1], last), 77, dtype) for last, dtype in results if last)]
+    rows = x.shape[:-1]
+    results = [(rows, k, x.dtype), (rows, k, "int32"), (rows, per_row, "uint8"), ((1, 1), per_device, "uint8")]
+    return [
+        emulated.asarray(x),
+        *(emulated.full((*leading, last), 77, dtype) for leading, last, dtype in results if last),
+    ]

@@ -1,7 +1,8 @@
 //! The buffers of a custom call, checked. It has no attributes: `k` is the last dimension of the results.
 //!
-//! A third result, if there is one, is the workspace. So XLA knows of that memory when it orders the work of
-//! its streams, and keeps it for as long as a graph does.
+//! Up to two further results are workspaces, of which the call takes the larger; `jax.py` says why there are
+//! two. So XLA knows of that memory when it orders the work of its streams, and keeps it for as long as a
+//! graph does.
 
 use super::abi::*;
 use super::frame::{Failure, Frame};
@@ -53,20 +54,20 @@ impl Call {
         let operands = unsafe { arrays(args.size, args.types, XLA_FFI_ArgType_BUFFER, args.args) };
         // SAFETY: as above.
         let results = unsafe { arrays(rets.size, rets.types, XLA_FFI_RetType_BUFFER, rets.rets) };
-        let (keys, values, indices, workspace) = match (operands.as_deref(), results.as_deref()) {
-            (Some(&[keys]), Some(&[values, indices])) => (keys, values, indices, None),
-            (Some(&[keys]), Some(&[values, indices, workspace])) => match workspace {
-                Some(Array { buffer, .. }) if buffer.dtype == KeyType::U8 => {
-                    (keys, values, indices, Some(buffer))
-                }
-                _ => return Err(invalid("the workspace must be an array of uint8")),
-            },
+        let (keys, values, indices, workspaces) = match (operands.as_deref(), results.as_deref()) {
+            (Some(&[keys]), Some(&[values, indices, ref workspaces @ ..])) if workspaces.len() <= 2 => {
+                (keys, values, indices, workspaces)
+            }
             _ => {
                 return Err(invalid(
-                    "the custom call takes one array, and returns two and at most a workspace",
+                    "the custom call takes one array, and returns two and at most two workspaces",
                 ));
             }
         };
+        if !workspaces.iter().all(|each| each.is_some_and(|array| array.buffer.dtype == KeyType::U8)) {
+            return Err(invalid("the workspace must be an array of uint8"));
+        }
+        let workspace = workspaces.iter().flatten().map(|array| array.buffer).max_by_key(|buffer| buffer.len);
         let (Some(keys), Some(values), Some(indices)) = (keys, values, indices) else {
             return Err(invalid("an array has no dimension, or a dtype that the library lacks"));
         };
@@ -143,7 +144,7 @@ unsafe fn arrays<'x>(
     types: *const c_int,
     of_a_buffer: c_int,
     entries: *const *const XLA_FFI_Buffer,
-) -> Option<SmallVec<[Option<Array<'x>>; 3]>> {
+) -> Option<SmallVec<[Option<Array<'x>>; 4]>> {
     let count = usize::try_from(count).ok().filter(|&count| count > 0)?;
     // SAFETY: the caller's promise, and a list with entries is not null.
     let types = unsafe { slice::from_raw_parts(types, count) };

@@ -27,12 +27,16 @@ COLLECTIVES = "all-gather|all-reduce|all-to-all|collective-permute"
 TARGET = 'custom_call_target="cluster_topk_top_k"'
 
 
-@pytest.fixture(scope="module")
-def gpus():
+def h200s(count):
     # This loads the plugins.
     jax.devices()
     description = Path(__file__).with_name("h200.txtpb").read_text()
-    return topologies.get_topology_desc(platform="cuda", target_config=description, topology="1x1x2").devices
+    return topologies.get_topology_desc(platform="cuda", target_config=description, topology=f"1x1x{count}").devices
+
+
+@pytest.fixture(scope="module")
+def gpus():
+    return h200s(2)
 
 
 def keys(devices, shape, spec=(), axis_type=AxisType.Auto):
@@ -53,10 +57,10 @@ def launches(program, x, folder, **options):
 
 
 def workspaces(text):
-    """The shape of that of each call, or None."""
+    """For each call, the bytes of each that a GPU has."""
     results = (line.partition(" custom-call(")[0] for line in text.splitlines() if TARGET in line)
-    found = (re.search(r"u8\[([\d,]+)\]", each) for each in results)
-    return [each and tuple(map(int, each[1].split(","))) for each in found]
+    shapes = (re.findall(r"u8\[([\d,]+)\]", each) for each in results)
+    return [[math.prod(map(int, shape.split(","))) for shape in of_call] for of_call in shapes]
 
 
 def exchanged_bytes(text):
@@ -71,7 +75,7 @@ def test_six_layers_are_one_graph(gpus, tmp_path, shape, k, has_workspace):
     by_the_host, within = launches(program, x, tmp_path)
     assert by_the_host == ["CommandBuffer"]
     assert within.count("CustomCall") == LAYERS == 6
-    assert [each is not None for each in workspaces(compiled(program, x))] == [has_workspace] * LAYERS
+    assert [bool(each) for each in workspaces(compiled(program, x))] == [has_workspace] * LAYERS
 
 
 def test_a_loop_can_be_one_graph(gpus, tmp_path):
@@ -89,18 +93,38 @@ def test_each_gpu_gets_the_workspace_for_its_own_rows(gpus, how):
     if how == "shard_map":
         program = jax.shard_map(program, mesh=x.sharding.mesh, in_specs=P("v"), out_specs=P("v"))
     text = compiled(program, x)
-    ((rows, row_bytes),) = workspaces(text)
-    assert rows == 100
-    assert rows * row_bytes >= _native.xla_workspace_bytes("float32", 100, 131_072, 8)
+    (sizes,) = workspaces(text)
+    assert "f32[100,8]" in text
+    assert max(sizes) == _native.xla_workspace_bytes("float32", 100, 131_072, 8)
     assert not re.search(COLLECTIVES, text)
+
+
+@pytest.mark.parametrize("axis_type", [AxisType.Auto, AxisType.Explicit])
+def test_eight_gpus_reserve_at_most_twice_the_workspace_of_one(axis_type):
+    eight, program, shape = h200s(8), partial(top_k, k=2048), (8, 512, 131_072)
+    ((alone,),) = workspaces(compiled(program, keys(eight[:1], shape)))
+    for spec, rows in (([], 4096), (["v"], 512), ([None, "v"], 512)):
+        text = compiled(program, keys(eight, shape, spec, axis_type))
+        (sizes,) = workspaces(text)
+        assert _native.xla_workspace_bytes("float32", rows, 131_072, 2048) <= max(sizes) <= sum(sizes) <= 2 * alone
+        assert not re.search(COLLECTIVES, text)
+
+
+def test_of_two_workspaces_only_one_is_divided(monkeypatch):
+    """For a need that grows with the rows, but only from 250 on."""
+    monkeypatch.setattr(_native, "xla_workspace_bytes", lambda dtype, rows, length, k: 1000 * max(rows, 250))
+    for spec, rows in (([], 800), (["v"], 100)):
+        text = compiled(partial(top_k, k=8), keys(h200s(8), (800, 1000), spec))
+        assert workspaces(text) == [[1000 * rows, 250_000]]
+        assert not re.search(COLLECTIVES, text)
 
 
 def test_many_rows_get_no_workspace(gpus):
     """Within a `shard_map` no further division of the rows is provided for."""
-    assert workspaces(compiled(partial(top_k, k=8), keys(gpus[:1], (10_000, 131_072)))) == [None]
+    assert workspaces(compiled(partial(top_k, k=8), keys(gpus[:1], (10_000, 131_072)))) == [[]]
     x = keys(gpus, (20_000, 131_072), ["v"])
     mapped = jax.shard_map(partial(top_k, k=8), mesh=x.sharding.mesh, in_specs=P("v"), out_specs=P("v"))
-    assert workspaces(compiled(mapped, x)) == [None]
+    assert workspaces(compiled(mapped, x)) == [[]]
 
 
 @pytest.mark.skipif(jax.__version_info__ < (0, 12, 2), reason="this `lax.top_k` may refuse a divided row")
