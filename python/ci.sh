@@ -3,7 +3,7 @@
 # Needs stable Rust, python3, a C compiler, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
-#   --newest         also tests it with the CUDA build that SGLang pins: on the CPU, and without the slow tests on the emulated driver;
+#   --newest         also tests it with the CUDA build of the newest torch: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
 #   --xla            also compiles JAX's programs with XLA's compiler for CUDA, which needs no GPU
 #   --transformers   also tests that adapter, which downloads distilgpt2; a part of its tests also run with the oldest transformers
@@ -77,12 +77,12 @@ environments() {
     [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
     # The newest JAX needs this Python.
     [[ -z $with_xla ]] || step "the environment of XLA for CUDA" environment xla python=3.12
-    [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the servers' torch" projects
+    [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the newest torch" projects
 }
 
-# torch's CUDA build, and no more of the servers' requirements than their modules import. SGLang pins this version, and vLLM 2.14.0.
+# torch's CUDA build, and no more of the servers' requirements than their modules import. They pin older versions: SGLang 2.15.0, vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.15.0' numpy) needs_servers=$with_server
+    local wanted=('torch==2.16.0' numpy) needs_servers=$with_server
     ((${#adapters[@]} < 2)) || needs_servers=1
     [[ -z $needs_servers && ${#adapters[@]} == 0 ]] || wanted+=('transformers==5.27.*')
     [[ -z $needs_servers ]] || wanted+=(torchvision --requirement tests/servers.txt)
@@ -104,8 +104,8 @@ adapter() { # adapter PROJECT KEYWORDS
         in_projects "${tested[@]}" --arrays torch --adapter "$1" -k "$2" tests
 }
 
-# Every function in every mode, `opcheck`, and the costliest transforms. They run once, with the torch that a server has.
-slow='every_function or opcheck or hessian or jacrev or compile_once and not temperature'
+# Every function in every mode, `opcheck`, AOTInductor, and the costliest transforms. They run once, with the newest torch.
+slow='every_function or opcheck or aotinductor or hessian or jacrev or compile_once and not temperature'
 # With these, which compile, too, they get a process of their own.
 compiling="$slow or compile_with_gradient or first_call or an_exported_program"
 
@@ -162,8 +162,8 @@ test_wheel() {
     step "the reference" "$package/reference.sh" "$work/reference"
     # Side by side, since each keeps one core busy.
     {
-        [[ -z $with_newest ]] || step "the servers' torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
-        [[ -z $with_newest ]] || step "the servers' torch on the CPU: all modes" newest_on_cpu "$compiling"
+        [[ -z $with_newest ]] || step "the newest torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
+        [[ -z $with_newest ]] || step "the newest torch on the CPU: all modes" newest_on_cpu "$compiling"
         [[ -z $with_oldest ]] || step "the oldest torch" oldest
     } &
     on_torch=$!
@@ -179,7 +179,7 @@ test_wheel() {
     for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
     ((${#adapters[@]} == 0)) || step "the oldest transformers" oldest_transformers
     [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
-    [[ -z $with_newest ]] || step "the servers' torch on the emulated driver" newest
+    [[ -z $with_newest ]] || step "the newest torch on the emulated driver" newest
     wait "$on_torch"
 }
 
