@@ -1,8 +1,13 @@
 """The operator `lean`, by which Inductor's code makes its calls. No program here needs a kernel of Inductor's own."""
 
+from functools import partial
+
 import pytest
 import torch
+from process import run
 from test_torch import assert_equal, distinct
+from torch._functorch.aot_autograd import aot_function
+from torch._inductor.compile_fx import compile_fx, compile_fx_inner
 from torch.autograd import forward_ad
 
 import cluster_topk.ops  # noqa: F401
@@ -56,7 +61,105 @@ def test_it_names_a_wrong_word(kind):
         program(distinct(kind, 3))
 
 
-# As a cache of Inductor holds it.
+def with_and_without_operands(x, lengths):
+    return (
+        *topk(x, 2),
+        *topk(x, x.shape[1] // 4, lengths=lengths, order="sorted_by_index", fill_value=0.5),
+        select(x, 2, indices=False).values,
+        *route(x, 2, activation="sigmoid"),
+    )
+
+
+def arguments_of_length(kind, length):
+    return distinct(kind, 3, length) / 8, kind.put([0, 2, 9])
+
+
+OPERATORS = "topk", "select", "route"
+WITHOUT_INDUCTORS_TABLE = {
+    "aot_function": partial(aot_function, fw_compiler=compile_fx_inner),
+    "decompositions": partial(torch.compile, fullgraph=True, backend=partial(compile_fx, decompositions={})),
+}
+
+
+@pytest.mark.real_gpu("the compiler starts Triton")
+@pytest.mark.parametrize("how", WITHOUT_INDUCTORS_TABLE)
+def test_inductor_takes_a_graph_that_still_has_the_operators(kind, how):
+    torch._dynamo.reset()
+    arguments = arguments_of_length(kind, 12)
+    program = WITHOUT_INDUCTORS_TABLE[how](with_and_without_operands)
+    assert_equal(program(*arguments), with_and_without_operands(*arguments))
+    assert operators_called_by(lambda: program(*arguments)) == {f"cluster_topk::{name}" for name in OPERATORS}
+
+
+@pytest.fixture
+def little_cpp():
+    """Saves most of the time: the trials of the CPU's vector instructions, and headers that are compiled for later."""
+    names = "cpp.vec_isa_ok", "cpp_cache_precompile_headers", "aot_inductor.precompile_headers"
+    with torch._inductor.config.patch({name: False for name in names if name in torch._inductor.list_options()}):
+        yield
+
+
+@pytest.mark.only("torch")
+def test_the_cpp_wrapper(kind, little_cpp):
+    torch._dynamo.reset()
+    program = torch.compile(with_and_without_operands, fullgraph=True, options={"cpp_wrapper": True})
+    for length in (12, 20):
+        arguments = arguments_of_length(kind, length)
+        torch._dynamo.mark_dynamic(arguments[0], 1)
+        assert_equal(program(*arguments), with_and_without_operands(*arguments))
+    names = OPERATORS if "2.6" <= torch.__version__ < "2.16" else ["lean"]
+    assert operators_called_by(lambda: program(*arguments)) == {f"cluster_topk::{name}" for name in names}
+
+
+@pytest.mark.only("torch")
+def test_aotinductor(kind, little_cpp, tmp_path):
+    class Model(torch.nn.Module):
+        forward = staticmethod(with_and_without_operands)
+
+    example = arguments_of_length(kind, 12)
+    if torch.__version__ < "2.6":
+        program = torch._export.aot_load(torch._export.aot_compile(Model(), example), "cpu")
+    else:
+        exported, path = torch.export.export(Model(), example), str(tmp_path / "model.pt2")
+        torch._inductor.aoti_compile_and_package(exported, package_path=path)
+        program = torch._inductor.aoti_load_package(path)
+    arguments = -example[0], example[1]
+    assert_equal(program(*arguments), with_and_without_operands(*arguments))
+    assert operators_called_by(lambda: program(*arguments)) == {"cluster_topk::lean"}
+
+
+# Inductor needs the names itself, so they are missing only while the package registers its operators.
+RENAMED = """
+import sys, torch
+from torch._inductor import decomposition, lowering
+
+def operators_of_a_compiled_call():
+    import cluster_topk
+    x = torch.tensor([1.0, 3, 2], requires_grad=True)
+    assert torch.func.grad(lambda x: cluster_topk.topk(x, 1).values.sum())(x).tolist() == [0, 1, 0]
+    program = torch.compile(lambda x: cluster_topk.topk(x, 1), fullgraph=True)
+    assert program(x.detach()).indices.item() == 1
+    with torch.autograd.profiler.profile() as profile:
+        program(x.detach())
+    return {event.name for event in profile.function_events if event.name.startswith("cluster_topk::")}
+
+names = (decomposition, "decompositions"), (decomposition, "fast_random_decomps"), (lowering, "make_fallback")
+for module, name in names:
+    for ours in [each for each in sys.modules if each.startswith("cluster_topk")]:
+        del sys.modules[ours]
+    kept = vars(module).pop(name)
+    import cluster_topk.ops
+    setattr(module, name, kept)
+print(*operators_of_a_compiled_call())
+"""
+
+
+@pytest.mark.only("torch")
+def test_without_a_private_name_of_inductor_the_operator_serves():
+    assert run(RENAMED, TORCHINDUCTOR_FX_GRAPH_CACHE="0") == "cluster_topk::topk\n"
+
+
+# As a cache of Inductor, or a package of AOTInductor, holds it.
 STORED_TEXT = (
     "('select', {'dim': ('literal', '1'), 'index_dtype': ('dtype', 'int32'), 'fill_value': ('float', 'inf'), "
     "'order': ('word', 'sorted_by_index'), 'item_counts': ('literal', 'True')}, ['lengths', 'k'])"

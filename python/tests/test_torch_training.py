@@ -5,15 +5,18 @@ from functools import partial
 import pytest
 import torch
 from conftest import IS_CUDA_EMULATED
+from process import run
 from test_torch import assert_equal, distinct
 from test_torch_operators import ACTIVATIONS
 from torch.autograd import forward_ad
 from torch.multiprocessing.reductions import StorageWeakRef
 from torch.testing import assert_close
-from torch.utils.checkpoint import checkpoint
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils.checkpoint import checkpoint, create_selective_checkpoint_contexts
 from torch.utils.flop_counter import FlopCounterMode
 
-from cluster_topk import filter_logits, route, select, sparsify, topk
+import cluster_topk.ops  # noqa: F401
+from cluster_topk import filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 LENGTHS = [0, 1, 8]
@@ -59,6 +62,10 @@ CALLS = SELECTIONS | {
     "sparsify": (lambda x: [sparsify(x, 2)], partial(only_best, otherwise=0)),
     "filter_logits": (lambda x: [filter_logits(x, 2)], partial(only_best, otherwise=-torch.inf)),
     "route": (lambda x: route(x, 2, activation="sigmoid", weight_sum=2.5)[::-1], sigmoid_router),
+    "topk_packed": (
+        lambda x: topk_packed(x.view(-1), 2, offsets=[0, 8, 16, 24], size=6),
+        lambda x: x.topk(2).values.view(-1),
+    ),
 }
 
 
@@ -146,6 +153,122 @@ def test_one_pass_of_a_checkpoint_may_take_the_operator(kind, name, in_mode):
     with FlopCounterMode(display=False) if in_mode == "second pass" else torch.enable_grad():
         result.backward(distinct(kind, *result.shape) + 1)
     assert_close(x.grad, gradient(kind, theirs(x), x))
+
+
+SAVED_BY = {
+    "topk": ["topk", "one row", "first dimension", "int32", "lengths"],
+    "select": ["select", "ragged", "uint32", "fill_index"],
+    "sparsify": ["sparsify"],
+    "filter_logits": ["filter_logits"],
+    "topk_packed": ["topk_packed"],
+    "route": ["route"],
+}
+
+
+@pytest.mark.parametrize(
+    ("operator", "name"), [(operator, name) for operator in SAVED_BY for name in SAVED_BY[operator]]
+)
+def test_a_selective_checkpoint_saves_the_choice(kind, operator, name):
+    (ours, theirs), x = CALLS[name], trained(kind)
+    # The second pass has other logits.
+    signs = iter([1.0, -1.0])
+    saving = partial(create_selective_checkpoint_contexts, [getattr(torch.ops.cluster_topk, operator).default])
+    result = checkpoint(lambda x: ours(x * next(signs))[0], x, use_reentrant=False, context_fn=saving)
+    assert_equal([gradient(kind, result, x) != 0], [gradient(kind, theirs(x), x) != 0])
+    assert next(signs, None) is None
+
+
+def in_inference_mode(call, x):
+    with torch.inference_mode(), torch.enable_grad():
+        return call(x)
+
+
+def of_an_inference_tensor(call, x):
+    with torch.inference_mode():
+        x = x.detach().clone().requires_grad_()
+    return call(x)
+
+
+def below_autograd(call, x):
+    results = []
+
+    class Observer(TorchDispatchMode):
+        def __torch_dispatch__(self, operator, types, arguments=(), keywords=None):
+            results.append(call(x))
+            return operator(*arguments, **(keywords or {}))
+
+    with Observer():
+        torch.empty(0)
+    return results[0]
+
+
+def with_a_mode(call, x):
+    """It takes the operator. The plain arrays of a call then lead the dispatcher to autograd."""
+    with FlopCounterMode(display=False):
+        return of_an_inference_tensor(call, x)
+
+
+def into_out(x):
+    out = torch.empty(3, 2, device=x.device), torch.empty(3, 2, dtype=torch.int64, device=x.device)
+    return topk(x, 2, out=out)
+
+
+# The first three are refused if they need a gradient.
+WITHOUT_AUTOGRAD = CALLS | {
+    "kth_values": (lambda x: [select(x, 2, kth_values=True).kth_values], lambda x: x.topk(2).values[:, 1]),
+    "probabilities": (
+        lambda x: [sample(x, 2, seed=1, position=2, survivors=True).probabilities],
+        lambda x: x.topk(2).values.softmax(-1),
+    ),
+    "merge": (lambda x: merge(x, torch.ones_like(x, dtype=torch.int64), 2), lambda x: x.view(-1).topk(2).values),
+    "out": (into_out, lambda x: x.topk(2).values),
+    "route with a bias": (
+        lambda x: route(x, 2, activation="sigmoid", weight_sum=2.5, bias=[0.0] * 8)[::-1],
+        sigmoid_router,
+    ),
+}
+
+
+@pytest.mark.parametrize("where", [in_inference_mode, of_an_inference_tensor, below_autograd, with_a_mode])
+@pytest.mark.parametrize("name", WITHOUT_AUTOGRAD)
+def test_autograd_is_skipped_where_torch_skips_it(kind, name, where):
+    (ours, theirs), x = WITHOUT_AUTOGRAD[name], torch.nn.Parameter(trained(kind))
+    assert not where(lambda x: x.topk(2).values, x).requires_grad
+    result = where(ours, x)[0]
+    assert not result.requires_grad
+    assert_close(result, theirs(x.detach()))
+
+
+FIRST_CALLS = """
+import sys, torch
+from cluster_topk import *
+
+x = torch.arange(24.0).view(3, 8).requires_grad_()
+before = set(sys.modules)
+results = [
+    topk(x, 2).values,
+    topk(x, 2, 0, fill_index=0, index_dtype=torch.uint32).values,
+    topk(x.view(-1), 2, offsets=[0, 1, 9], fill_value=0.0).values,
+    select(x, 2, item_counts=torch.empty(3, dtype=torch.int32)).values,
+    sparsify(x, 2),
+    filter_logits(x, 2, min_tokens_to_keep=3).exp(),
+    topk_packed(x.view(-1), 2, offsets=[0, 1, 9]).values,
+    route(x, 2, activation="sigmoid", weight_sum=2.5).weights,
+    route(x, 2, activation="softmax").weights,
+    sample(x, 2, seed=1, position=2).tokens,
+]
+sum(result.sum() for result in results).backward()
+print(*set(sys.modules) - before)
+"""
+
+
+@pytest.mark.only("torch")
+def test_the_first_gradients_import_no_compiler(tmp_path):
+    (tmp_path / "file").touch()
+    imported = run(FIRST_CALLS, TORCHINDUCTOR_CACHE_DIR=str(tmp_path / "file" / "cache")).split()
+    assert "cluster_topk._frameworks.torch" in imported
+    heavy = "sympy", "torch._dynamo", "torch._inductor", "cluster_topk._operators"
+    assert [name for name in imported if name.startswith(heavy)] == []
 
 
 @pytest.mark.parametrize("scale", [{}, {"weight_factor": -2.0}, {"weight_sum": 2.5}], ids=str)

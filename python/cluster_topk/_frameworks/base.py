@@ -8,11 +8,12 @@ from typing import Any, Literal
 from .._versions import require
 from . import conversions, words
 
-# The ways of a call to the native module, from the fastest to the slowest. `Torch.way` chooses among them.
+# The ways of a call to the native module. The table at `Torch.way` says when each is taken.
 #   direct     The function calls it.
-#   gradient   `_operators/training.py` calls it, and records the gradient. A function that it lacks takes the operator.
+#   gradient   `_eager/training.py` calls it, and records the gradient.
 #   operator   torch calls it, by an operator. In the code that Inductor makes, that is the one of `_operators/lean.py`.
-Way = Literal["direct", "gradient", "operator"]
+#   sharded    `_distributed.py` calls the function again, with this rank's rows. If it lacks one, torch refuses.
+Way = Literal["direct", "gradient", "operator", "sharded"]
 
 
 class Framework(ABC):

@@ -46,6 +46,8 @@ def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
     """The way that a call takes, and the framework of its first argument."""
     # Every call passes here, so it calls as little as it can.
     if "torch" in sys.modules and is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
-        return "operator", framework_of(name, x)
+        from .torch import TORCH
+
+        return TORCH.compiled_way(x), TORCH
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
     return framework.way(x, out), framework

@@ -1,5 +1,6 @@
 """torch as a framework."""
 
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,7 +15,12 @@ from .base import Framework, Way
 from .conversions import is_symbol
 
 try:
-    from torch._C import _are_functorch_transforms_active, _len_torch_dispatch_stack, _len_torch_function_stack
+    from torch._C import (
+        _are_functorch_transforms_active,
+        _dispatch_tls_is_dispatch_key_excluded,
+        _len_torch_dispatch_stack,
+        _len_torch_function_stack,
+    )
     from torch._C._functorch import is_functorch_wrapped_tensor
     from torch.autograd.graph import increment_version
 except ImportError:
@@ -30,6 +36,7 @@ _guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
 _empty_on_cpu = getattr(_guards, "_empty_strided_cpu", None)
 _empty_on_gpu = getattr(_guards, "_empty_strided_cuda", None)
 _current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
+_AUTOGRAD = getattr(torch._C.DispatchKey, "AutogradFunctionality", torch._C.DispatchKey.AutogradOther)
 _TELLS_AUTOCAST_BY_DEVICE = not is_before(torch, (2, 4))
 
 
@@ -52,12 +59,32 @@ def _is_plain_parameter(cls: type[Tensor]) -> bool:
     )
 
 
+def _is_distributed(x: Tensor) -> bool:
+    module = sys.modules.get("torch.distributed.tensor")
+    return module is not None and isinstance(x, module.DTensor)
+
+
 def _may_autocast() -> Any:
     return not _TELLS_AUTOCAST_BY_DEVICE or torch.is_autocast_enabled("cpu") or torch.is_autocast_enabled("cuda")
 
 
-def _records_gradients() -> Any:
-    return torch.is_grad_enabled() or _are_functorch_transforms_active()
+def needs_gradient(x: Tensor) -> bool:
+    """Whether autograd would record a function of torch's own for `x`.
+
+    Whatever the grad mode is, torch's dispatcher skips autograd in inference mode, for a tensor that was made in that
+    mode, and below a kernel of autograd, such as in a `__torch_dispatch__`.
+    """
+    return bool(
+        x.requires_grad
+        and torch.is_grad_enabled()
+        and not _dispatch_tls_is_dispatch_key_excluded(_AUTOGRAD)
+        and not x.is_inference()
+    )
+
+
+def _is_watched(x: Tensor) -> Any:
+    """Whether autograd or a transform follows this tensor, which requires a gradient."""
+    return needs_gradient(x) or _are_functorch_transforms_active()
 
 
 class Torch(Framework):
@@ -143,35 +170,50 @@ class Torch(Framework):
         return super().refusal(name, x, error)
 
     def way(self, x: Tensor, out: Any) -> Way:
+        """The first row that holds decides. Compiled code has only the first two, in `compiled_way`.
+
+        | the call | way | why |
+        | --- | --- | --- |
+        | is of a `DTensor` | sharded | each rank has only some rows |
+        | is compiled or traced, is of a subclass, or runs in a dispatch mode | operator | they must see it |
+        | runs in forward mode, or is of a negated view | operator | the tangent or the sign would be lost |
+        | has `out`, and it or `x` needs a gradient, or it is a negated view | operator | torch must see the write |
+        | has `out` | direct | the native module refuses tensors without memory |
+        | is of a meta tensor, or runs in `vmap` or `torch.func` | operator | the tensor has no memory |
+        | has no `x` that `needs_gradient` | direct | |
+        | is of a tensor that has outlived its transform | operator | it has no memory either |
+        | is any other | gradient | |
+
+        Within an operator, `_operators/gradients.py` asks `needs_gradient` again, once for each transform.
+        """
         # Every call passes here, and each check shows in its time. So they are not functions of their own.
-        # A dispatch mode, a tracer or a subclass must see the call.
-        if _len_torch_dispatch_stack() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
+        if type(x) is not Tensor and not _is_plain_parameter(type(x)):
+            return "sharded" if _is_distributed(x) else "operator"
+        if _len_torch_dispatch_stack() or _is_tracing() or (_len_torch_function_stack() and _traces_before_dispatch()):
             return "operator"
-        if _len_torch_function_stack() and _traces_before_dispatch():
-            return "operator"
-        # A tangent would be lost, or a negation that torch has not applied yet.
         if forward_ad._current_level >= 0 or x.is_neg():
             return "operator"
         if out is None:
-            # These tensors have no memory. With `out` that is an error, which the native module raises.
             if x.is_meta or _are_functorch_transforms_active():
                 return "operator"
-            if x.requires_grad and torch.is_grad_enabled():
-                # Nor has a tensor that has outlived its transform.
+            if x.requires_grad and needs_gradient(x):
                 return "operator" if is_functorch_wrapped_tensor(x) else "gradient"
             return "direct"
-        # Autograd must see that `out` is written.
-        if x.requires_grad and _records_gradients():
+        if x.requires_grad and _is_watched(x):
             return "operator"
         try:
             values = out[0]
-            return "operator" if (values.requires_grad and _records_gradients()) or values.is_neg() else "direct"
+            return "operator" if (values.requires_grad and _is_watched(values)) or values.is_neg() else "direct"
         except (AttributeError, LookupError, TypeError):
             return "direct"  # the native module says what is wrong with it
 
+    def compiled_way(self, x: Tensor) -> Way:
+        # The compiler would compile a plain call again when a module that it has looked for is imported.
+        return "sharded" if type(x) not in (Tensor, Parameter) and _is_distributed(x) else "operator"
+
     def must_repeat(self, x: Tensor) -> bool:
-        # Within an operator `x` shows no gradient. There `_operators/repeating.py` has seen to it.
-        return bool(torch.are_deterministic_algorithms_enabled() or (x.requires_grad and torch.is_grad_enabled()))
+        # Within an operator `x` shows no gradient. There `_eager/repeating.py` has seen to it.
+        return bool(torch.are_deterministic_algorithms_enabled() or needs_gradient(x))
 
     def is_plain_on_cpu(self, x: Tensor) -> bool:
         return not _is_compiling() and x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from .. import _native
@@ -12,7 +12,7 @@ from .._frameworks import way_of
 @cache
 def training() -> Any:
     """The module for the way "gradient". It imports torch, and an import in every call would show in its time."""
-    from .._operators import training
+    from .._eager import training
 
     return training
 
@@ -24,8 +24,12 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     has given for results. One of floats comes first, since only that one is asked whether it needs a gradient.
     """
     way, framework = way_of(first_name, first, written)
-    if way == "gradient" and job in training().JOBS:
+    if way == "gradient":
         return training().JOBS[job](first, arguments)
+    if way == "sharded" and job == "route":
+        from .. import _distributed
+
+        return _distributed.route(partial(run, job, first_name), first, arguments)
     if way != "direct":
         from .._operators import JOBS
 

@@ -35,7 +35,8 @@ def route(
     place of a number is treated as by `sample`.
 
     Args:
-        logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts.
+        logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts. A `DTensor` is
+            treated as by `topk`.
         k: The number of experts for each token, at most 32.
         activation: "softmax", "sigmoid" or "sqrt_softplus", by which logits become scores; "identity" if they are.
         groups: The number of groups, at most 32. They divide the experts evenly.

@@ -64,7 +64,7 @@ def sparsify(
     way, framework = way_of("x", x, written)
     if way == "gradient":
         return training().sparsify(x, arguments)
-    if way == "operator":
+    if way != "direct":
         from .._operators import sparse
 
         return sparse.sparsify(x, **arguments)

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 # Makes a `TopK` in half the time of its constructor.
 _new_tuple = tuple.__new__
+_RESULTS = Selected._fields
 
 
 def _resolve_aliases(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
@@ -84,7 +85,8 @@ def topk(
             be any view. Along the last dimension it is read in place if its rows are evenly spaced and no stride is
             negative; `plan` says if it is copied. Along another dimension a GPU first copies the keys to rows, unless
             they are rows in memory, as in a transposed view. All other arrays are of its kind and on its device, or
-            are lists.
+            are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a sharded
+            `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
         k: The length of the results along `dim`; at most that of `x`.
         dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
         largest: Whether the largest elements are selected, or the smallest.
@@ -162,6 +164,10 @@ def topk(
             framework.mark_written(out)
     elif way == "gradient":
         results = training().topk(x, k, dim, largest, sorted, options)
+    elif way == "sharded":
+        from .. import _distributed
+
+        return TopK(*_distributed.select(topk, x, k, dim, largest, sorted, {"out": out}, options))
     else:
         from .._operators import selection
 
@@ -223,6 +229,11 @@ def select(
         framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
     elif way == "gradient":
         results = training().select(x, k, dim, largest, sorted, wanted, options)
+    elif way == "sharded":
+        from .. import _distributed
+
+        outputs = dict(zip(_RESULTS, wanted, strict=True))
+        return Selected(*_distributed.select(select, x, k, dim, largest, sorted, outputs, options))
     else:
         from .._operators import selection
 

@@ -8,6 +8,7 @@ from .._frameworks.conversions import is_bool
 from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
 from .._sparse_calls import run_topk_packed
+from .dispatch import training
 
 # With the largest index that each holds.
 _INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
@@ -68,13 +69,16 @@ def topk_packed(
     }
     dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
     way, framework = way_of("x", x)
-    if way != "direct":
-        from .._operators import sparse
-
-        found = Packed(*sparse.topk_packed(x, **arguments))
-        remember(found.values, largest, by_magnitude, nans, is_packed=True)
-    else:
+    if way == "direct":
         found = Packed(*run_topk_packed(framework, x, arguments))
+    else:
+        if way == "gradient":
+            found = Packed(*training().topk_packed(x, **arguments))
+        else:
+            from .._operators import sparse
+
+            found = Packed(*sparse.topk_packed(x, **arguments))
+        remember(found.values, largest, by_magnitude, nans, is_packed=True)
     if dtype == "int64":
         return found
     return Packed(found.values, framework.converted(found.indices, dtype), found.offsets)

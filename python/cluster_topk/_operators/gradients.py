@@ -12,20 +12,10 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch._C import _are_functorch_transforms_active, _AutoDispatchBelowAutograd
-from torch.autograd import forward_ad
+from torch._C import _AutoDispatchBelowAutograd
 
-from .._frameworks.conversions import leaves_of
-
-
-def _needs_backward(x: Tensor) -> Any:
-    return x.requires_grad and torch.is_grad_enabled()
-
-
-def _has_tangent(x: Tensor) -> bool:
-    # Compiled code enters forward mode without the knowledge of `forward_ad`, so only the tensor can tell. torch has no
-    # other level than 0.
-    return x.is_floating_point() and not x.is_inference() and forward_ad.unpack_dual(x, level=0).tangent is not None
+from .._eager.derivatives import has_tangent
+from .._frameworks.torch import needs_gradient
 
 
 def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -> Any:
@@ -50,7 +40,7 @@ def register_gradient(
     def kernel(x: Tensor, *arguments: Any, **options: Any) -> Any:
         if check is not None:
             check(x, *arguments, **options)
-        if _needs_backward(x) or _has_tangent(x):
+        if needs_gradient(x) or has_tangent(x):
             return differentiable(partial(below_autograd, operator), x, *arguments, **options)
         with _AutoDispatchBelowAutograd():
             return operator(x, *arguments, **options)
@@ -58,83 +48,3 @@ def register_gradient(
     # These go before the kernel that `custom_op` has registered for all devices.
     for key in ("AutogradCPU", "AutogradCUDA", "AutogradMeta"):
         library.impl(name, torch.compiler.disable(kernel), key)
-
-
-def bare_apply(function: Any) -> Any:
-    """`function.apply` without its layer of Python, which serves only `torch.func`, and takes as long as a call."""
-    return super(torch.autograd.Function, function).apply
-
-
-def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
-    """`result`, bit for bit, with the derivatives of a `formula` that is equal to it but for rounding."""
-    zeros = (formula.detach() - formula).nan_to_num(0)
-    # `nan_to_num` has cut the derivatives of an infinity, which needs no rounding.
-    return formula.where(formula.isinf() & (formula == result), result - zeros)
-
-
-class _Refusal(torch.autograd.Function):  # type: ignore[misc]
-    @staticmethod
-    def forward(ctx: Any, x: Tensor, result: Tensor, text: str) -> Tensor:
-        ctx.text = text
-        return result.clone()
-
-    @staticmethod
-    def backward(ctx: Any, of_result: Tensor) -> None:
-        raise TypeError(ctx.text)
-
-
-def _no_gradient(name: str, results: str) -> str:
-    return f"{results} have no gradient: pass {name}.detach()"
-
-
-def refusing_gradient(name: str, x: Tensor, result: Tensor, results: str) -> Tensor:
-    """A result that has no derivative for `x`. A traced program may never ask for a gradient, so `backward` raises."""
-    if _has_tangent(x) or _are_functorch_transforms_active():
-        raise TypeError(_no_gradient(name, results))
-    return _Refusal.apply(x, result, _no_gradient(name, results))
-
-
-def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
-    """Refuses at the call, and not only in `backward`, where the caller's tensor shows that it needs a gradient."""
-    if _needs_backward(x):
-        raise TypeError(_no_gradient(name, results))
-
-
-def refuse_tangent(name: str, x: Tensor, results: str) -> None:
-    """For an argument that the results depend on, but have no derivative for. It sees only the innermost transform."""
-    if _has_tangent(x):
-        raise TypeError(_no_derivative(name, results))
-
-
-def _no_derivative(name: str, results: str) -> str:
-    return f"{results} have no gradient for {name}, which has a tangent: pass {name}.detach()"
-
-
-class _TangentRefusal(torch.autograd.Function):  # type: ignore[misc]
-    """torch calls `jvp` if `x` has a tangent in any of the transforms around the call."""
-
-    generate_vmap_rule = True
-
-    @staticmethod
-    def forward(x: Tensor, text: str) -> Tensor:
-        return x.clone()
-
-    @staticmethod
-    def setup_context(ctx: Any, inputs: tuple[Tensor, str], output: Tensor) -> None:
-        ctx.text = inputs[1]
-
-    @staticmethod
-    def jvp(ctx: Any, *tangents: Any) -> None:
-        raise TypeError(ctx.text)
-
-
-def expect_no_tangent(name: str, value: Any, results: str) -> None:
-    """As `refuse_tangent`, for a number, list or tensor of the caller, whose conversion would drop the tangent."""
-    for leaf in leaves_of(value):
-        if not isinstance(leaf, Tensor) or forward_ad._current_level < 0:
-            continue
-        # The compiler cannot trace a function with a `jvp`.
-        if not torch.compiler.is_dynamo_compiling():
-            _TangentRefusal.apply(leaf, _no_derivative(name, results))
-        elif forward_ad.unpack_dual(leaf).tangent is not None:
-            raise TypeError(_no_derivative(name, results))

@@ -3,18 +3,22 @@
 torch takes longer to pass an operator's many parameters, to its kernel for autograd and then to the one for the device,
 than a small call takes. Inductor's code needs no derivatives, since these have been traced by then, and most of its
 arguments are constants. So `lean` has no kernel for autograd, and gets the name of the operator and all constants as
-one text, which is read once. No exported program has it, but Inductor's caches do: texts must keep their meaning.
+one text, which is read once. No exported program has it, but Inductor's caches and AOTInductor's packages do: its
+schema must stay, and texts must keep their meaning.
 """
 
 from ast import literal_eval
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
-from torch._inductor import decomposition
 from torch.autograd import forward_ad
+
+from .._eager.operands import with_placeholders
+from .._versions import is_before
 
 # From the keywords of a call, a flag for each of the operator's results.
 _Wanted = Callable[[Mapping[str, Any]], Sequence[bool]]
@@ -55,16 +59,22 @@ def register_lean(name: str, run: Callable[..., Any], wanted: _Wanted | None = N
     """
     operator = getattr(torch.ops.cluster_topk, name).default
     _JOBS[name] = _Job(operator, run, wanted)
-    decomposition.decompositions[operator] = partial(_lowered, name)
-    # An earlier compilation may have left a copy of that table. No call is to fail if torch renames its private cache.
-    if hasattr(decomposition, "fast_random_decomps"):
-        decomposition.fast_random_decomps.cache_clear()
+    # `lean` only saves time. If torch has changed a private name, or Inductor has no cache folder, the operator serves.
+    with suppress(ImportError, AttributeError, TypeError, OSError):
+        _replace_in_inductor(operator, partial(_lowered, name))
 
 
-def with_placeholders(x: Tensor, results: Sequence[Tensor], wanted: Sequence[bool]) -> tuple[Tensor, ...]:
-    """The wanted results, with an empty tensor in the place of each other one."""
-    remaining = iter(results)
-    return tuple(next(remaining) if is_wanted else x.new_empty(0) for is_wanted in wanted)
+def _replace_in_inductor(operator: Any, replacement: Callable[..., Any]) -> None:
+    from torch._inductor.decomposition import decompositions, fast_random_decomps
+    from torch._inductor.lowering import make_fallback
+
+    # A graph that was traced with another table still has the operator. Inductor would make a fallback for it, but
+    # refuses to once its own table has an entry, such as one of an earlier import of the package.
+    decompositions.pop(operator, None)
+    make_fallback(operator, warn=False)
+    decompositions[operator] = replacement
+    # An earlier compilation may have left a copy of that table.
+    fast_random_decomps.cache_clear()
 
 
 def _described(value: Any) -> tuple[str, str]:
@@ -78,8 +88,29 @@ def _described(value: Any) -> tuple[str, str]:
     return "literal", repr(value)
 
 
+def _optional_list(operands: dict[str, Any]) -> list[Any] | None:
+    # Even an empty list takes torch longer to pass than None. But with None the C++ wrapper of torch 2.5 fails.
+    return [*operands.values()] if operands or is_before(torch, (2, 6)) else None
+
+
+def _wrapper_cannot_call_lean() -> bool:
+    """Whether this compilation is for a C++ wrapper that passes no optional list, and misreads a list of one result.
+
+    That of torch 2.5 and those of AOTInductor call operators in other ways.
+    """
+    if is_before(torch, (2, 6)) or not is_before(torch, (2, 16)):
+        return False
+    from torch._inductor import config
+    from torch._inductor.virtualized import V
+
+    # Older versions have reset `cpp_wrapper` by now, but have set `store_cubin` for it.
+    return bool(config.cpp_wrapper or config.triton.store_cubin) and V.aot_compilation is not True
+
+
 def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
     """Makes a call of an operator by `lean`."""
+    if _wrapper_cannot_call_lean():
+        return NotImplemented
     operator, _, wanted = _JOBS[name]
     schema = operator._schema
     given = dict(zip((parameter.name for parameter in schema.arguments[1:]), arguments, strict=False)) | keywords
@@ -93,8 +124,7 @@ def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
         elif value is not None or parameter not in with_default:
             constants[parameter] = _described(value)
     text = repr((name, constants, [*tensors, *symbols]))
-    # Even an empty list takes torch longer to pass than None.
-    results = torch.ops.cluster_topk.lean.default(x, text, [*tensors.values()] or None, [*symbols.values()] or None)
+    results = torch.ops.cluster_topk.lean.default(x, text, _optional_list(tensors), _optional_list(symbols))
     if wanted is not None:
         return with_placeholders(x, results, wanted(keywords))
     if len(schema.returns) > 1:

@@ -7,17 +7,17 @@ from torch import Tensor
 
 from .. import _native
 from .._direction import remember
-from .._frameworks.torch import TORCH
-from .batching import InDims, batch_first, one_by_one, stacked
-from .definition import define
-from .gradients import expect_no_gradient, refusing_gradient
-from .operands import (
+from .._eager.derivatives import expect_no_gradient, refusing_gradient
+from .._eager.operands import (
     array,
     expect_k,
     flag,
     integer,
     word,
 )
+from .._frameworks.torch import TORCH
+from .batching import InDims, batch_first, one_by_one, stacked
+from .definition import define
 
 
 def _merge(

@@ -7,12 +7,8 @@ import torch
 from torch import Tensor
 
 from .. import _native
-from .._frameworks.torch import TORCH
-from .batching import InDims, batch_first, one_by_one, stacked
-from .definition import define
-from .gradients import expect_no_tangent
-from .lean import register_lean
-from .operands import (
+from .._eager.derivatives import expect_no_tangent
+from .._eager.operands import (
     array,
     computed,
     fake_items,
@@ -24,7 +20,11 @@ from .operands import (
     word,
     written,
 )
-from .weights import computed_anew
+from .._eager.weights import computed_anew
+from .._frameworks.torch import TORCH
+from .batching import InDims, batch_first, one_by_one, stacked
+from .definition import define
+from .lean import register_lean
 
 
 def _route(

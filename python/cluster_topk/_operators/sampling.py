@@ -7,13 +7,9 @@ import torch
 from torch import Tensor
 
 from .. import _native
-from .._frameworks.torch import TORCH
-from .._frameworks.tracing import holds, is_traced_numpy_number
-from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
-from .definition import define
-from .gradients import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
-from .lean import register_lean
-from .operands import (
+from .._eager.derivatives import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
+from .._eager.kept import kept_logits
+from .._eager.operands import (
     array,
     bits,
     computed,
@@ -26,6 +22,11 @@ from .operands import (
     word,
     written,
 )
+from .._frameworks.torch import TORCH
+from .._frameworks.tracing import holds, is_traced_numpy_number
+from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .definition import define
+from .lean import register_lean
 
 # The parameters of sampling. An operator takes each either as a number or as an array.
 _INTEGERS = ("seed", "position")
@@ -139,11 +140,6 @@ def _check_tangents_of_sample(*arguments: Any, **options: Any) -> None:
         for name, numbers in zip(_FLOATS, arguments[6:], strict=False):
             if numbers is not None:
                 refuse_tangent(name, numbers, "the probabilities")
-
-
-def kept_logits(logits: Tensor, is_kept: Tensor) -> Tensor:
-    """The result of `filter_logits`, with derivatives."""
-    return logits.where(is_kept, -torch.inf).contiguous()
 
 
 def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:

@@ -5,14 +5,13 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from .._eager.kept import kept_elements, packed_with_gradient
+from .._eager.operands import array, expect_k, flag, from_front, integer, length_along, word, written
 from .._frameworks.torch import TORCH
 from .._sparse_calls import run_sparsify, run_topk_packed
 from .batching import InDims, batch_first, mask_for_each_row, one_by_one, stacked
 from .definition import define
-from .items import read_anew
 from .lean import register_lean
-from .operands import array, expect_k, flag, from_front, integer, length_along, word, written
-from .repeating import repeating_order
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
 _SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
@@ -44,28 +43,10 @@ def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **
     return values, indices, item_offsets
 
 
-def kept_elements(x: Tensor, is_kept: Tensor) -> Tensor:
-    """The result of `sparsify`, with derivatives."""
-    return x.where(is_kept, 0).contiguous()
-
-
 def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
     # The result alone would not tell a zero that is kept.
     is_kept = plain(x, *arguments, flags=True, **options)
     return is_kept if flags else kept_elements(x, is_kept)
-
-
-def _packed_with_gradient(
-    plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
-) -> Any:
-    options["order"] = repeating_order(x, options["order"])
-    values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
-    values = read_anew(x, 0, indices.clone(), values)
-    if not global_indices and offsets.numel():
-        begins = offsets.long().contiguous()
-        rows = torch.searchsorted(begins, indices, right=True) - 1
-        indices = (indices - begins[rows]).where(indices >= 0, indices)
-    return values, indices, item_offsets
 
 
 def _batched_sparsify(info: Any, in_dims: InDims, *arguments: Any, dim: int | None, **options: Any) -> Any:
@@ -104,7 +85,7 @@ define(
     schema=_PACKED,
     fake=_fake_packed,
     batched=_batched_packed,
-    differentiable=_packed_with_gradient,
+    differentiable=packed_with_gradient,
 )
 
 

@@ -75,7 +75,8 @@ impl Preparation {
             pitch: self.pitch,
         };
         let load = |&shape: &[usize; 2]| {
-            // The planner chooses otherwise for rows that are not aligned, since the fast path does not take them.
+            // The planner chooses otherwise for rows that are not aligned, since the fast path does not take
+            // them.
             let aligned = shape[1].next_multiple_of(16);
             run::load_kernels(gpu, &selection(shape, aligned))?;
             run::load_kernels(gpu, &selection(shape, aligned + 1))

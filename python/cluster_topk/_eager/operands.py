@@ -1,17 +1,14 @@
 """Arguments as torch's operators take them. Errors are those of a call without an operator."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import torch
 from torch import Tensor, _check_value
-from torch.fx.experimental import symbolic_shapes
 
 from .._frameworks.conversions import is_bool, leaves_of, plain_integer
 from .._frameworks.torch import TORCH
 from .._frameworks.tracing import holds, is_traced_numpy_number
-from .._versions import require
-
-require(torch, "a gradient, a trace or an operator")
 
 
 def bits(name: str, value: Any) -> Any:
@@ -49,6 +46,8 @@ def varies(value: Any) -> bool:
         return False
     if torch._dynamo.config.specialize_float:
         return False
+    from torch.fx.experimental import symbolic_shapes
+
     is_static = hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(value)
     return not is_static
 
@@ -119,6 +118,9 @@ def length_along(x: Tensor, dim: int) -> Any:
 
 
 def expect_k(k: int, most: int) -> None:
+    # `_check_value` imports SymPy.
+    if type(k) is type(most) is int and 0 <= k <= most:
+        return
     _check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
     _check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
 
@@ -131,6 +133,12 @@ def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
     expect_k(k, logits.shape[-1])
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
+
+
+def with_placeholders(x: Tensor, results: Sequence[Tensor], wanted: Sequence[bool]) -> tuple[Tensor, ...]:
+    """The wanted results, with an empty tensor in the place of each other one."""
+    remaining = iter(results)
+    return tuple(next(remaining) if is_wanted else x.new_empty(0) for is_wanted in wanted)
 
 
 def written(results: list[Any], out: dict[str, Any]) -> list[Any]:

@@ -13,7 +13,7 @@ from torch import Tensor
 from torch._C import _are_functorch_transforms_active
 from torch.nn.functional import logsigmoid, softplus
 
-from .gradients import bare_apply, with_derivatives_of
+from .derivatives import bare_apply, with_derivatives_of
 
 # Below this the softplus is the exponential, to the last bit.
 _LEAST = -20

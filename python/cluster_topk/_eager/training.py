@@ -5,22 +5,26 @@ a small call. Their results get the same nodes in autograd's graph as the operat
 """
 
 from collections.abc import Callable
+from functools import partial
 from operator import index
-from typing import Any
+from typing import Any, NoReturn
 
 import torch
 from torch import Tensor
 
 from .. import _native
 from .._frameworks.torch import TORCH
-from .._sparse_calls import run_sparsify
-from . import selection
+from .._sparse_calls import run_sparsify, run_topk_packed
+from .derivatives import no_gradient_text
 from .items import with_gradient
-from .operands import flag, number
-from .sampling import kept_logits
-from .selection import WANTED_BY_TOPK, WHOLE_ROW_OPTIONS, indices_are_places, select_with_gradient
-from .sparse import kept_elements
+from .kept import kept_elements, kept_logits, packed_with_gradient
+from .operands import array, flag, number
+from .selected_values import indices_are_places, may_be_padded, select_with_gradient
+from .selection import WANTED_BY_TOPK, run_select, select_by
 from .weights import weights_with_gradient
+
+# What the operator `select` does for an `x` with a gradient, without torch's dispatcher.
+_select_in_general = partial(select_by, partial(select_with_gradient, run_select))
 
 
 # Each step of Python shows in the time of these two. Their usual calls keep the values of the native module, and give
@@ -28,11 +32,10 @@ from .weights import weights_with_gradient
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Any) -> Any:
     if not x.ndim or (options and not indices_are_places(options)):
         as_topk = options.get("offsets") is None and options.get("begins") is None
-        return selection.select(x, k, dim, largest, sorted, WANTED_BY_TOPK, options, as_topk, select_with_gradient)[:2]
+        return _select_in_general(x, k, dim, largest, sorted, WANTED_BY_TOPK, options, as_topk)[:2]
     values, indices = _native.topk(TORCH, (x, k, dim, largest, sorted, options), None)
     places = indices.to(torch.int64, copy=True) if "index_dtype" in options else indices.clone()
-    may_be_padded = not WHOLE_ROW_OPTIONS.issuperset(options) if options else False
-    return with_gradient(x, (index(dim), places, values, may_be_padded)), indices
+    return with_gradient(x, (index(dim), places, values, may_be_padded(options, is_k_within_rows=True))), indices
 
 
 def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, wanted: tuple[Any, ...], options: Any) -> Any:
@@ -40,15 +43,14 @@ def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, wanted: tup
     gives_no_array = type(indices) is type(item_counts) is type(better_counts) is type(tie_counts) is bool
     is_usual = gives_no_array and raw_indices is kth_values is False
     if not is_usual or not x.ndim or (options and not indices_are_places(options)):
-        return selection.select(x, k, dim, largest, sorted, wanted, options, operator=select_with_gradient)
+        return _select_in_general(x, k, dim, largest, sorted, wanted, options)
     arguments = x, k, dim, largest, sorted, options
     if not values:
         return _native.select(TORCH, arguments, wanted)
     results = _native.select(TORCH, arguments, (True, True, False, item_counts, False, better_counts, tie_counts))
     places = results[1].to(torch.int64, copy=True) if "index_dtype" in options else results[1].clone()
     dim = index(dim)
-    may_be_padded = index(k) > x.shape[dim] or not WHOLE_ROW_OPTIONS.issuperset(options)
-    results[0] = with_gradient(x, (dim, places, results[0], may_be_padded))
+    results[0] = with_gradient(x, (dim, places, results[0], may_be_padded(options, index(k) <= x.shape[dim])))
     if not indices:
         results[1] = None
     return results
@@ -58,6 +60,24 @@ def sparsify(x: Tensor, arguments: dict[str, Any]) -> Any:
     wants_flags = flag("flags", arguments["flags"])
     is_kept = run_sparsify(TORCH, x, {**arguments, "flags": True})
     return is_kept if wants_flags else kept_elements(x, is_kept)
+
+
+def topk_packed(x: Tensor, k: int, offsets: Any, global_indices: bool, **options: Any) -> Any:
+    def plain(x: Tensor, k: int, offsets: Tensor, **options: Any) -> Any:
+        return run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, **options})
+
+    global_indices = flag("global_indices", global_indices)
+    return packed_with_gradient(plain, x, k, array("offsets", offsets, x), global_indices=global_indices, **options)
+
+
+def _sample(logits: Tensor, arguments: dict[str, Any]) -> Any:
+    if flag("survivors", arguments["survivors"]) or arguments["log_probabilities"]:
+        raise TypeError(no_gradient_text("logits", "the probabilities"))
+    return _native.sample(TORCH, logits, arguments)
+
+
+def _merge(values: Tensor, arguments: dict[str, Any]) -> NoReturn:
+    raise TypeError(no_gradient_text("values", "merged values"))
 
 
 def _filter_logits(logits: Tensor, arguments: dict[str, Any]) -> Tensor:
@@ -74,4 +94,9 @@ def _route(logits: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
     return experts, weights_with_gradient(logits, experts, weights, rule)
 
 
-JOBS: dict[str, Callable[[Tensor, dict[str, Any]], Any]] = {"filter_logits": _filter_logits, "route": _route}
+JOBS: dict[str, Callable[[Tensor, dict[str, Any]], Any]] = {
+    "sample": _sample,
+    "filter_logits": _filter_logits,
+    "route": _route,
+    "merge": _merge,
+}

@@ -15,10 +15,9 @@ from typing import Any
 import torch
 from torch import Tensor
 from torch._C import _are_functorch_transforms_active
-from torch.fx.experimental.symbolic_shapes import statically_known_true
 
 from .._frameworks.conversions import is_symbol
-from .gradients import bare_apply
+from .derivatives import bare_apply
 
 
 def read_anew(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None) -> Tensor:
@@ -77,8 +76,17 @@ class _ReadAnew(_Found):
         return _read(tangent, dim, places, tangent.new_zeros(()) if may_be_padded else None)
 
 
+def _is_certain(condition: Any) -> bool:
+    """Whether it holds for all values of a trace's symbols."""
+    if isinstance(condition, bool):
+        return condition
+    from torch.fx.experimental.symbolic_shapes import statically_known_true
+
+    return bool(statically_known_true(condition))
+
+
 def _may_be_empty(x: Tensor, dim: int) -> bool:
-    return not statically_known_true(x.shape[dim] > 0)
+    return not _is_certain(x.shape[dim] > 0)
 
 
 def _read(x: Tensor, dim: int, places: Tensor, padding: Tensor | None) -> Tensor:
@@ -101,10 +109,7 @@ def _gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
 
 def _flattens_in_place(rows: Tensor) -> bool:
     """Unlike `is_contiguous`, this puts no condition on the symbols of a trace."""
-    return all(
-        statically_known_true(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim])
-        for dim in range(1, rows.dim())
-    )
+    return all(_is_certain(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim]) for dim in range(1, rows.dim()))
 
 
 def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tensor:

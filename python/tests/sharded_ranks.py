@@ -1,0 +1,180 @@
+"""The program of `test_torch_distributed.py`: four ranks on the CPU, which talk over the loopback interface.
+
+Its argument is a folder. There each rank writes, by the name of each case, None or the text of its failure.
+"""
+
+import json
+import sys
+import traceback
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+import pytest
+import torch
+from torch import distributed
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
+from torch.distributed.tensor.placement_types import _StridedShard
+from torch.testing import assert_close
+
+from cluster_topk import pack_mask, route, select, topk
+
+RANKS = 4
+WHOLE = Replicate()
+BY_BOTH = Shard(0), Shard(1)
+
+
+def keys(*shape):
+    return torch.randperm(torch.Size(shape).numel(), generator=torch.manual_seed(0)).view(shape) / 32 - 2
+
+
+def counting(*shape, below):
+    return torch.arange(torch.Size(shape).numel()).view(shape) * 3 % below
+
+
+def collectives_of(mesh, call):
+    """The results of a call, and its number of collectives. A dispatch mode would change the way that it takes."""
+
+    def so_far():
+        return sum(
+            group._get_sequence_number_for_group() for group in (distributed.group.WORLD, *mesh.get_all_groups())
+        )
+
+    before = so_far()
+    results = call()
+    return results, so_far() - before
+
+
+def check(mesh, call, shape, placements, *, wanted=None, oracle=None, arrays=None):
+    """Compares with the call of the whole tensor. Unless other placements are `wanted`, no rank may communicate."""
+    whole = keys(*shape).requires_grad_()
+    x = distribute_tensor(whole.detach(), mesh, placements).requires_grad_()
+    arrays = arrays or {}
+    sharded = {name: distribute_tensor(array, mesh, how) for name, (array, how) in arrays.items()}
+    expected = (oracle or call)(whole, **{name: array for name, (array, _) in arrays.items()})
+    results, collectives = collectives_of(mesh, partial(call, x, **sharded))
+    assert bool(collectives) == (wanted is not None), collectives
+    assert list(results[0].placements) == (wanted or placements)
+    assert [each is None for each in results] == [each is None for each in expected]
+    for ours, theirs in zip(results, expected, strict=True):
+        if ours is None:
+            continue
+        assert ours.shape == theirs.shape
+        assert_close(ours.full_tensor(), theirs)
+        if theirs.requires_grad:
+            factors = keys(*theirs.shape)
+            of_ours = distribute_tensor(factors, mesh, ours.placements)
+            (gradient,), collectives = collectives_of(mesh, partial(torch.autograd.grad, ours, x, of_ours))
+            assert (list(gradient.placements), collectives) == (placements, 0)
+            assert_close(gradient.full_tensor(), *torch.autograd.grad(theirs, whole, factors))
+
+
+def as_torch(shape, placements, dim=-1, wanted=None):
+    ours, theirs = (partial(function, k=2, dim=dim) for function in (topk, torch.topk))
+    return partial(check, call=ours, oracle=theirs, shape=shape, placements=placements, wanted=wanted)
+
+
+def of_rows(function, placements=BY_BOTH, shape=(3, 4, 8), wanted=None, arrays=None, **options):
+    call = partial(function, k=2, **options)
+    return partial(check, call=call, shape=shape, placements=list(placements), wanted=wanted, arrays=arrays)
+
+
+def pending_sum(mesh):
+    x = DTensor.from_local(keys(3, 8) * (mesh.get_local_rank(0) * 3 - 1), mesh, [Partial(), WHOLE])
+    assert_close([each.full_tensor() for each in topk(x, 2)], list(keys(3, 8).topk(2)))
+
+
+def strided_shards(mesh):
+    """As FSDP leaves them on top of tensor parallelism."""
+    placements = [_StridedShard(1, split_factor=2), Shard(1)]
+    piece = 2 * mesh.get_local_rank(1) + mesh.get_local_rank(0)
+    own = keys(8, 4)[:, piece : piece + 1]
+    found = select(DTensor.from_local(own, mesh, placements), 2, 0, item_counts=True)
+    assert list(found.values.placements) == placements
+    assert list(found.item_counts.placements) == [_StridedShard(0, split_factor=2), Shard(0)]
+    assert (found.values.shape, found.item_counts.shape) == ((2, 4), (4,))
+    assert_close(found.values.to_local(), own.topk(2, 0).values)
+
+
+def without_a_gradient(mesh):
+    for mode in (torch.no_grad, torch.inference_mode):
+        with mode():
+            values, _ = topk(distribute_tensor(keys(4, 8), mesh, [Shard(0), WHOLE]), 2)
+            assert_close(values.to_local(), keys(4, 8).topk(2).values.chunk(2)[mesh.get_local_rank(0)])
+
+
+def refusals(mesh):
+    x = distribute_tensor(keys(4, 8), mesh, [Shard(0), WHOLE])
+    # The first two would fit the rows of the first ranks.
+    with pytest.raises(ValueError, match=r"lengths has the shape \[3\]: it must begin with \[4\]"):
+        topk(x, 2, lengths=[1, 2, 3])
+    with pytest.raises(ValueError, match=r"mask has the shape \[3, 8\]"):
+        topk(x, 2, mask=keys(3, 8) > 0)
+    with pytest.raises(ValueError, match="k is 9"):
+        topk(x, 9)
+    with pytest.raises(TypeError, match="unpadded_tokens"):
+        route(x, 2, activation="sigmoid", unpadded_tokens=torch.tensor(1.0))
+    for call in (
+        partial(topk, out=(x, x)),
+        partial(select, indices=x),
+        partial(route, activation="sigmoid", out=(x, x)),
+    ):
+        with pytest.raises(TypeError, match="a call with a DTensor writes to no array"):
+            call(x, 2)
+    with pytest.raises((TypeError, ValueError, RuntimeError, BufferError), match="bias"):
+        route(keys(4, 8), 2, activation="sigmoid", bias=distribute_tensor(keys(8), mesh, [WHOLE, WHOLE]))
+
+
+ALLOWED = counting(3, 4, 8, below=5) > 0
+COUNTS = counting(3, 4, below=5)
+CASES = {
+    "rows": as_torch((4, 8), [Shard(0), WHOLE]),
+    "replicated": as_torch((4, 8), [WHOLE, WHOLE]),
+    "uneven, with a rank without rows": as_torch((3, 8), [Shard(0), Shard(0)]),
+    "along a middle dimension": as_torch((3, 8, 5), [Shard(2), Shard(0)], dim=1),
+    "a sharded row": as_torch((4, 7), [Shard(0), Shard(1)], wanted=[Shard(0), WHOLE]),
+    "one sharded row": as_torch((9,), [Shard(0), WHOLE], wanted=[WHOLE, WHOLE]),
+    "a pending sum": pending_sum,
+    "strided shards": strided_shards,
+    "without a gradient": without_a_gradient,
+    "plain arrays": of_rows(
+        topk, lengths=COUNTS, ks=(COUNTS % 3).tolist(), mask=ALLOWED, index_offsets=torch.tensor(5)
+    ),
+    "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, [Shard(0), Shard(1)]), "mask": (ALLOWED, [WHOLE] * 2)}),
+    "a broadcast mask": of_rows(topk, mask=ALLOWED[:1]),
+    "a mask of one row": of_rows(topk, mask=ALLOWED[0, 0]),
+    "words and pages": of_rows(topk, mask=pack_mask(ALLOWED), page_table=counting(3, 4, 2, below=11), page_size=4),
+    "tables": of_rows(
+        topk, mask=ALLOWED[0], mask_rows=COUNTS % 4, page_table=COUNTS, page_rows=COUNTS % 3, page_size=2
+    ),
+    "whole groups": of_rows(topk, next_n=2, lengths=COUNTS[:, :2] + 1),
+    "divided groups": of_rows(topk, next_n=4, lengths=COUNTS[:, :1] + 3, wanted=[Shard(0), WHOLE]),
+    "ragged": of_rows(topk, [WHOLE, WHOLE], (9,), offsets=[0, 1, 9]),
+    "counts": of_rows(select, [Shard(1), Shard(2)], (8, 3, 4), dim=0, lengths=COUNTS, item_counts=True),
+    "route": of_rows(route, activation="sigmoid", weight_sum=2.5, arrays={"bias": (keys(8), [WHOLE, WHOLE])}),
+    "route replicated": of_rows(route, [WHOLE, WHOLE], activation="softmax", padding=COUNTS == 1),
+    "route with padding": of_rows(route, activation="softmax", padding=COUNTS == 1, unpadded_tokens=torch.tensor(9)),
+    "route of sharded experts": of_rows(route, [Shard(0), Shard(2)], activation="softmax", wanted=[Shard(0), WHOLE]),
+    "refusals": refusals,
+}
+
+
+def run_rank(rank, folder):
+    store = distributed.FileStore(str(folder / "store"), RANKS)
+    distributed.init_process_group("gloo", store=store, rank=rank, world_size=RANKS, timeout=timedelta(seconds=120))
+    mesh = init_device_mesh("cpu", (2, 2))
+    failures = dict.fromkeys(CASES)
+    for name, case in CASES.items():
+        try:
+            case(mesh)
+        except (Exception, pytest.fail.Exception):
+            failures[name] = traceback.format_exc()
+    (folder / f"{rank}.json").write_text(json.dumps(failures))
+    distributed.barrier()
+    distributed.destroy_process_group()
+
+
+if __name__ == "__main__":
+    # The ranks are forked, so that they share the time of the imports.
+    torch.multiprocessing.start_processes(run_rank, (Path(sys.argv[1]),), RANKS, start_method="fork")

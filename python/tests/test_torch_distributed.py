@@ -1,0 +1,70 @@
+"""Calls with a `DTensor`. `sharded_ranks.py` has the cases."""
+
+import json
+
+import pytest
+import sharded_ranks
+import torch
+from process import python
+from test_torch import assert_equal, distinct
+from torch import distributed
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.tensor import DTensor, Replicate, Shard
+
+from cluster_topk import filter_logits, route, sparsify, topk
+
+pytestmark = pytest.mark.only("torch", "torch-cuda")
+
+
+@pytest.fixture(scope="module")
+def failures(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("ranks")
+    done = python(sharded_ranks.__file__, folder, GLOO_SOCKET_IFNAME="lo", CUDA_VISIBLE_DEVICES="", OMP_NUM_THREADS="1")
+    assert done.returncode == 0, done.stderr
+    return [json.loads((folder / f"{rank}.json").read_text()) for rank in range(sharded_ranks.RANKS)]
+
+
+@pytest.mark.only("torch")
+@pytest.mark.parametrize("case", sharded_ranks.CASES)
+def test_on_four_ranks(failures, case):
+    for of_rank in failures:
+        assert of_rank[case] is None, of_rank[case]
+
+
+@pytest.fixture
+def first_of_two_ranks(kind):
+    """A mesh whose other rank does not exist."""
+    from torch.testing._internal.distributed.fake_pg import FakeStore
+
+    distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=2)
+    yield init_device_mesh(kind.device, (2,))
+    distributed.destroy_process_group()
+
+
+@pytest.mark.parametrize("rows", [4, 3])
+def test_compiled(kind, first_of_two_ranks, rows):
+    def call(x, lengths):
+        return *topk(x, 2, lengths=lengths), route(x, 2, activation="sigmoid").weights
+
+    own, lengths = (distinct(kind, 2, 8) / 4).requires_grad_(), kind.put([3, 8, 5, 5][:rows])
+    x = DTensor.from_local(own, first_of_two_ranks, [Shard(0)], shape=torch.Size((rows, 8)), stride=(8, 1))
+    torch._dynamo.reset()
+    results = torch.compile(call, fullgraph=True, backend="aot_eager")(x.detach().requires_grad_(), lengths)
+    assert [(each.shape, each.placements) for each in results] == [((rows, 2), (Shard(0),))] * 3
+    assert_equal([each.to_local() for each in results], call(own, lengths[:2]))
+    assert [each.requires_grad for each in results] == [True, False, True]
+
+
+def test_torch_refuses_the_other_functions(kind, first_of_two_ranks):
+    x = DTensor.from_local(distinct(kind, 2, 8), first_of_two_ranks, [Shard(0)])
+    for function in (sparsify, filter_logits):
+        with pytest.raises(NotImplementedError, match="sharding strategy"):
+            function(x, 2)
+
+
+@pytest.mark.only("torch-cuda")
+def test_replicas_get_one_order_whatever_the_contract(kind, first_of_two_ranks):
+    x = distinct(kind, 2, 3000)
+    values, _ = topk(DTensor.from_local(x, first_of_two_ranks, [Replicate()]), 100, sorted=False)
+    assert torch.equal(values.to_local(), x.topk(100).values)
+    assert not torch.equal(topk(x, 100, sorted=False).values, values.to_local())
