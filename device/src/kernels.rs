@@ -4,7 +4,7 @@
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
 use crate::apps::compact::{collect, kth, transpose, write_items};
-use crate::apps::{draw, join_lists, map_indices, place, route, shard_candidates};
+use crate::apps::{draw, join_lists, map_indices, pack_mask, place, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
 use crate::select::{gather, warp};
@@ -198,7 +198,7 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     cluster "draw_cluster" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
-    any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 3, 16 => 3, 32 => 3, 64 => 3;
     any "join_lists" "_mark", 256: join_lists::mark[MarkParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_scatter", 256: place::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_count", 256: place::count[CountParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
@@ -206,4 +206,6 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "place" "_pack", 256: place::pack::<K, 256>[PackParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
     any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;
+    // Nor does this one.
+    any "pack_mask" "", 256: pack_mask::run[PackMaskParams], 32 => 6;
 });

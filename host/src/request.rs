@@ -104,7 +104,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and
     /// they need no workspace. The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an
-    /// axis other than the last.
+    /// axis other than the last, unless its segments are few and short.
     ///
     /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the
     /// lengths, the key type, the requirement, and the engine's tuning table. No kernel is loaded for the

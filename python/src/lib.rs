@@ -5,7 +5,7 @@
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
-//! | `masks` | masks from booleans and ids, on the CPU |
+//! | `masks` | masks from booleans and ids |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
@@ -52,7 +52,7 @@ mod _native {
     #[pymodule_export]
     use crate::jobs::{pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]
-    use crate::masks::{pack_mask, token_mask};
+    use crate::masks::{pack_mask, pack_mask_on_gpu, token_mask};
     #[pymodule_export]
     use crate::topk::{plan, prepare_select, select, topk, tuning_status, variants};
     #[pymodule_export]

@@ -1,15 +1,17 @@
-//! Masks from booleans and from ids on the CPU, where a framework's own functions take many times as long.
+//! Masks from booleans, and on the CPU from ids. A framework's own functions take many times as long.
 //! `_functions/masks.py` has checked the arguments.
 
 use crate::argument::Object;
-use crate::array::Device;
+use crate::array::{Array, Device};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{self, with_type};
-use crate::error::without_panic;
+use crate::engine::{Engine, keeping_context};
+use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::with_last;
-use cluster_topk::KeyType;
+use cluster_topk::gpu::{BooleanRows, DeviceMemory};
 use cluster_topk::memory::{HostMemory, Input, Output};
+use cluster_topk::{Error, KeyType};
 use fearless_simd::{Level, Simd, SimdBase, SimdMask, dispatch, u8x32};
 use pyo3::prelude::*;
 
@@ -34,6 +36,52 @@ fn pack<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
             *last = rest.iter().rev().fold(0, |bits, &byte| bits << 1 | u32::from(byte != 0));
         }
     }
+}
+
+/// The same on a GPU, in one launch. None in a capture that comes before the kernel is loaded.
+#[pyfunction]
+pub(crate) fn pack_mask_on_gpu<'py>(
+    adapter: &Object<'py>,
+    bytes: &Object<'py>,
+) -> PyResult<Option<Object<'py>>> {
+    without_panic(|| {
+        let (framework, mut array) = Framework::of(adapter, "allowed", bytes, &[KeyType::U8])?;
+        let Engine::Gpu(gpu) = Engine::of(&framework)? else { panic!("allowed is not on a GPU") };
+        if rows_of(&array).is_none() {
+            array = framework.copy(&array)?.array;
+        }
+        let (booleans, layout) = rows_of(&array).expect("a copy is contiguous");
+        let (&length, rows) = array.shape.split_last().expect("it has a dimension");
+        let words = framework.allocate(&with_last(rows, length.div_ceil(32)), KeyType::I32, None)?;
+        let output = words.buffer;
+        let launch = || {
+            // SAFETY: the array holds bytes on this GPU. The framework uses and frees its arrays in the order
+            // of its current stream, which is the engine's.
+            let booleans = unsafe { DeviceMemory::read::<u8>(booleans) };
+            // SAFETY: likewise, and the array is new. Words with a sign have the same bits.
+            let output = unsafe { DeviceMemory::written::<u32>(output) };
+            // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as
+            // for the framework's kernels.
+            unsafe { gpu.pack_mask(booleans, layout, output) }
+        };
+        match framework.py().detach(|| keeping_context(launch)) {
+            Ok(()) => Ok(Some(words.array.object)),
+            Err(Error::NotPrepared) => Ok(None),
+            Err(error) => Err(raised(error)),
+        }
+    })
+}
+
+/// The memory of an array and its rows, if two strides give the begin of each. So they do for a contiguous
+/// array of which any dimension was moved to the end.
+fn rows_of(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
+    let (buffer, last) = (array.buffer?, array.shape.len() - 1);
+    (0..=last).rev().find_map(|split| {
+        let [outer, inner, along] = [0..split, split..last, last..last + 1];
+        let shape = [&outer, &inner, &along].map(|dims| array.shape[dims.clone()].iter().product());
+        let strides = [array.step(outer)?, array.step(inner)?, array.step(along)?];
+        Some((buffer, BooleanRows { shape, strides }))
+    })
 }
 
 /// The words for rows of `length` keys, of which the `tokens` are `allowed` or the others are.

@@ -5,12 +5,13 @@ import ctypes
 import emulated
 import numpy as np
 import pytest
-from oracle import assert_same, expected, keys
+from oracle import assert_same, expected, keys, words
 from process import python, run
 
 from cluster_topk import (
     Accumulator,
     _frameworks,
+    _native,
     filter_logits,
     merge,
     pack_mask,
@@ -180,6 +181,8 @@ def test_the_memory_of_a_graph_is_given_to_no_other_array(kind, name):
 
 @pytest.mark.parametrize("shape", [(5, 70), (2, 64), (3, 1000)])
 def test_more_booleans_than_cupy_packs_at_once(kind, shape, monkeypatch):
+    # As in a capture that comes before the kernel is loaded.
+    monkeypatch.setattr(_native, "pack_mask_on_gpu", lambda *_: None)
     monkeypatch.setattr(emulated.state, "wrap", 2**31 >> 24)
     monkeypatch.setattr(_frameworks.CuPy, "most_packed", getattr(_frameworks.CuPy, "most_packed", 2**31) >> 24, False)
     allowed = keys(shape) > 0
@@ -187,11 +190,48 @@ def test_more_booleans_than_cupy_packs_at_once(kind, shape, monkeypatch):
     assert pack_mask(kind.put(allowed)).get().tolist() == wanted.tolist()
 
 
-def test_a_capture_does_not_wait_for_a_look_at_words(kind):
-    x, words = kind.put([[1, 3, 2]] * 2, "float32"), kind.put([5, 0, 0], "int32")
-    topk(x, 1, mask=words)
+@pytest.mark.parametrize(
+    ("view", "copies"),
+    [
+        (lambda x: x, 0),
+        (lambda x: x[1, 2, 3:], 0),
+        (lambda x: x[:, 1:, 5:64], 0),
+        (lambda x: x[..., ::2], 0),
+        (lambda x: emulated.moveaxis(x, 0, -1), 0),
+        (lambda x: emulated.moveaxis(x, 1, -1), 0),
+        (lambda x: emulated.broadcast_to(x[:, :1], (3, 2, 70)), 0),
+        (lambda x: x[..., :0], 0),
+        (lambda x: x[..., ::-1], 1),
+    ],
+)
+def test_booleans_are_packed_where_they_lie(kind, view, copies):
+    allowed = view(kind.put(keys((3, 40, 70)) > 0))
+    wanted = words(allowed.get())
+    emulated.state.allocations.clear()
+    assert pack_mask(allowed).get().tolist() == wanted.tolist()
+    assert len(emulated.state.allocations) == 1 + copies
+
+
+@in_another_process
+def test_booleans_are_packed_in_a_capture_without_a_warm_up(kind):
+    program = """
+import emulated, numpy
+from cluster_topk import pack_mask
+allowed = emulated.asarray(numpy.array([True, False, True]))
+for _ in ("cold", "warm"):
     with emulated.graph() as replay:
-        indices = topk(x, 1, mask=words).indices
+        packed = pack_mask(allowed)
+    replay()
+    print(packed.get().tolist(), pack_mask(allowed).get().tolist())
+"""
+    assert run(program) == "[5] [5]\n" * 2
+
+
+def test_a_capture_does_not_wait_for_a_look_at_words(kind):
+    x, given = kind.put([[1, 3, 2]] * 2, "float32"), kind.put([5, 0, 0], "int32")
+    topk(x, 1, mask=given)
+    with emulated.graph() as replay:
+        indices = topk(x, 1, mask=given).indices
     replay()
     assert indices.get().tolist() == [[2], [2]]
 

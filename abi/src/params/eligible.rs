@@ -120,6 +120,22 @@ pub struct WriteParams {
     /// Neighbouring threads take so many neighbouring segments: two to this power. Along an axis the items
     /// of these lie side by side.
     pub side_by_side_log2: u32,
+    /// What becomes of each key before it is sorted.
+    pub magnitude: Magnitude,
+    /// 1 if no launch has selected, and each block sorts its segments itself. A segment then has at most two
+    /// keys for each of its threads, and those side by side are all of a block.
+    pub sorts: u32,
+    /// Zero.
+    pub reserved: u32,
+}
+
+impl WriteParams {
+    /// Threads of a block.
+    pub const THREADS: u32 = 256;
+    /// The places for keys in a block that [`sorts`](Self::sorts).
+    pub const SORTED_PLACES: u32 = 2 * Self::THREADS;
+    /// Its dynamic shared memory: a `u64` for each place, and behind these a `u16` for each.
+    pub const SORTING_BYTES: u32 = 10 * Self::SORTED_PLACES;
 }
 
 #[cfg(test)]

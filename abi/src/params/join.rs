@@ -2,6 +2,9 @@ use super::{Eligibility, ScalarSource, ScalarType};
 
 /// Parameters of the kernel `join_lists`, which copies the items that several lists have for a query into one
 /// row.
+///
+/// A *team* of threads copies a *span* of a query's places. If a query has several spans, a second launch
+/// closes the gaps that empty places have left between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinParams {
@@ -31,6 +34,10 @@ pub struct JoinParams {
     pub row_ids: u64,
     /// Device address of the number of items in each row, a `u32`.
     pub row_lengths: u64,
+    /// Device address of the number of items in each span, a `u32`. Unused if a query has one span.
+    pub span_lengths: u64,
+    /// How the places are divided among threads.
+    pub teams: JoinTeams,
     /// See `held_keys`.
     pub held: u32,
     /// See `keys`.
@@ -41,17 +48,81 @@ pub struct JoinParams {
     pub length: u32,
     /// See `ids`.
     pub id_type: ScalarType,
+    /// 1 in the second launch, else 0.
+    pub closes_gaps: u8,
     /// Zero.
-    pub reserved: [u8; 7],
+    pub reserved: [u8; 6],
 }
 
 impl JoinParams {
     /// The id of an empty place, in results and among the held ids.
     pub const NO_ID: i64 = -1;
-    /// Threads of a block, which serves a query.
+    /// Threads of a block.
     pub const THREADS: u32 = 256;
     /// Its dynamic shared memory: a `u32` of each warp.
     pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
+}
+
+/// How `join_lists` divides the places of each query among threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct JoinTeams {
+    /// The threads of a team: two to this power. They are a whole block if a query has several spans.
+    pub threads_log2: u32,
+    /// The spans of a query, at least 1.
+    pub spans: u32,
+    /// The places of a span. The last one may have fewer.
+    pub span_places: u32,
+    /// The places that a thread takes at a time: 1 or
+    /// [`MOST_PLACES_OF_THREAD`](Self::MOST_PLACES_OF_THREAD).
+    pub places_of_thread: u32,
+}
+
+impl JoinTeams {
+    /// The loads of so many places are in flight together.
+    pub const MOST_PLACES_OF_THREAD: u32 = 4;
+    /// The places that a block takes at a time.
+    const TILE: u32 = Self::MOST_PLACES_OF_THREAD * JoinParams::THREADS;
+    /// A block takes about as long for a further tile as a second launch does.
+    const MOST_UNDIVIDED_TILES: u32 = 2;
+    /// The blocks that the kernel's registers allow a multiprocessor.
+    const RESIDENT_BLOCKS: u32 = 3;
+
+    /// Those for `queries` queries of so many `places`: as many spans as the device runs at once.
+    #[must_use]
+    pub fn of(queries: u32, places: u32, multiprocessors: u32) -> Self {
+        let at_once = Self::RESIDENT_BLOCKS * multiprocessors;
+        // A thread for each place is done soonest, as long as all threads run at once.
+        let thin = Self::undivided(places, 1);
+        if places <= JoinParams::THREADS && thin.blocks(queries) <= at_once {
+            return thin;
+        }
+        let whole = Self::undivided(places, Self::MOST_PLACES_OF_THREAD);
+        let (tiles, most_spans) = (places.div_ceil(Self::TILE), at_once / queries.max(1));
+        if tiles <= Self::MOST_UNDIVIDED_TILES || most_spans <= 1 {
+            return whole;
+        }
+        let span_places = tiles.div_ceil(most_spans) * Self::TILE;
+        Self { spans: places.div_ceil(span_places), span_places, ..whole }
+    }
+
+    /// A team for each query.
+    fn undivided(places: u32, places_of_thread: u32) -> Self {
+        let threads = places.div_ceil(places_of_thread).clamp(1, JoinParams::THREADS);
+        Self {
+            threads_log2: threads.next_power_of_two().ilog2(),
+            spans: 1,
+            span_places: places,
+            places_of_thread,
+        }
+    }
+
+    /// The blocks of a launch for so many `queries`.
+    #[must_use]
+    pub const fn blocks(self, queries: u32) -> u32 {
+        let threads = (queries as u64 * self.spans as u64) << self.threads_log2;
+        threads.div_ceil(JoinParams::THREADS as u64) as u32
+    }
 }
 
 /// Parameters of the kernel that makes the mask of a chunk with ids, so that no empty place is selected from
@@ -75,4 +146,25 @@ pub struct MarkParams {
     pub threads_log2: u32,
     /// Zero.
     pub reserved: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::JoinTeams;
+
+    #[test]
+    fn teams_fit_their_queries() {
+        let of = |queries, places| {
+            let teams = JoinTeams::of(queries, places, 132);
+            (1 << teams.threads_log2, teams.spans, teams.span_places, teams.blocks(queries))
+        };
+        assert_eq!(of(3, 0), (1, 1, 0, 1));
+        assert_eq!(of(64, 8), (8, 1, 8, 2));
+        assert_eq!(of(1 << 21, 8), (2, 1, 8, 1 << 14));
+        assert_eq!(of(4, 2048), (256, 1, 2048, 4));
+        assert_eq!(of(4, 2049), (256, 3, 1024, 12));
+        assert_eq!(of(4, 1 << 19), (256, 86, 6144, 344));
+        assert_eq!(of(199, 1 << 19), (256, 1, 1 << 19, 199));
+        assert_eq!(of(1, i32::MAX as u32), (256, 396, 5296 << 10, 396));
+    }
 }

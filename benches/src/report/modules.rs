@@ -45,7 +45,7 @@ pub(super) fn calls_of(module: &str) -> Result<Calls, String> {
         "sampled_cluster" | "sampled_cooperative" | "sampled_cooperative_options" => Calls::LongRows,
         "radix_resident" | "radix_ring" | "radix_large_k" => Calls::LongRows,
         "sort_block" | "sort_grid" => Calls::LargeSorts,
-        "compact" | "map_indices" => Calls::OptionsInOtherLaunches,
+        "compact" | "map_indices" | "pack_mask" => Calls::OptionsInOtherLaunches,
         "draw" | "draw_cluster" => Calls::Sampling,
         "route" => Calls::Routing,
         "join_lists" => Calls::Merging,

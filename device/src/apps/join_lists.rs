@@ -2,78 +2,227 @@
 //!
 //! The items keep their order, which decides ties. Empty places are left out: no key is worse than all
 //! others, so none could stand for them.
+//!
+//! A long row is divided into spans, each with a block. Most lists are full, so a first launch writes the
+//! items of each span as if no place before it were empty, and counts them. In a second launch only the
+//! blocks for which that was wrong copy their spans again.
 
 use super::place::row_of_thread;
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, thread};
+use crate::arch::thread::WARP;
+use crate::arch::{Scalar, block, thread, warp};
 use crate::primitives::options::table_row;
-use crate::primitives::segment::{read, read_scalar};
-use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use cluster_topk_abi::params::{JoinParams, MarkParams, ScalarType};
+use crate::primitives::{block_reduce_add, strided};
+use cluster_topk_abi::params::{JoinParams, JoinTeams, MarkParams, ScalarForm, ScalarType};
+use core::array::from_fn;
 
 const THREADS: u32 = JoinParams::THREADS;
+const WARPS: u32 = THREADS / WARP;
 
-/// Writes the row of a query by each block.
+/// What a thread has loaded from its places.
+#[derive(Clone, Copy)]
+struct Loaded<K, const PLACES: usize> {
+    keys: [K; PLACES],
+    ids: [i64; PLACES],
+}
+
+/// Copies a span by each team.
 ///
 /// # Safety
 ///
-/// Launched with a block of [`JoinParams::THREADS`] threads for each query, and [`JoinParams::SHARED_BYTES`]
-/// of dynamic shared memory; `params` describes live device memory.
+/// Launched with the [blocks](JoinTeams::blocks) of the teams, each of [`JoinParams::THREADS`] threads and
+/// [`JoinParams::SHARED_BYTES`] of dynamic shared memory; `params` describes live device memory. A launch
+/// that closes gaps follows one that does not.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &JoinParams) {
-    let query = u64::from(thread::block_index());
-    let places = params.held + params.parts * params.length;
-    let first = query * u64::from(places);
-    // SAFETY: the prefix sum gives each item a place of its own, below `places`.
-    let keys = unsafe { Global::<K>::new(params.row_keys + first * u64::from(K::BYTES), places.into()) };
-    let ids = Global::<u64>::new(params.row_ids + first * 8, places.into());
-    // SAFETY: the launch provides the memory.
-    let scratch = unsafe { Shared::<u32>::carve(0, block_scan_scratch(THREADS)) };
-    let mut written = 0;
-    for tile in strided(0, places, THREADS) {
-        let place = tile + thread::index();
-        let (key, id) = if place < places { item::<K>(params, query, place) } else { (0, JoinParams::NO_ID) };
-        let is_item = id != JoinParams::NO_ID;
-        // SAFETY: the whole block is here, since `tile` is the same in all threads. The barrier below frees
-        // the scratch.
-        let (before, count) = unsafe { block_exclusive_sum::<THREADS>(scratch, is_item.into()) };
-        if is_item {
-            // SAFETY: the address of a key of the call.
-            keys.store((written + before).into(), unsafe { Global::<K>::new(key, 1) }.load(0));
-            ids.store((written + before).into(), id as u64);
-        }
-        written += count;
-        // SAFETY: the whole block is here.
-        unsafe { block::sync() };
-    }
-    if thread::index() == 0 {
-        Global::<u32>::new(params.row_lengths + query * 4, 1).store(0, written);
+    if params.teams.places_of_thread == 1 {
+        copy_spans::<K, 1>(params);
+    } else {
+        copy_spans::<K, { JoinTeams::MOST_PLACES_OF_THREAD as usize }>(params);
     }
 }
 
-/// The address of the key at a place of the query's lists, and its id.
+/// # Safety
+///
+/// As for [`run`], with teams whose threads take `PLACES` places at a time.
 #[inline(always)]
-fn item<K: Scalar>(params: &JoinParams, query: u64, place: u32) -> (u64, i64) {
-    let key_bytes = u64::from(K::BYTES);
-    let Some(place) = place.checked_sub(params.held) else {
-        let at = query * u64::from(params.held) + u64::from(place);
-        return (params.held_keys + at * key_bytes, read_scalar(params.held_ids + at * 8, ScalarType::I64));
-    };
-    let length = params.length.max(1);
-    let part = u64::from(place / length);
-    let at = (part * u64::from(params.queries) + query) * u64::from(length) + u64::from(place % length);
-    let listed = read_scalar(params.ids + at * u64::from(params.id_type.bytes()), params.id_type);
-    let id = if listed == params.no_id {
-        JoinParams::NO_ID
-    } else if params.table == 0 {
-        listed.wrapping_add(read(&params.offsets, part))
-    } else if (listed as u64) < params.table_len {
-        read_scalar(params.table + (query * params.table_pitch + listed as u64) * 8, ScalarType::I64)
+unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
+    let JoinTeams { threads_log2, spans, span_places, .. } = params.teams;
+    let (team, own, threads) = row_of_thread::<THREADS>(threads_log2);
+    let team = team as u32;
+    let (query, span) = if spans > 1 { (team / spans, team % spans) } else { (team, 0) };
+    let places = params.held + params.parts * params.length;
+    // Teams behind the last query write nothing, but take part in votes and barriers.
+    let has_query = query < params.queries;
+    let query = u64::from(query.min(params.queries - 1));
+    let first = span * span_places;
+    let end = if has_query { (first + span_places).min(places) } else { 0 };
+    let span_lengths =
+        Global::<u32>::new(params.span_lengths, u64::MAX).slice(query * u64::from(spans), spans.into());
+    let scratch = Shared::<u32>::carve(0, WARPS);
+
+    let mut written = first;
+    if params.closes_gaps != 0 {
+        let own_sum = strided(own, span, THREADS).map(|before| span_lengths.load(before.into())).sum();
+        // Whatever the workspace holds, no access leaves the row.
+        written = block_reduce_add::<THREADS>(scratch, own_sum).min(first);
+        if written == first {
+            return;
+        }
+    }
+
+    let row = query * u64::from(places);
+    let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row, places.into());
+    let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row, places.into());
+    // The lanes that the team has in this warp take a run of places, `PLACES` times one each.
+    let lanes = threads.min(WARP);
+    let own_lanes = warp::ALL.wrapping_shr(WARP - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
+    let in_tile = (own & !(lanes - 1)) * PLACES as u32 + (own & (lanes - 1));
+    for tile in strided(0, span_places, threads * PLACES as u32) {
+        let own_places: [u32; PLACES] = from_fn(|nth| first + tile + in_tile + nth as u32 * lanes);
+        // Beyond the end the last place is loaded again: without a branch all loads are in flight together.
+        let loaded = load::<K, PLACES>(params, query, own_places.map(|place| place.min(places - 1)));
+        let are_items: [bool; PLACES] =
+            from_fn(|nth| own_places[nth] < end && loaded.ids[nth] != JoinParams::NO_ID);
+        // SAFETY: the whole block is here, since `tile` is the same in all threads.
+        let votes = are_items.map(|is_item| unsafe { warp::ballot(warp::ALL, is_item) } & own_lanes);
+        let of_lanes = votes.iter().map(|vote| vote.count_ones()).sum();
+        let (before, of_team) =
+            if threads > WARP { sums_of_warps(scratch, threads / WARP, of_lanes) } else { (0, of_lanes) };
+        let mut next = written + before;
+        for nth in 0..PLACES {
+            let to = next + (votes[nth] & warp::lanes_below()).count_ones();
+            if are_items[nth] {
+                keys.store(to.into(), loaded.keys[nth]);
+                ids.store(to.into(), loaded.ids[nth] as u64);
+            }
+            next += votes[nth].count_ones();
+        }
+        written += of_team;
+    }
+
+    if own == 0 && has_query {
+        if span == spans - 1 {
+            Global::<u32>::new(params.row_lengths, params.queries.into()).store(query, written);
+        } else if params.closes_gaps == 0 {
+            span_lengths.store(span.into(), written - first);
+        }
+    }
+}
+
+/// The sum of the `count`s of the team's warps before this one, and that of all its `warps`.
+///
+/// # Safety
+///
+/// The whole block calls it together. `scratch` has a word for each warp.
+#[inline(always)]
+unsafe fn sums_of_warps(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u32) {
+    let (lane, own_warp) = (thread::lane(), thread::warp_index());
+    // Other warps may still read the last sums.
+    block::sync();
+    if lane == 0 {
+        scratch.store(own_warp, count);
+    }
+    block::sync();
+    let of_warp = if lane < warps { scratch.load((own_warp & !(warps - 1)) + lane) } else { 0 };
+    let if_before = if lane < own_warp & (warps - 1) { of_warp } else { 0 };
+    (warp::reduce_add(warp::ALL, if_before), warp::reduce_add(warp::ALL, of_warp))
+}
+
+/// The keys and ids at some places of a query, of which the held ones come first.
+///
+/// # Safety
+///
+/// `params` describes live device memory, and has the query and the places.
+#[inline(always)]
+unsafe fn load<K: Scalar, const PLACES: usize>(
+    params: &JoinParams,
+    query: u64,
+    places: [u32; PLACES],
+) -> Loaded<K, PLACES> {
+    let (held, length) = (params.held, params.length.max(1));
+    // Each place is looked for among the held items and in the lists, so that no branch parts the loads.
+    let among_held = places.map(|place| query * u64::from(held) + u64::from(place.min(held.wrapping_sub(1))));
+    let behind_held = places.map(|place| place.saturating_sub(held));
+    let parts = behind_held.map(|place| place / length);
+    let in_lists: [u64; PLACES] = from_fn(|nth| {
+        let list = u64::from(parts[nth]) * u64::from(params.queries) + query;
+        list * u64::from(length) + u64::from(behind_held[nth] - parts[nth] * length)
+    });
+    let keys = from_fn(|nth| {
+        let (keys, at) = if places[nth] < held {
+            (params.held_keys, among_held[nth])
+        } else {
+            (params.keys, in_lists[nth])
+        };
+        Global::<K>::new(keys, u64::MAX).load(at)
+    });
+    let none = [JoinParams::NO_ID; PLACES];
+    let of_held = if held > 0 { integers(params.held_ids, ScalarType::I64, among_held) } else { none };
+    let has_lists = params.parts > 0 && params.length > 0;
+    let of_lists = if has_lists { listed_ids(params, query, parts, in_lists) } else { none };
+    Loaded { keys, ids: from_fn(|nth| if places[nth] < held { of_held[nth] } else { of_lists[nth] }) }
+}
+
+/// The ids of some elements of the lists, which belong to these `parts`.
+///
+/// # Safety
+///
+/// `params` describes live device memory, and has the query, the parts and the elements.
+#[inline(always)]
+unsafe fn listed_ids<const PLACES: usize>(
+    params: &JoinParams,
+    query: u64,
+    parts: [u32; PLACES],
+    elements: [u64; PLACES],
+) -> [i64; PLACES] {
+    let listed = integers(params.ids, params.id_type, elements);
+    let ids: [i64; PLACES] = if params.table == 0 {
+        let source = &params.offsets;
+        let offsets = if source.form == ScalarForm::Immediate {
+            [source.immediate; PLACES]
+        } else {
+            // One offset for all parts is a buffer of one.
+            integers(source.address, source.scalar, parts.map(|part| u64::from(part).min(source.len - 1)))
+        };
+        from_fn(|nth| listed[nth].wrapping_add(offsets[nth]))
     } else {
-        JoinParams::NO_ID
+        let table =
+            Global::<u64>::new(params.table, u64::MAX).slice(query * params.table_pitch, params.table_len);
+        let found = listed.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
+        from_fn(|nth| if (listed[nth] as u64) < params.table_len { found[nth] } else { JoinParams::NO_ID })
     };
-    (params.keys + at * key_bytes, id)
+    from_fn(|nth| if listed[nth] == params.no_id { JoinParams::NO_ID } else { ids[nth] })
+}
+
+/// Some elements of the integers at `address`, modulo 2^64.
+///
+/// # Safety
+///
+/// They lie in live device memory.
+#[inline(always)]
+unsafe fn integers<const PLACES: usize>(
+    address: u64,
+    scalar: ScalarType,
+    elements: [u64; PLACES],
+) -> [i64; PLACES] {
+    #[inline(always)]
+    unsafe fn of_width<T: Scalar, const PLACES: usize>(
+        address: u64,
+        is_signed: bool,
+        elements: [u64; PLACES],
+    ) -> [i64; PLACES] {
+        let unused = 64 - 8 * T::BYTES;
+        let bits = elements.map(|at| Global::<T>::new(address, u64::MAX).load(at).widen() as i64);
+        bits.map(|bits| if is_signed { bits << unused >> unused } else { bits })
+    }
+    match scalar.bytes() {
+        8 => of_width::<u64, PLACES>(address, scalar.is_signed(), elements),
+        4 => of_width::<u32, PLACES>(address, scalar.is_signed(), elements),
+        2 => of_width::<u16, PLACES>(address, scalar.is_signed(), elements),
+        _ => of_width::<u8, PLACES>(address, scalar.is_signed(), elements),
+    }
 }
 
 /// Writes a mask that allows the keys of a chunk which have an id, and which the given mask allows. A thread

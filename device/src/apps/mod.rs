@@ -4,6 +4,7 @@ pub mod compact;
 pub mod draw;
 pub mod join_lists;
 pub mod map_indices;
+pub mod pack_mask;
 pub mod place;
 pub mod route;
 pub mod shard_candidates;

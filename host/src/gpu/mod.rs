@@ -28,6 +28,8 @@ pub use forced::Forced;
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
 pub(crate) use launch::beside::{Beside, Part, Scratch};
+#[doc(hidden)]
+pub use launch::pack_mask::BooleanRows;
 pub(crate) use launch::planned::Planned;
 pub(crate) use launch::search::Search;
 pub(crate) use launch::shard_candidates::Sampled;

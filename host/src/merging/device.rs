@@ -19,7 +19,7 @@ use crate::requirement::Contract;
 use crate::segments::Segments;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{JoinParams, MarkParams, ScalarSource, ScalarType};
+use cluster_topk_abi::params::{JoinParams, JoinTeams, MarkParams, ScalarSource};
 use cluster_topk_abi::plan::KernelName;
 
 /// What is joined with the held items.
@@ -54,6 +54,7 @@ struct JoinedRows {
     keys: u64,
     ids: u64,
     lengths: u64,
+    span_lengths: u64,
 }
 
 /// The ids of a chunk, in which the columns of its selected items are looked up.
@@ -78,6 +79,7 @@ struct Steps<'i, K: Key> {
     first: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
     rows: JoinedRows,
+    teams: JoinTeams,
     last: Call<'i, 'static, K, DeviceMemory>,
 }
 
@@ -108,6 +110,9 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let places = held + lists.places() as usize;
         let all = goal.queries.saturating_mul(places);
         let (keys, ids, lengths) = (scratch.take(all), scratch.take(all), scratch.take::<u32>(goal.queries));
+        let teams = JoinTeams::of(goal.queries as u32, places as u32, gpu.multiprocessors());
+        let spans = if teams.spans > 1 { goal.queries * teams.spans as usize } else { 0 };
+        let span_lengths = scratch.take::<u32>(spans).address;
         let rows = Segments::rows(
             keys.view(),
             goal.queries,
@@ -116,8 +121,9 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
         let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
         let last = scratch.serve(gpu, last, &spec)?;
-        let rows = JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address };
-        Ok(Steps { marks, first, lists, rows, last })
+        let rows =
+            JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address, span_lengths };
+        Ok(Steps { marks, first, lists, rows, teams, last })
     }
 
     fn outline(self) -> Result<Outline<'i, K>, Error> {
@@ -158,7 +164,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let mut scratch = launch.scratch(&mut workspace)?;
         let keys_out = launch.write(BufferName::KeysOut, &mut best.keys, goal.queries * goal.k)?;
         let ids_out = launch.write(BufferName::IdsOut, &mut best.ids, goal.queries * goal.k)?;
-        let Steps { marks, first, lists: planned, rows, last } =
+        let Steps { marks, first, lists: planned, rows, teams, last } =
             self.steps(&mut scratch, (keys_out, ids_out))?;
         lists = planned;
         let [parts, queries, length] = lists.shape;
@@ -196,13 +202,15 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             row_keys: rows.keys,
             row_ids: rows.ids,
             row_lengths: rows.lengths,
+            span_lengths: rows.span_lengths,
+            teams,
             held: held as u32,
             parts: parts as u32,
             queries: queries as u32,
             length: length as u32,
-            // A `u64` would be read with saturation.
-            id_type: if id_type == ScalarType::U64 { ScalarType::I64 } else { id_type },
-            reserved: [0; 7],
+            id_type,
+            closes_gaps: 0,
+            reserved: [0; 6],
         };
         let marking = match (&new, marks, table) {
             (New::Chunk(chunk, _), Some(marks), Some(table)) => Some(MarkParams {
@@ -232,9 +240,14 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
             unsafe { gpu.select(first, &spec, lifetimes) }?;
         }
-        // SAFETY: a block for each query. The lists and outputs were found long enough, and the rows were
-        // taken for all their places.
-        unsafe { launch.launch(queries as u32, [JoinParams::THREADS, JoinParams::SHARED_BYTES], &params) }?;
+        let (blocks, block) = (teams.blocks(params.queries), [JoinParams::THREADS, JoinParams::SHARED_BYTES]);
+        // SAFETY: the blocks of the teams. The lists and outputs were found long enough, the rows were taken
+        // for all their places, and a length for each span.
+        unsafe { launch.launch(blocks, block, &params) }?;
+        if teams.spans > 1 {
+            // SAFETY: the same, and that launch has written the lengths of the spans.
+            unsafe { launch.launch(blocks, block, &JoinParams { closes_gaps: 1, ..params }) }?;
+        }
         // SAFETY: as for the first selection. The held items have been copied before it overwrites them.
         unsafe { gpu.select(last, &spec, lifetimes) }
     }

@@ -128,6 +128,10 @@ class Framework(ABC):
         """Whether the native module may work on this array in place of the framework's own functions."""
         return False
 
+    def is_plain_on_gpu(self, x: Any) -> bool:
+        """The same for an array on a GPU."""
+        return False
+
     def mark_written(self, out: Any) -> None:
         """Tells it that these arrays were written without its knowledge."""
         return

@@ -45,6 +45,9 @@ class CuPy(NumPy):
         # For more parts CuPy copies their addresses from the host, which a capture does not allow.
         return len(parts) <= 8 or not self.is_capturing(parts[0])
 
+    def is_plain_on_gpu(self, x: Any) -> bool:
+        return True
+
     def packed(self, bits: Any) -> Any:
         flat = bits.reshape((-1, 32))
         step = self.most_packed // 32

@@ -176,6 +176,9 @@ class Torch(Framework):
     def is_plain_on_cpu(self, x: Tensor) -> bool:
         return not _is_compiling() and x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
 
+    def is_plain_on_gpu(self, x: Tensor) -> bool:
+        return not _is_compiling() and x.is_cuda and x.layout == torch.strided and self.way(x, None) == "direct"
+
     mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else increment_version)
 
 

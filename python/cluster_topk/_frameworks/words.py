@@ -1,4 +1,4 @@
-"""Between booleans and the words of a mask, by the functions of a framework."""
+"""Between booleans and the words of a mask, by the native module or by the functions of a framework."""
 
 from __future__ import annotations
 
@@ -17,6 +17,11 @@ def words(framework: Framework, allowed: Any) -> Any:
     """The mask for booleans along the last dimension."""
     if framework.is_plain_on_cpu(allowed):
         return _native.pack_mask(framework, allowed.view(framework.module.uint8))
+    if framework.is_plain_on_gpu(allowed):
+        packed = _native.pack_mask_on_gpu(framework, allowed.view(framework.module.uint8))
+        # A capture cannot load the kernel. Without a warm-up it gets the framework's own, as a trace does.
+        if packed is not None:
+            return packed
     *rows, length = allowed.shape
     count = (length + 31) // 32
     with framework.working(allowed):

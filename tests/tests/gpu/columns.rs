@@ -3,8 +3,12 @@
 use super::eligible::run_case;
 use super::harness::Tests;
 use cluster_topk::Gpu;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{Case, Distribution, keys, log_uniform, rng};
-use cluster_topk_tests::request::{Form, Number, Request};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{
+    Form, IndexType, Number, Options, Order, Pair, Part, Request, Requirement, Written,
+};
 use core::ops::Range;
 use half::f16;
 
@@ -12,6 +16,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::columns_at_the_edges_of_tiles", |device| at_the_edges(device.runner.gpu()));
     tests.add("small::columns_of_any_size", |device| of_any_size(device.runner.gpu(), 0..8, 40));
     tests.add("columns::of_any_size", |device| of_any_size(device.runner.gpu(), 8..300, 700));
+    tests.add("small::columns_in_one_launch", |device| in_one_launch(device.runner.gpu()));
     tests.add("small::columns_as_interleaved_rows", |device| interleaved_rows(device.runner.gpu()));
 }
 
@@ -27,7 +32,62 @@ pub(crate) fn of_shape(gpu: &Gpu, seed: u64, shape: [usize; 3]) {
 /// several indices of the first axis.
 fn at_the_edges(gpu: &Gpu) {
     let shapes = [[1, 131, 67], [1, 19, 131], [1, 515, 9], [2, 1030, 3], [9, 128, 5], [3, 1, 87], [2, 0, 3]];
-    (1000..).zip(shapes).for_each(|(seed, shape)| of_shape(gpu, seed, shape));
+    // Short segments are copied only if they are many, or if a family is named.
+    let copying = gpu.clone().with_variant(Family::Warp);
+    (1000..).zip(shapes).for_each(|(seed, shape)| of_shape(&copying, seed, shape));
+}
+
+/// Few short segments: from 256 in a block to one, of which the last block has fewer.
+pub(crate) fn in_one_launch(gpu: &Gpu) {
+    fn served<K: TestKey>(gpu: &Gpu, seed: u64, shape: [usize; 3], requirement: Requirement) {
+        let mut case = Case::<K>::along_axis(seed, shape);
+        let in_other_launches = [
+            Part::TieCounts,
+            Part::Kth,
+            Part::KeysPitch,
+            Part::Mask,
+            Part::Always,
+            Part::SkipNegativeInfinity,
+        ];
+        if case.request.options != Options::NONE {
+            case.request.remove(&in_other_launches);
+        } else if requirement.order == Some(Order::SortedByIndex) {
+            // The runner does not have this order for all outputs.
+            case.request.written = Written::KeysAndIndices(IndexType::I64);
+        }
+        case.request.requirement = requirement;
+        let kernel = run_case(gpu, &case);
+        let has_no_items = shape[1] == 0 || case.request.k.upper() == 0;
+        assert!(kernel.ends_with("_write") || has_no_items, "{kernel}: {:?}", case.request);
+    }
+    let shapes = [
+        [1, 3, 2],
+        [2, 0, 3],
+        [3, 1, 5],
+        [7, 2, 39],
+        [3, 19, 7],
+        [1, 64, 9],
+        [2, 65, 3],
+        [1, 256, 3],
+        [1, 257, 2],
+        [1, 512, 2],
+    ];
+    // The last two take a second sort.
+    let requirements = [
+        Requirement::DEFAULT,
+        Requirement::of(Pair::Larger, Order::StableSorted),
+        Requirement::of(Pair::Smaller, Order::SortedByIndex),
+    ];
+    let mut seed = 0;
+    for shape in shapes {
+        for requirement in requirements {
+            served::<f32>(gpu, seed, shape, requirement);
+            served::<f16>(gpu, seed + 1, shape, requirement);
+            served::<i8>(gpu, seed + 2, shape, requirement);
+            served::<f64>(gpu, seed + 3, shape, requirement);
+            seed += 4;
+        }
+    }
 }
 
 fn of_any_size(gpu: &Gpu, seeds: Range<u64>, most: usize) {

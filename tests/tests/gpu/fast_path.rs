@@ -5,7 +5,7 @@ use super::harness::Tests;
 use cluster_topk::Direction::{Largest, Smallest};
 use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr, ValidAsZeroBits};
 use cluster_topk::env::ForceCluster;
-use cluster_topk::plan::KernelPath;
+use cluster_topk::plan::{GpuPlan, KernelPath};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Mask, PageTable, Plan};
 use cluster_topk_tests::runner::gpu::of_gpu;
@@ -123,6 +123,14 @@ fn columns() {
     assert_eq!(of_gpu(&along_axis).further_kernels, ["compact_32_transpose", "compact_32_write"]);
     let bytes = 4 * 16 * (LENGTH + K);
     assert_eq!(of_gpu(&along_axis).workspace_bytes, bytes as u64);
+
+    // A few short segments take one launch.
+    let tiny = max_indices(Segments::axis(&keys, [1, 3, 2]), 2, &mut out).plan(&env).unwrap();
+    let GpuPlan { kernel, further_kernels, workspace_bytes, .. } = of_gpu(&tiny);
+    assert_eq!((*kernel, further_kernels.len(), *workspace_bytes), ("compact_32_write", 0, 0), "{tiny}");
+    let many =
+        max_indices(Segments::axis(&keys, [1, 16, LENGTH]), 1, &mut zeros::<u32>(LENGTH)).plan(&env).unwrap();
+    assert!(is_copied(&many), "{many}");
 
     // Interleaved rows need no workspace, and are copied only if they have enough.
     let interleaved = |length| Segments::rows(&keys, 16, length).pitch(1).element_stride(16);

@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
-use super::{jobs, kernels, sparse};
+use super::{columns, jobs, kernels, sparse};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
@@ -73,6 +73,8 @@ fn barriers(file: &str) {
         jobs::reach_every_step(gpu);
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
+    jobs::merge_several_spans(gpu);
+    columns::in_one_launch(gpu);
     sparse::of_two_tiles(gpu);
     sparse::under_a_long_mask(gpu);
     let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
@@ -108,6 +110,7 @@ fn keys_change() {
     select::<u8>(gpu, 9..9 + some(8));
     select::<f64>(gpu, 11..11 + some(8));
     (0..some(48)).for_each(|seed| jobs(gpu, seed));
+    columns::in_one_launch(gpu);
 }
 
 pub(crate) fn are_changing() -> bool {

@@ -5,5 +5,6 @@
 pub mod collect;
 pub mod kth;
 mod selected;
+mod short_columns;
 pub mod transpose;
 pub mod write_items;

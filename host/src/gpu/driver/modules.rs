@@ -272,7 +272,7 @@ fn kernels_for(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'static str,
     let suffix = format!("_{}", width.bits());
     let mut kernels = Vec::new();
     for &Embedded { name, .. } in MODULES {
-        let serves_every_width = matches!(name, "map_indices_32" | "route_32");
+        let serves_every_width = matches!(name, "map_indices_32" | "pack_mask_32" | "route_32");
         if !name.ends_with(&suffix) && !serves_every_width {
             continue;
         }

@@ -37,6 +37,11 @@ impl Gpu {
         self.function(kernel).map(drop)
     }
 
+    /// The multiprocessors that launches are planned for.
+    pub(crate) const fn multiprocessors(&self) -> u32 {
+        self.planner.limits.multiprocessors
+    }
+
     /// The plan of a job that is this one launch.
     pub(crate) fn describe_alone(
         &self,

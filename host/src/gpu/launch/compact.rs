@@ -278,6 +278,9 @@ impl Compaction<'_> {
             selected_pitch: layout.selected_pitch,
             threads_log2: map_indices::of_items(shape.num_segments, shape.output_len).threads_log2,
             side_by_side_log2: side_by_side_log2(shape),
+            magnitude: Magnitude::NONE,
+            sorts: 0,
+            reserved: 0,
         }
     }
 

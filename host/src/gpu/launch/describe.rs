@@ -1,6 +1,7 @@
 //! The plan that a user sees.
 
 use super::planned::Planned;
+use super::short_columns::ShortColumns;
 use super::steps::{Job, Part, Steps};
 use crate::call::{Call, Spec};
 use crate::error::Error;
@@ -10,7 +11,7 @@ use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
-    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, WidthReason,
+    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, KernelPath, OrderPlan, Plan, WidthReason,
 };
 use cluster_topk_abi::plan::{Choice, FamilyWords, Form, SortLaunch};
 use cluster_topk_abi::policy::OrderPolicy;
@@ -31,14 +32,44 @@ impl Gpu {
     }
 
     pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
-        let Planned { numbers, shape, chosen, items, .. } = planned;
+        let Planned { numbers, shape, chosen, .. } = planned;
+        let engine = match planned.short_columns {
+            Some(columns) => self.describe_short_columns(columns),
+            None => self.describe_selection(planned, spec),
+        };
+        Plan {
+            contract: spec.contract,
+            direction: numbers.direction,
+            key_type: numbers.key_type,
+            num_segments: shape.num_segments,
+            max_segment_size: shape.max_size,
+            max_length_assumed: false,
+            max_k: shape.max_k,
+            output_pitch: shape.output_pitch,
+            engine: EnginePlan::Gpu(engine),
+            reason: match chosen.entry {
+                None => reason.into(),
+                Some(advice) => format!("{reason}; {}", advice.verdict()),
+            },
+        }
+    }
+
+    fn describe_short_columns(&self, ShortColumns { kernel, shape, places }: ShortColumns) -> GpuPlan {
+        let words = [
+            "a thread block or a part of one",
+            "the segments are too few and short to pay for a copy to rows",
+        ];
+        GpuPlan { path: KernelPath::Other, ..self.describe_alone(kernel, shape, words, places.into()) }
+    }
+
+    fn describe_selection(&self, planned: &Planned, spec: &Spec) -> GpuPlan {
         let steps = planned.steps();
-        let choice = &items.choice;
+        let choice = &planned.items.choice;
         // Warps take most rows, if there are any.
         let launch = choice.warps.unwrap_or(choice.launch);
         let FamilyWords { backend, worker, .. } = launch.family.words();
         let for_copy = self.workspace_for_copy(planned, spec);
-        let engine = GpuPlan {
+        GpuPlan {
             compute_capability: self.planner.capability,
             backend,
             why: choice.why,
@@ -63,21 +94,6 @@ impl Gpu {
             wants_copy: for_copy.is_some(),
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
-        };
-        Plan {
-            contract: spec.contract,
-            direction: numbers.direction,
-            key_type: numbers.key_type,
-            num_segments: shape.num_segments,
-            max_segment_size: shape.max_size,
-            max_length_assumed: false,
-            max_k: shape.max_k,
-            output_pitch: shape.output_pitch,
-            engine: EnginePlan::Gpu(engine),
-            reason: match chosen.entry {
-                None => reason.into(),
-                Some(advice) => format!("{reason}; {}", advice.verdict()),
-            },
         }
     }
 

@@ -85,6 +85,7 @@ impl<'p> LoweredCall<'p> {
                 })
             }
             Job::Compact(job) => job.params(compact.as_ref()?, numbers, shape, &self.whole),
+            Job::ShortColumns => Params::Write(self.planned.short_columns?.params(shape, self.whole.params)),
             Job::MapIndices => Params::MapIndices(map_indices::params(shape, self.whole.params)),
         })
     }

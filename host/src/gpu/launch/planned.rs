@@ -1,6 +1,7 @@
 //! A call and the kernels that select for it.
 
 use super::choices::{self, Chosen, Preference};
+use super::short_columns::ShortColumns;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
@@ -26,6 +27,8 @@ pub(crate) struct Planned {
     pub(super) compact: Option<WorkspaceLayout>,
     /// The selection that then sorts them by index.
     pub(super) places: Option<Selection>,
+    /// The launch that replaces all others, if the call has a few short segments along an axis.
+    pub(super) short_columns: Option<ShortColumns>,
     /// The address of the engine's counters, if it has any.
     pub(super) counters: Option<u64>,
 }
@@ -85,13 +88,23 @@ impl Gpu {
             items: Selection { shape, choice: chosen.choice },
             compact: None,
             places: None,
+            short_columns: None,
             counters: self.counters.as_ref().map(Counters::address),
         };
         // A kernel that serves the options itself needs no compaction.
         if let Some(layout) = layout
             && chosen.choice.demand.around == demand.around
         {
-            self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
+            // Whoever names a kernel, a backend or the shape of clusters gets it.
+            let is_left_open = !chosen.overrules
+                && self.planner.forced.is_none()
+                && self.planner.exclusion(spec.backend).is_none();
+            if is_left_open {
+                planned.short_columns = ShortColumns::of(&numbers, &shape, &layout, self.multiprocessors());
+            }
+            if planned.short_columns.is_none() {
+                self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
+            }
         }
         Ok(planned)
     }

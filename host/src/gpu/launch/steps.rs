@@ -40,6 +40,8 @@ pub(super) enum Job {
     Sort(Part),
     Compact(compact::Job),
     MapIndices,
+    /// Selects from short segments along an axis, and writes their items.
+    ShortColumns,
 }
 
 /// One of the selections of a [`Planned`].
@@ -83,9 +85,10 @@ const fn span(start: u64, bytes: u64) -> Range<u64> {
 impl Planned {
     pub(in crate::gpu) fn steps(&self) -> Steps {
         let mut steps = Steps::default();
-        match &self.compact {
-            None => self.add_direct_call(&mut steps),
-            Some(layout) => self.add_compaction(&mut steps, layout),
+        match (&self.short_columns, &self.compact) {
+            (Some(columns), _) => steps.launch(Job::ShortColumns, columns.kernel, columns.shape, 0..0),
+            (None, None) => self.add_direct_call(&mut steps),
+            (None, Some(layout)) => self.add_compaction(&mut steps, layout),
         }
         steps
     }

@@ -6,12 +6,17 @@ use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::{Direction, Error, Gpu, Key, Mask, MaskBits};
+use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::merging;
+use rand::RngExt;
+use std::cmp::Reverse;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::chunks_with_empty_places", |device| {
         (0..12).for_each(|seed| with_empty_places(device.runner.gpu(), seed));
     });
+    tests.add("small::merges_by_teams_of_any_size", |device| by_teams_of_any_size(device.runner.gpu()));
+    tests.add("small::merges_of_several_spans", |device| merge_several_spans(device.runner.gpu()));
     tests.add("small::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
     tests.add("small::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
 }
@@ -82,6 +87,75 @@ fn merged<K: Key + DeviceRepr + Default + PartialEq>(gpu: &Gpu, case: &merging::
     }
     let (keys, ids) = case.expected_by_id_rows();
     assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (widened(&keys), ids), "{case:?}");
+}
+
+/// From a thread for each query to a block, with teams behind the last query.
+fn by_teams_of_any_size(gpu: &Gpu) {
+    let shapes =
+        [[3, 300, 1], [8, 101, 1], [5, 51, 3], [9, 13, 7], [5, 7, 25], [6, 5, 33], [4, 3, 90], [8, 2, 240]];
+    // With one multiprocessor a thread takes several places at a time.
+    let engines = [gpu.clone(), gpu.clone().with_max_multiprocessors(1).unwrap()];
+    for (seed, shape) in (0..).zip(shapes) {
+        for gpu in &engines {
+            of_lists(gpu, seed, shape, shape[2], |place| (place as u64 + seed).is_multiple_of(5));
+        }
+    }
+}
+
+/// Queries that several blocks copy. Gaps move all later spans, some of them, or none.
+pub(crate) fn merge_several_spans(gpu: &Gpu) {
+    let gaps: [fn(usize) -> bool; 5] = [
+        |_| false,
+        |place| place == 2047,
+        |place| place % 7 == 3,
+        |place| place > 4200,
+        |place| place < 4480,
+    ];
+    // With one multiprocessor a span has several tiles.
+    let engines = [gpu.clone(), gpu.clone().with_max_multiprocessors(1).unwrap()];
+    for (seed, is_empty) in (0..).zip(gaps) {
+        of_lists(&engines[seed as usize % 2], seed, [45, 2, 100], 60, is_empty);
+    }
+
+    // Held items with gaps, in front of a chunk's.
+    let mut cases = (0..).map(|seed| merging::Case::random(seed, 600, 1700));
+    let is_divided =
+        |case: &merging::Case| case.queries == 1 && case.parts.len() == 2 && case.parts[1].len() > 400;
+    merged(gpu, &cases.find(is_divided).unwrap(), |key| u32::from_ne_bytes([key; 4]));
+}
+
+/// Merges lists of any shape, and compares the result with a stable sort. `is_empty` is asked about the
+/// places of a query.
+fn of_lists(gpu: &Gpu, seed: u64, shape: [usize; 3], k: usize, is_empty: impl Fn(usize) -> bool) {
+    let [parts, queries, length] = shape;
+    let random = &mut rng(seed);
+    // Many keys tie, and some are the worst that there is.
+    let keys = Vec::from_iter((0..parts * queries * length).map(|_| random.random_range(0..50u32)));
+    let mut ids = Vec::from_iter((0..keys.len()).map(|_| random.random_range(2..i16::MAX)));
+    let offsets = Vec::from_iter((0..parts as i32).map(|part| (part << 16) - 2));
+    let mut expected = (Vec::new(), Vec::new());
+    for query in 0..queries {
+        let mut items = Vec::new();
+        for place in 0..parts * length {
+            let at = (place / length * queries + query) * length + place % length;
+            if is_empty(place) {
+                ids[at] = -1;
+            } else {
+                items.push((keys[at], i64::from(ids[at]) + i64::from(offsets[place / length])));
+            }
+        }
+        items.sort_by_key(|&(key, _)| Reverse(key));
+        items.resize(k, (0, -1));
+        expected.extend(items);
+    }
+
+    let (env, keys, ids, offsets) = (env(gpu), upload(gpu, &keys), upload(gpu, &ids), upload(gpu, &offsets));
+    let lists = Lists::new(&keys, &ids, shape).id_offsets(DeferredSequence::new(&offsets));
+    let mut best = (upload(gpu, &vec![1; queries * k]), upload(gpu, &vec![7; queries * k]));
+    let merging = merge(Direction::Largest, lists, k, &mut best.0, &mut best.1);
+    let mut room = workspace(gpu, merging.workspace_bytes(&env));
+    merging.workspace(&mut room).run(&env).unwrap();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), expected, "{shape:?}, seed {seed}");
 }
 
 /// The columns that do not count have the id −1, or are masked.

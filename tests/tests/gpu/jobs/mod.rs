@@ -1,14 +1,15 @@
-//! Sampling, filtering, routing from logits and merging on a GPU: against their references, and bit for bit
-//! against the CPU engine.
+//! Sampling, filtering, routing from logits, merging and packing masks on a GPU: against their references,
+//! and bit for bit against the CPU engine.
 
 mod filtering;
+mod masks;
 mod merging;
 mod routing;
 mod sampling;
 mod whole_rows;
 
 pub(crate) use filtering::filter;
-pub(crate) use merging::merge_parts;
+pub(crate) use merging::{merge_parts, merge_several_spans};
 pub(crate) use routing::route;
 pub(crate) use sampling::draw;
 pub(crate) use whole_rows::reach_every_step;
@@ -25,6 +26,7 @@ pub(crate) fn add(tests: &mut Tests) {
     whole_rows::add(tests);
     routing::add(tests);
     merging::add(tests);
+    masks::add(tests);
     tests.add("small::jobs", |device| {
         let gpu = device.runner.gpu();
         for seed in 0..12 {

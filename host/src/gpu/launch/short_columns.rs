@@ -1,0 +1,75 @@
+//! The one launch that serves a few short segments along an axis: the kernel that writes items sorts the
+//! segments itself.
+
+use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
+use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions};
+use cluster_topk_abi::kernel_for;
+use cluster_topk_abi::key_order::{KeyWidth, Magnitude};
+use cluster_topk_abi::params::{Collected, Flags, KernelParams, WriteParams};
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
+
+/// With more blocks for a multiprocessor, to sort whole segments takes longer than the copy to rows and a
+/// selection.
+const fn most_blocks_of_multiprocessor(width: KeyWidth, places: u32) -> u64 {
+    if matches!(width, KeyWidth::W64) && places > 128 { 1 } else { 2 }
+}
+
+/// That launch.
+#[derive(Clone, Copy)]
+pub(super) struct ShortColumns {
+    pub(super) kernel: KernelName,
+    pub(super) shape: LaunchShape,
+    /// The places of a segment in shared memory: a power of two, at least 2.
+    pub(super) places: u32,
+}
+
+impl ShortColumns {
+    /// None if the call has options that the launch lacks, or if the copy that `layout` describes pays.
+    pub(super) fn of(
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        layout: &WorkspaceLayout,
+        multiprocessors: u32,
+    ) -> Option<Self> {
+        let is_along_axis = layout.transposes() && shape.axis.inner > 1;
+        // The threads of a segment also fill its output row, so a long row needs as many.
+        let longest = shape.max_size.max(shape.output_len);
+        if !is_along_axis
+            || call.kth != KthRegions::NONE
+            || writes_twice(call, shape)
+            || longest > WriteParams::SORTED_PLACES.into()
+        {
+            return None;
+        }
+        let places = (longest as u32).max(2).next_power_of_two();
+        let blocks = shape.num_segments.div_ceil((WriteParams::SORTED_PLACES / places).into());
+        if blocks > most_blocks_of_multiprocessor(call.key_type.width(), places) * u64::from(multiprocessors)
+        {
+            return None;
+        }
+        Some(Self {
+            kernel: kernel_for!(call.key_type.width(), "compact", "_write"),
+            shape: LaunchShape::of(blocks as u32, WriteParams::THREADS, WriteParams::SORTING_BYTES),
+            places,
+        })
+    }
+
+    pub(super) const fn params(self, shape: &DeviceShape, call: KernelParams) -> WriteParams {
+        WriteParams {
+            call,
+            axis: shape.axis,
+            from: Collected::NOTHING,
+            selected: 0,
+            selected_pitch: 0,
+            threads_log2: (self.places / 2).ilog2(),
+            side_by_side_log2: (WriteParams::SORTED_PLACES / self.places).ilog2(),
+            magnitude: if call.flags.contains(Flags::BY_MAGNITUDE) {
+                Magnitude::of(call.key_type)
+            } else {
+                Magnitude::NONE
+            },
+            sorts: 1,
+            reserved: 0,
+        }
+    }
+}
