@@ -64,6 +64,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("compact_8_transpose", "sm_", 48),
     ("compact_16_transpose", "sm_", 32),
     ("compact_32_transpose", "sm_", 64),
+    ("join_lists_", "sm_80", 32),
     // Outside the loops over keys, but for those that follow a misleading sample, or that rewrite keys.
     ("sampled_cooperative_", "sm_", 700),
     ("sampled_cooperative_options_16", "sm_", 1900),
