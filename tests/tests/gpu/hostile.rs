@@ -82,6 +82,8 @@ fn barriers(file: &str) {
         partition::much_of_a_row::<f32>(gpu, 2..3);
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
+    jobs::merge_several_spans(gpu);
+    columns::in_one_launch(gpu);
     sparse::of_two_tiles(gpu);
     sparse::under_a_long_mask(gpu);
     network::lowest_bits(device);
@@ -120,6 +122,7 @@ fn keys_change() {
     select::<u8>(gpu, 9..9 + some(8));
     select::<f64>(gpu, 11..11 + some(8));
     (0..some(48)).for_each(|seed| jobs(gpu, seed));
+    columns::in_one_launch(gpu);
 }
 
 pub(crate) fn are_changing() -> bool {
