@@ -40,7 +40,8 @@ pub trait Job<'w, V>: Sized + Sealed<V> {
     type Memory: Memory;
 
     /// What [`run`](Self::run) would do, and why. For a job with several selections it is the plan of the
-    /// first.
+    /// first. It assumes the [whole workspace](Self::workspace_bytes): with less, a selection takes slower
+    /// kernels if these fit.
     fn plan(&self, env: &V) -> Result<Plan, Error>;
 
     /// The size of the [workspace](Self::workspace) in bytes. Buffers in host memory need none.

@@ -4,7 +4,7 @@ A seed decides the function, dtype, sizes and `k` of every call. A GPU's times a
 are the CPU time of one thread. A call is lost if it takes over 5 % longer than torch.
 
 Needs the package built with `--release`, and torch. Exits with 1 if a call fails, hangs or gives a wrong result;
-`--first NUMBER --calls 1` repeats such a call.
+`--first NUMBER --calls 1` repeats such a call. The call in which the run's time ends is named, but not judged.
 """
 
 import argparse

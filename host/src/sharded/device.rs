@@ -121,9 +121,8 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         specs: &Specs,
     ) -> Result<Prepared, Error> {
         let scratch = scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
-        load(gpu, call, candidates, specs, scratch)?;
         // Calls may come with less workspace than they ask for.
-        load(gpu, call, candidates, specs, scratch.saturating_sub(1))?;
+        load(gpu, call, candidates, specs, scratch, Gpu::prepare_with_substitute)?;
         let table = candidates.samples().map_or_else(|| candidates.offsets(), |_| Some(candidates.lists()));
         Ok(Prepared::on_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }

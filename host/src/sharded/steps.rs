@@ -74,15 +74,16 @@ pub(super) fn scratch_bytes<K: Key>(
     Ok(usize::try_from(scratch).unwrap_or(usize::MAX))
 }
 
-/// Loads the kernels of a call whose selections have `scratch` bytes.
+/// Loads the kernels of a call whose selections have `scratch` bytes, each of these by `prepare`.
 pub(super) fn load<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
     candidates: &Candidates,
     specs: &Specs,
     scratch: usize,
+    prepare: fn(&Gpu, &Call<'_, '_, K, DeviceMemory>, &Spec) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    plan(call, candidates, specs, scratch, |call, spec| gpu.prepare(call, spec))?;
+    plan(call, candidates, specs, scratch, |call, spec| prepare(gpu, call, spec))?;
     candidates.samples().map_or(Ok(()), |_| gpu.prepare_candidates::<K>())
 }
 
@@ -113,7 +114,7 @@ pub(super) unsafe fn enqueue<K: Key>(
     // call cannot be repeated.
     communicator.check_engine(gpu)?;
     gpu.check_buffers(&mut call, required as u64, lifetimes)?;
-    load(gpu, &call, candidates, specs, parts.scratch)?;
+    load(gpu, &call, candidates, specs, parts.scratch, Gpu::prepare)?;
 
     // Without one there are no candidates, and at most rows to fill.
     let mut workspace = call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| nowhere(0));

@@ -116,6 +116,7 @@ fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
     if is_chosen("sampled_cooperative_32") {
         partition::much_of_a_row::<f32>(gpu, 0..9);
+        partition::much_of_a_row::<bf16>(gpu, 22..25);
     }
     select::<f32>(gpu, 1..some(24));
     select::<bf16>(gpu, 6..6 + some(12));

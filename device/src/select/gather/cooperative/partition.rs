@@ -220,10 +220,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
 
         let (first_key, last_key) = band.tied.map_or((least, greatest), |key| (key, key));
         let one = K::Ordered::shifted(1, 0);
+        // Keys that change can leave the k-th behind the worst key. The band must not be inverted even then.
+        let worst = K::ONES.widened();
         let keys = |least, greatest| Band { tied: None, values: KeyInterval { least, greatest, k } };
         *band = match bucket.index {
             0 => keys(K::Ordered::BEST, first_key.minus(one)),
-            index if index == BUCKETS - 1 => keys(last_key.plus(one), K::ONES.widened()),
+            index if index == BUCKETS - 1 => keys(last_key.plus(one).min(worst), worst),
             index => Band { values: band.values.narrowed(index - 1, shift, k), ..*band },
         };
         (bucket, before, up_to - before)
