@@ -196,6 +196,9 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
+    any "draw" "_short", 256: draw::short::draw::<K>[ShortDrawParams], 16 => 2, 32 => 2;
+    any "draw" "_short_log_softmax", 256: draw::short::log_softmax::<K>[ShortDrawParams], 16 => 2, 32 => 2;
+    any "draw" "_short_filter", 256: draw::short::filter::<K>[ShortFilterParams], 16 => 2, 32 => 2;
     cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     cluster "draw_cluster" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;

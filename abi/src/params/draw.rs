@@ -131,31 +131,26 @@ impl DrawRule {
         (descending(logit) as u64) << 32 | token as u64
     }
 
-    /// Draws a token and its log-probability from tokens that are not sorted. Those with
-    /// [units](Self::admitted_units) have `all`. If top-p is a share of the whole `vocabulary`, these are its
-    /// units.
+    /// Draws from tokens that are not sorted, and gives the token's [place](Self::place) and the units of the
+    /// survivors. `all` are the sums of the possible tokens, or of those with [units](Self::admitted_units).
+    /// If top-p is a share of the whole `vocabulary`, these are its units.
     ///
-    /// Each step is a selection. `find` gives the [place](Self::place) of the token that holds a [`Limit`],
-    /// and the units of the tokens before that one.
+    /// Each step is one of the `selections`. A row without units has no token.
     #[inline(always)]
     pub fn draw_unsorted(
         self,
         (k, all, vocabulary): (u32, Sums, Option<Mass>),
         random: u64,
-        mut find: impl FnMut(Limit) -> (u64, Mass),
-    ) -> (u32, f32) {
+        mut selections: impl Selections,
+    ) -> Option<(u64, Mass)> {
         let logit = |place: u64| number_of((place >> 32) as u32);
-        let through = |(place, before): (u64, Mass)| before.and(Mass::of(self.units(logit(place))));
-        let mut total = all.units;
-        if k < all.tokens {
-            total = through(find(Limit::of_tokens(k - 1)));
-        }
+        let through = |(place, before): (u64, Mass)| before.and(Mass::of(self.admitted_units(logit(place))));
+        let kth = selections.find(Limit::of_tokens(k.saturating_sub(1)), k < all.tokens);
+        let total = kth.map_or(all.units, through);
         let nucleus = self.nucleus(vocabulary.unwrap_or(total));
-        if total.exceeds(nucleus) {
-            total = through(find(Limit::of_units(nucleus)));
-        }
-        let (place, _) = find(Limit::of_units(total.share(random)));
-        (place as u32, self.log_probability(logit(place), total))
+        let total = selections.find(Limit::of_units(nucleus), total.exceeds(nucleus)).map_or(total, through);
+        let place = selections.place(Limit::of_units(total.share(random)), total.exceeds(Mass::default()))?;
+        Some((place, total))
     }
 
     /// If top-p is a share of `total` units, a candidate survives unless those before it exceed this. So the
@@ -262,9 +257,10 @@ impl Mass {
         Self([(of_high >> 64) as u64, (high.wrapping_mul(fraction) >> 32) + (of_low >> 64) as u64])
     }
 
-    /// The weight of so many [units](DrawRule::units), if that is at least 1.
+    /// The weight of so many [units](DrawRule::units), less up to 2^−31.
+    #[must_use]
     #[inline(always)]
-    const fn weight(self) -> f32 {
+    pub const fn weight(self) -> f32 {
         self.carried().0 as f32 / (1u32 << 31) as f32
     }
 }
@@ -298,6 +294,30 @@ impl Limit {
     }
 }
 
+/// Selections among the unsorted tokens of a row. Each limit is held by the token of the one before, or by an
+/// earlier token.
+///
+/// Rows that share a warp must take their steps together. So a step is called even if the row has no need of
+/// it, and then gives `None`.
+pub trait Selections {
+    /// The [place](DrawRule::place) of the token that holds a limit, and the units of the tokens before it.
+    fn find(&mut self, limit: Limit, is_needed: bool) -> Option<(u64, Mass)>;
+
+    /// Only the place. It is the last selection.
+    #[inline(always)]
+    fn place(&mut self, limit: Limit, is_needed: bool) -> Option<u64> {
+        self.find(limit, is_needed).map(|(place, _)| place)
+    }
+}
+
+/// Those of a row on its own.
+impl<F: FnMut(Limit) -> (u64, Mass)> Selections for F {
+    #[inline(always)]
+    fn find(&mut self, limit: Limit, is_needed: bool) -> Option<(u64, Mass)> {
+        is_needed.then(|| self(limit))
+    }
+}
+
 /// The number and the units of some tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sums {
@@ -327,6 +347,19 @@ impl Sums {
     #[inline(always)]
     pub const fn next_hold(self, next: Self, limit: Limit) -> bool {
         self.and(next).exceed(limit) & !self.exceed(limit)
+    }
+
+    /// How many tokens with these `units` each can follow without exceeding the limit, if that is less than
+    /// `bound`. It is a division of 96 bits, bit by bit.
+    #[must_use]
+    #[inline(always)]
+    pub const fn most_equal_within(self, limit: Limit, units: u64, bound: u32) -> u32 {
+        let (mut count, mut bit) = (0, 1 << (bound | 1).ilog2());
+        while bit != 0 {
+            count |= if self.and(Self::of_equal(count | bit, units)).exceed(limit) { 0 } else { bit };
+            bit /= 2;
+        }
+        count
     }
 
     /// Those of these tokens and others.

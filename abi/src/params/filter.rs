@@ -1,4 +1,4 @@
-use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Sums, Vocabulary};
+use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Selections, Sums, Vocabulary};
 use crate::logits::{descending, is_possible, number_of};
 
 /// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
@@ -49,24 +49,24 @@ impl FilterRule {
     /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more
     /// than `k` of the best.
     ///
-    /// `vocabulary` and `find` are those of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens
-    /// behind a place that have its logit.
+    /// `vocabulary` and `selections` are those of [`DrawRule::draw_unsorted`]. `ties_behind` counts the
+    /// tokens behind a place that have its logit, and gives 0 without a place.
     #[inline(always)]
     pub fn last_place(
         self,
         (all, vocabulary): (Sums, Option<Mass>),
-        mut find: impl FnMut(Limit) -> (u64, Mass),
-        ties_behind: impl FnOnce(u64) -> u32,
+        mut selections: impl Selections,
+        ties_behind: impl FnOnce(Option<u64>) -> u32,
     ) -> u64 {
         let (mut last, mut total, has_top_p) = (u64::MAX, all.units, self.draw.top_p < 1.0);
-        if self.k < all.tokens {
-            let (kth, before) = find(Limit::of_tokens(self.k - 1));
-            let ties = if self.keeps_ties && has_top_p { ties_behind(kth) } else { 0 };
+        let found = selections.find(Limit::of_tokens(self.k.saturating_sub(1)), self.k < all.tokens);
+        let ties = ties_behind(found.filter(|_| self.keeps_ties && has_top_p).map(|(kth, _)| kth));
+        if let Some((kth, before)) = found {
             total = before.and(Mass::of(self.units_at(kth)).times(1 + ties));
             last = if self.keeps_ties { Self::behind_ties(kth) } else { kth };
         }
         let nucleus = self.draw.nucleus(vocabulary.unwrap_or(total));
-        if total.exceeds(nucleus) { find(Limit::of_units(nucleus)).0 } else { last }
+        selections.place(Limit::of_units(nucleus), total.exceeds(nucleus)).unwrap_or(last)
     }
 
     /// The [units](DrawRule::admitted_units) of the token at `place`.

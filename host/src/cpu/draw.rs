@@ -55,7 +55,12 @@ impl Vocabulary {
     ) -> (u32, f32) {
         dispatch(Weigh { rule, mask, of: self });
         let (all, find) = self.search(|token| self.units[token] > 0);
-        rule.draw_unsorted((k, all, vocabulary), random, find)
+        match rule.draw_unsorted((k, all, vocabulary), random, find) {
+            Some((place, total)) => {
+                (place as u32, rule.log_probability(self.logits[place as u32 as usize], total))
+            }
+            None => (u32::MAX, f32::NEG_INFINITY),
+        }
     }
 
     /// The place of the last token that a filter leaves.
@@ -63,6 +68,7 @@ impl Vocabulary {
         dispatch(Weigh { rule: rule.draw, mask: None, of: self });
         let (all, find) = self.search(|token| is_possible(self.logits[token]));
         rule.last_place((all, vocabulary), find, |place| {
+            let Some(place) = place else { return 0 };
             let behind = &self.logits[place as u32 as usize + 1..];
             behind.iter().filter(|&&logit| u64::from(descending(logit)) == place >> 32).count() as u32
         })

@@ -29,7 +29,7 @@ pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
 pub(crate) use launch::beside::{Beside, Part, Scratch};
 pub(crate) use launch::planned::Planned;
-pub(crate) use launch::search::Search;
+pub(crate) use launch::search::{Search, SearchKernels};
 pub(crate) use launch::shard_candidates::Sampled;
 #[doc(hidden)]
 pub use lower as lowering;

@@ -3,12 +3,12 @@
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::parameter::Place;
-use super::{Candidates, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
+use super::{Candidates, MOST_SORTED, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
 use crate::call::{Call, Form};
 use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch, Search};
+use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch, Search, SearchKernels};
 use crate::job::job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -18,7 +18,7 @@ use crate::rows::{Rows, mask_covers};
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSource, TableRows, Vocabulary};
-use cluster_topk_abi::plan::{KernelName, LaunchShape};
+use cluster_topk_abi::plan::KernelName;
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     /// The selection into parts of the workspace, and the addresses of its logits and tokens.
@@ -93,6 +93,12 @@ pub(super) fn plan_of_search<K: Logit>(
 /// What a search asks for, although it uses none. Programs allocate the answer, and cudarc refuses 0 bytes.
 const UNUSED_WORKSPACE_BYTES: usize = 1;
 
+/// Whether a team draws from a row in less time than it takes to sort `max_k` candidates and give them a
+/// block. The rows do not count, so that a first call loads the kernels for a batch of any size.
+fn is_faster_unsorted(Shape { length, max_k, .. }: Shape) -> bool {
+    length <= 64 || length <= (8 * max_k).min(MOST_SORTED)
+}
+
 job!(
     ['o, K: Logit, R, A, D, B] Sampling<'_, 'o, K, DeviceMemory>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>,
     workspace_bytes, prepare, capture
@@ -103,7 +109,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
         let mut scratch = Scratch::NONE;
         let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
-        let kernels = [Some(Self::SORTED), self.log_softmax(), None];
+        let kernels = [Some(Self::SORTED), self.log_softmax(gpu, shape).map(|sum| sum.kernel), None];
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 }
@@ -111,14 +117,13 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
 #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     const SORTED: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
-    const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");
 
     /// [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let Some(search) = self.search(gpu, shape)? else { return self.outline(gpu, shape)?.plan(gpu) };
         let mut of_gpu = search.describe(gpu);
-        of_gpu.further_kernels.extend(self.log_softmax().map(|kernel| kernel.entry));
+        of_gpu.further_kernels.extend(self.log_softmax(gpu, shape).map(|sum| sum.kernel.entry));
         of_gpu.workspace_bytes = UNUSED_WORKSPACE_BYTES as u64;
         let reason = "tokens are drawn where their buffers are";
         Ok(plan_of_search::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
@@ -137,9 +142,11 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     /// [`Job::prepare`](crate::Job::prepare).
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
-        let Some(search) = self.search(gpu, shape)? else { return self.outline(gpu, shape)?.prepare(gpu) };
-        search.prepare(gpu)?;
-        self.log_softmax().map_or(Ok(()), |kernel| gpu.prepare_kernel(kernel))
+        match self.search(gpu, shape)? {
+            Some(search) => search.prepare(gpu)?,
+            None => self.outline(gpu, shape)?.prepare(gpu)?,
+        }
+        self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
     }
 
     /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It returns the same errors as
@@ -159,21 +166,28 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }
     }
 
-    fn log_softmax(&self) -> Option<KernelName> {
-        self.wants_log_softmax().then_some(Self::LOG_SOFTMAX)
+    fn log_softmax(&self, gpu: &Gpu, Shape { rows, length, .. }: Shape) -> Option<Search> {
+        let width = K::TYPE.width();
+        let kernels =
+            [kernel_for!(width, "draw", "_short_log_softmax"), kernel_for!(width, "draw", "_log_softmax")];
+        self.wants_log_softmax().then(|| gpu.summation(kernels, [rows, length]))
     }
 
     /// The search of whole rows, unless the candidates are sorted. It checks what their selection would.
     fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
-        if shape.is_sorted && (self.survivors.is_some() || !self.rule.needs_vocabulary()) {
+        let prefers_search = self.rule.needs_vocabulary() || is_faster_unsorted(shape);
+        if shape.is_sorted && (self.survivors.is_some() || !prefers_search) {
             return Ok(None);
         }
         let dimensions = Rows::Apart(self.candidates.logits).dimensions()?;
         mask_covers(self.candidates.mask, dimensions)?;
         let width = K::TYPE.width();
-        let kernels =
-            [kernel_for!(width, "draw", "_unsorted"), kernel_for!(width, "draw_cluster", "_unsorted")];
+        let kernels = SearchKernels {
+            for_teams: kernel_for!(width, "draw", "_short"),
+            for_blocks: kernel_for!(width, "draw", "_unsorted"),
+            for_clusters: kernel_for!(width, "draw_cluster", "_unsorted"),
+        };
         Ok(Some(gpu.search(kernels, dimensions)))
     }
 
@@ -185,13 +199,12 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         if rows == 0 {
             return gpu.check_capture(lifetimes);
         }
-        let (whole_rows, wants_log_softmax) = (self.candidates.logits.lower(), self.wants_log_softmax());
+        let whole_rows = self.candidates.logits.lower();
+        let log_softmax = self.log_softmax(gpu, shape);
         let search = self.search(gpu, shape)?;
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
-        if wants_log_softmax {
-            // A kernel that cannot be loaded must fail the call before anything is written.
-            gpu.prepare_kernel(Self::LOG_SOFTMAX)?;
-        }
+        // A kernel that cannot be loaded must fail the call before anything is written.
+        [search, log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
         let mut scratch = launch.scratch(&mut self.workspace)?;
         let selection =
             search.is_none().then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
@@ -235,15 +248,19 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
             unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
         }
-        let of_sorted = LaunchShape::of(rows as u32, params.threads, DrawParams::REDUCTION_BYTES);
-        // SAFETY: the launch that a search asks for, or a block for each row behind the selection of its
-        // candidates. `checked` has found all buffers long enough, and `search` or the selection the mask.
-        unsafe { launch.launch_as(search.map_or(of_sorted, |search| search.shape), &params) }?;
-        if wants_log_softmax {
-            launch.turn_to(Self::LOG_SOFTMAX)?;
-            let params = DrawParams { threads: DrawParams::THREADS, ..params };
-            // SAFETY: as above, with a block for each row behind the draw.
-            unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?;
+        match search {
+            // SAFETY: `checked` has found all buffers long enough, and `search` the mask.
+            Some(search) => unsafe { search.launch(&launch, params) }?,
+            None => {
+                // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found
+                // all buffers long enough, and the selection the mask.
+                unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?
+            }
+        }
+        if let Some(sum) = log_softmax {
+            launch.turn_to(sum.kernel)?;
+            // SAFETY: as above, behind the draw.
+            unsafe { sum.launch(&launch, DrawParams { threads: DrawParams::THREADS, ..params }) }?;
         }
         Ok(())
     }

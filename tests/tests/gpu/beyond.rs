@@ -9,7 +9,7 @@ use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::ForceCluster;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, filter_logits, sample_all};
+use cluster_topk::sampling::{Draw, filter_logits, sample_all};
 use cluster_topk::{ArgumentName, Error};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::PAIRS;
@@ -125,10 +125,15 @@ fn many_clusters(device: &'static Device) -> Outcome {
     let radix = radix.require((GpuToGpu, PreferSmallerIndex, Unsorted)).backend(ForceCluster);
     check("cluster radix", &|out| max_indices(rows(), 1, out).run(&radix));
     let env = Env::gpu(gpu.clone());
-    // Rows this short would be sorted, but a share of the vocabulary is always searched for.
-    check("the draw", &|out| {
-        let draw = sample_all(rows(), Draw { seed: 1, position: 0 }, out);
-        draw.top_p(0.5).top_p_among(Among::Vocabulary).run(&env)
+    let draw = Draw { seed: 1, position: 0 };
+    check("the draw of teams", &|out| sample_all(rows(), draw, out).top_p(0.5).run(&env));
+    // Rows that are too long for teams fit only if they overlap. Their first best logit is that of a short
+    // one.
+    check("the draw of clusters", &|out| {
+        const LONG: usize = 8200;
+        let periodic = Vec::from_iter((0..2 * ROWS + LONG).map(|at| f32::from(at % LEN == 0)));
+        let periodic = stream.clone_htod(&periodic).expect("the GPU has room");
+        sample_all(Segments::rows(&periodic, ROWS, LONG).pitch(2), draw, out).temperature(0.0).run(&env)
     });
 
     let mut filtered = stream.clone_htod(&vec![1.0f32; (ROWS + 1) * LEN]).expect("the GPU has room");

@@ -339,7 +339,13 @@ impl Recipe {
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
             (Job::Draw, _) => {
-                jobs::draw(&gpu, self.seed, (segments.min(9), row.clamp(1, 1 << 15), k.min(row).min(1 << 15)))
+                // Short rows share warps, so they come in greater numbers.
+                let (most_rows, length) = (if row <= 300 { 150 } else { 9 }, row.clamp(1, 1 << 15));
+                let shape = (segments.min(most_rows), length, k.min(row).min(length));
+                jobs::draw(&gpu, self.seed, shape);
+                if length <= 8192 {
+                    jobs::filter(&gpu, self.seed, shape);
+                }
             }
             (Job::Route, _) => jobs::route(&gpu, self.seed),
             (Job::Merge, _) => jobs::merge_parts(&gpu, self.seed, row.min(2000), k.clamp(1, 300)),

@@ -36,6 +36,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
         jobs::reach_every_step(Device::get().unwrap().runner.gpu());
     });
+    tests.add_on_emulated("hostile::logits_change_in_short_rows", &[(CHANGING, "1")], || {
+        jobs::reach_every_team(Device::get().unwrap().runner.gpu());
+    });
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
@@ -49,7 +52,7 @@ fn jobs(gpu: &Gpu, seed: u64) {
     let shapes = [(2, 300, 50), (1, 4200, 4096), (2, 4097, 4097)];
     let all: [&dyn Fn(); 4] = [
         &|| jobs::draw(gpu, seed, shapes[seed as usize / 2 % 3]),
-        &|| jobs::filter(gpu, seed, (1, 300, [50, 300][seed as usize / 3 % 2])),
+        &|| jobs::filter(gpu, seed, (1, 4200, [50, 4200][seed as usize / 3 % 2])),
         &|| jobs::route(gpu, seed),
         &|| jobs::merge_parts(gpu, seed, 300, 140),
     ];
@@ -71,6 +74,7 @@ fn barriers(file: &str) {
     }
     if MUTATIONS.lines().any(|line| line.starts_with("draw") && is_chosen(line)) {
         jobs::reach_every_step(gpu);
+        jobs::reach_every_team(gpu);
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
     sparse::of_two_tiles(gpu);

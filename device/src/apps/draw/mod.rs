@@ -1,9 +1,10 @@
 //! Draws a token for each row: [`sorted`] behind a selection of its candidates, with a block of
 //! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw.
-//! The latter two may share a row among the blocks of a cluster.
+//! The latter two may share a row among the blocks of a cluster. [`short`] does the work of both for rows
+//! that fit the registers of a few threads.
 //!
-//! Every kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Several threads or
-//! blocks read a row's parameters, each for itself, so nobody may write them meanwhile.
+//! Every other kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Several threads
+//! or blocks read a row's parameters, each for itself, so nobody may write them meanwhile.
 //!
 //! # Words
 //!
@@ -16,6 +17,7 @@
 //! | place | [a number](DrawRule::place) that orders tokens by falling logit, and then by index |
 //! | limit | the tokens and the units that may come before the token which a search looks for. That token *holds* the limit |
 //! | group | the blocks that share a row |
+//! | team, item | the threads that share a short row; one of a thread's logits |
 //! | tile, marks | the eight logits that a thread loads at once; a bit for each of them |
 //! | interval, span | a range of logits; a range of places |
 //! | tail | the last bucket of a histogram, which has all logits that are too low for the others |
@@ -27,11 +29,13 @@
 //! A kernel makes the handles of its regions once, at its top, and passes them on. A function that takes one
 //! by `&mut` may write it, and one that takes it by `&` only reads. A reduction consumes its slot.
 
+mod exponents;
 pub mod filter;
 mod group;
 mod interval;
 mod parameters;
 mod search;
+pub mod short;
 mod slots;
 pub mod sorted;
 mod steps;
@@ -56,8 +60,18 @@ const THREADS: u32 = DrawParams::THREADS;
 ///
 /// `params` describes live device memory.
 #[inline(always)]
-unsafe fn write(params: &DrawParams, (token, log_probability): (u32, f32)) {
-    let of_row = |address: u64| Global::<u32>::new(address + u64::from(group::row()) * 4, 1);
+unsafe fn write(params: &DrawParams, drawn: (u32, f32)) {
+    write_row(params, group::row(), drawn);
+}
+
+/// The same for any row.
+///
+/// # Safety
+///
+/// `params` describes live device memory, and has that row.
+#[inline(always)]
+unsafe fn write_row(params: &DrawParams, row: u32, (token, log_probability): (u32, f32)) {
+    let of_row = |address: u64| Global::<u32>::new(address + u64::from(row) * 4, 1);
     of_row(params.tokens).store(0, token);
     if params.log_probabilities != 0 {
         of_row(params.log_probabilities).store(0, log_probability.to_bits());
@@ -71,7 +85,17 @@ unsafe fn write(params: &DrawParams, (token, log_probability): (u32, f32)) {
 /// It describes live device memory, and is of this size.
 #[inline(always)]
 unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
-    let address = of.address + u64::from(group::row()) * of.step;
+    of_row(of, group::row())
+}
+
+/// The same for any row.
+///
+/// # Safety
+///
+/// That of [`own`], and the parameter has that row.
+#[inline(always)]
+unsafe fn of_row<T: Scalar>(of: &RowParameter, row: u32) -> T {
+    let address = of.address + u64::from(row) * of.step;
     if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Extremes {
     pub(super) of_row: Interval,
 }
 
-/// The logits of this block's row.
+/// The logits of a row.
 pub(super) struct Logits<'p, K> {
     all: &'p Vocabulary,
     is_bf16: bool,
@@ -43,12 +43,22 @@ pub(super) struct Logits<'p, K> {
 }
 
 impl<'p, K: Scalar> Logits<'p, K> {
+    /// Those of this block's row.
+    ///
     /// # Safety
     ///
     /// `all` describes live device memory.
     #[inline(always)]
     pub(super) unsafe fn of(all: &'p Vocabulary, is_bf16: u32) -> Self {
-        let row = u64::from(group::row());
+        Self::of_row(all, is_bf16, group::row())
+    }
+
+    /// # Safety
+    ///
+    /// `all` describes live device memory, and has that row.
+    #[inline(always)]
+    pub(super) unsafe fn of_row(all: &'p Vocabulary, is_bf16: u32, row: u32) -> Self {
+        let row = u64::from(row);
         let (word, has_none) = table_row(&all.mask_rows, row);
         // As in a selection, a row map that names a row of a mask without any leaves no token.
         let length = if has_none || all.mask_rows.count > 0 { all.length } else { 0 };
@@ -65,6 +75,18 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let mask = (all.mask != 0 && !has_none)
             .then(|| Global::new(all.mask + 4 * word, readable.div_ceil(32).into()));
         Self { all, is_bf16: is_bf16 != 0, elements, readable, mask }
+    }
+
+    /// The same row with the tokens that its mask excludes.
+    #[inline(always)]
+    pub(super) const fn without_mask(self) -> Self {
+        Self { mask: None, ..self }
+    }
+
+    /// A row of the same length whose logits are all absent.
+    #[inline(always)]
+    pub(super) const fn unreadable(self) -> Self {
+        Self { readable: 0, ..self }
     }
 
     /// The tokens of a row.
@@ -209,6 +231,55 @@ impl<'p, K: Scalar> Logits<'p, K> {
         }
     }
 
+    /// Each call of the result gives the bits of the next of the tokens `first`, `first + step`, …, whatever
+    /// the mask says. Behind the row they are NaNs. These loads fill the cache: a small team uses only a part
+    /// of what each of them transfers.
+    #[inline(always)]
+    pub(super) fn every(&self, first: u32, step: u32) -> impl FnMut() -> K {
+        let [start, distance] = [first, step].map(|tokens| u64::from(tokens).wrapping_mul(self.all.stride));
+        // Behind the row `next` is only an address, from which nothing is loaded.
+        let (mut next, mut left) = (self.elements.slice(start, 1), self.readable as i32 - first as i32);
+        move || {
+            let bits = if left > 0 { next.load(0) } else { Self::absent() };
+            (next, left) = (next.slice(distance, 1), left - step as i32);
+            bits
+        }
+    }
+
+    #[inline(always)]
+    pub(super) const fn has_mask(&self) -> bool {
+        self.mask.is_some()
+    }
+
+    /// Whether there is a mask that excludes a token.
+    #[inline(always)]
+    pub(super) fn excludes(&self, token: u32) -> bool {
+        let word = |mask: Global<u32>| mask.load_once_below((token / 32).into(), token, self.readable, 0);
+        self.mask.is_some_and(|mask| word(mask) >> (token % 32) & 1 == 0)
+    }
+
+    /// Replaces the log-probability of the token that this `row` has drawn, if any, by that among tokens with
+    /// `total` units. One thread.
+    ///
+    /// # Safety
+    ///
+    /// `params` describes live device memory, and has log-probabilities.
+    #[inline(always)]
+    pub(super) unsafe fn replace_log_probability(
+        &self,
+        params: &DrawParams,
+        row: u32,
+        rule: DrawRule,
+        total: Mass,
+    ) {
+        let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(row), 1);
+        let token = of_row(params.tokens).load(0);
+        if token < self.readable {
+            let logit = logit(params, self.elements.load(u64::from(token) * self.all.stride));
+            of_row(params.log_probabilities).store(0, rule.log_probability(logit, total).to_bits());
+        }
+    }
+
     /// In each type of logits these are the bits of a NaN.
     #[inline(always)]
     fn absent() -> K {
@@ -250,7 +321,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
     }
 
     #[inline(always)]
-    fn widened(&self, bits: Tile<K>) -> Tile {
+    pub(super) fn widened<const N: usize>(&self, bits: [K; N]) -> [f32; N] {
         let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
         if self.is_bf16 { widen(true) } else { widen(false) }
     }
@@ -277,14 +348,11 @@ fn tile_step() -> u32 {
 /// log-probabilities; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
-    let logits = Logits::<K> { mask: None, ..Logits::of(&params.vocabulary, params.is_bf16) };
+    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16).without_mask();
     let [for_extremes, for_units, ..] = GroupSlot::all();
     let rule = DrawRule::plain(logits.extremes(for_extremes).of_row.largest);
     let total = logits.units(rule, for_units.of_block());
-    let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(thread::block_index()), 1);
-    let token = of_row(params.tokens).load(0);
-    if thread::index() == 0 && token < logits.readable {
-        let logit = logit(params, logits.elements.load(u64::from(token) * params.vocabulary.stride));
-        of_row(params.log_probabilities).store(0, rule.log_probability(logit, total).to_bits());
+    if thread::index() == 0 {
+        logits.replace_log_probability(params, thread::block_index(), rule, total);
     }
 }

@@ -1,10 +1,11 @@
 //! The launch of the kernels that search whole rows of logits, for a draw or a filter.
+#![allow(unsafe_code, reason = "a launch is unsafe")]
 
 use crate::error::Error;
-use crate::gpu::Gpu;
+use crate::gpu::{Beside, Gpu};
 use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
-use cluster_topk_abi::params::{DrawParams, SearchMemory};
+use cluster_topk_abi::params::{DrawParams, SearchMemory, ShortParams, Teams};
 use cluster_topk_abi::plan::{CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner};
 use cluster_topk_abi::policy::ClusterSizing;
 
@@ -15,30 +16,68 @@ const CLUSTER_COST: u64 = 8_000;
 /// The fewest logits for a block of a cluster. With fewer, most of its warps have none.
 const FEWEST_LOGITS: u64 = 4096;
 
+/// The longest rows that teams take however few they are. A block's search is as fast for a longer one.
+const ALWAYS_SHORT: u64 = 4096;
+/// The threads that keep a multiprocessor busy. Each thread of a team repeats the work that does not depend
+/// on the row's length, so teams grow no further than that.
+const BUSY_THREADS: u64 = 256;
+
+/// The kernels that do one job on whole rows.
+#[derive(Clone, Copy)]
+pub(crate) struct SearchKernels {
+    pub(crate) for_teams: KernelName,
+    pub(crate) for_blocks: KernelName,
+    pub(crate) for_clusters: KernelName,
+}
+
 /// A kernel that searches rows, and its launch.
 #[derive(Clone, Copy)]
 pub(crate) struct Search {
     pub(crate) kernel: KernelName,
-    pub(crate) shape: LaunchShape,
+    shape: LaunchShape,
+    /// If the rows are short.
+    teams: Option<Teams>,
+    /// The kernel for long rows if these are short, and the other way round.
+    other_kernel: KernelName,
     length: u64,
 }
 
 impl Gpu {
     /// The search of `rows` of `length` logits. A GPU with clusters takes the kernel for these even with a
-    /// block for each row, so that one kernel serves all shapes, and any first call loads it.
-    pub(crate) fn search(
-        &self,
-        [for_blocks, for_clusters]: [KernelName; 2],
-        [rows, length]: [usize; 2],
-    ) -> Search {
-        let length = length as u64;
-        let (kernel, cluster_width) = match self.planner.capability.cluster_capable() {
-            true => (for_clusters, fastest_width(&self.planner, rows as u64, length)),
-            false => (for_blocks, 1),
+    /// block for each row, so that one kernel serves all long rows.
+    pub(crate) fn search(&self, kernels: SearchKernels, [rows, length]: [usize; 2]) -> Search {
+        let (rows, length) = (rows as u64, length as u64);
+        let (for_long_rows, cluster_width) = match self.planner.capability.cluster_capable() {
+            true => (kernels.for_clusters, fastest_width(&self.planner, rows, length)),
+            false => (kernels.for_blocks, 1),
         };
         let of_blocks =
             LaunchShape::of(rows as u32 * cluster_width, DrawParams::THREADS, SearchMemory::BYTES);
-        Search { kernel, shape: LaunchShape { cluster_width, ..of_blocks }, length }
+        let shape = LaunchShape { cluster_width, ..of_blocks };
+        self.teams_or(kernels.for_teams, (for_long_rows, shape), [rows, length])
+    }
+
+    /// The same for a job that only adds up a row, for which a block needs no more than its reductions.
+    pub(crate) fn summation(
+        &self,
+        [for_teams, for_blocks]: [KernelName; 2],
+        [rows, length]: [usize; 2],
+    ) -> Search {
+        let shape = LaunchShape::of(rows as u32, DrawParams::THREADS, DrawParams::REDUCTION_BYTES);
+        self.teams_or(for_teams, (for_blocks, shape), [rows as u64, length as u64])
+    }
+
+    fn teams_or(
+        &self,
+        for_teams: KernelName,
+        (for_long_rows, shape): (KernelName, LaunchShape),
+        [rows, length]: [u64; 2],
+    ) -> Search {
+        let Some(teams) = teams_for(&self.planner.limits, rows, length) else {
+            return Search { kernel: for_long_rows, shape, teams: None, other_kernel: for_teams, length };
+        };
+        let shape = LaunchShape::of(teams.blocks(), teams.block_threads(), Teams::SHARED_BYTES);
+        Search { kernel: for_teams, shape, teams: Some(teams), other_kernel: for_long_rows, length }
     }
 }
 
@@ -47,6 +86,9 @@ impl Search {
     pub(crate) fn describe(self, gpu: &Gpu) -> GpuPlan {
         let cluster_width = self.shape.cluster_width;
         let (backend, words) = match cluster_width {
+            _ if self.teams.is_some() => {
+                (Backend::Baseline, ["a team of threads per row", "it bisects a short row in its registers"])
+            }
             1 => (Backend::Baseline, ["a block per row", "a block searches a row by histograms"]),
             _ => (Backend::Cluster, ["a cluster per row", "its blocks search a row by histograms"]),
         };
@@ -54,11 +96,44 @@ impl Search {
         GpuPlan { backend, cluster_width, ..gpu.describe_alone(self.kernel, self.shape, words, share) }
     }
 
-    /// Loads the kernel, and allows it the shape.
+    /// Loads the kernels for short and for long rows. So after any first call a graph can capture all shapes.
+    pub(crate) fn load(self, gpu: &Gpu) -> Result<(), Error> {
+        gpu.prepare_kernel(self.kernel)?;
+        gpu.prepare_kernel(self.other_kernel)
+    }
+
+    /// Loads the kernels, and allows this one the shape.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.make_current()?;
+        self.load(gpu)?;
         gpu.function(self.kernel)?.allow(self.shape)
     }
+
+    /// Enqueues the kernel. `call` is the parameter of that for long rows.
+    ///
+    /// # Safety
+    ///
+    /// `launch` has begun, and has this kernel. `call` describes buffers that are long enough for these rows.
+    pub(crate) unsafe fn launch<P: Copy>(self, launch: &Beside<'_>, call: P) -> Result<(), Error> {
+        match self.teams {
+            // SAFETY: the caller's promise, and the launch that the teams ask for.
+            Some(teams) => unsafe { launch.launch_as(self.shape, &ShortParams { call, teams }) },
+            // SAFETY: the caller's promise, and the launch that the kernel for long rows asks for.
+            None => unsafe { launch.launch_as(self.shape, &call) },
+        }
+    }
+}
+
+/// The teams for rows that are short. Many rows get the fewest threads that hold one, which takes the fewest
+/// instructions. Few rows get more, down to a chunk for each thread.
+fn teams_for(limits: &DeviceLimits, rows: u64, length: u64) -> Option<Teams> {
+    let multiprocessors = u64::from(limits.multiprocessors);
+    if length > if rows > multiprocessors { Teams::LONGEST_ROW.into() } else { ALWAYS_SHORT } {
+        return None;
+    }
+    let busy = 1 << (multiprocessors * BUSY_THREADS / rows.max(1)).max(1).ilog2();
+    let most = length.div_ceil(Teams::CHUNK.into()).min(Teams::MOST_THREADS.into());
+    Some(Teams::of(rows as u32, length as u32, most.min(busy) as u32))
 }
 
 /// Of the widths that the device and the engine's caps allow, the one that takes the least time. Clusters
@@ -99,6 +174,16 @@ mod tests {
         let widths = [1, 8, 32, 128, 256].map(|rows| fastest_width(&Planner::H200, rows, 151_936));
         assert_eq!(widths, [16, 8, 3, 1, 1]);
         assert_eq!([0, 4097].map(|length| fastest_width(&Planner::H200, 1, length)), [1, 1]);
+    }
+
+    #[test]
+    fn the_threads_of_a_short_row_follow_its_length_and_the_rows() {
+        let threads = |rows, length| teams_for(&DeviceLimits::H200, rows, length).map(|teams| teams.threads);
+        let lengths = [0, 5, 32, 33, 1024, 2049, 8192, 8193];
+        let of_many = [Some(1), Some(1), Some(1), Some(2), Some(32), Some(96), Some(256), None];
+        assert_eq!(lengths.map(|length| threads(1 << 20, length)), of_many);
+        let of_one = [Some(1), Some(2), Some(8), Some(16), Some(256), Some(256), None, None];
+        assert_eq!(lengths.map(|length| threads(1, length)), of_one);
     }
 
     #[test]

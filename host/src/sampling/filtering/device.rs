@@ -4,7 +4,7 @@
 use super::{Filtering, Rows, Shape};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Scratch, Search};
+use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Scratch, Search, SearchKernels};
 use crate::job::job;
 use crate::key::KeyType;
 use crate::logit::Logit;
@@ -19,7 +19,11 @@ job!(['o, K: Logit, R, A, D, B] Filtering<'_, 'o, K, DeviceMemory>: 'o, DeviceMe
 impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
     fn search(gpu: &Gpu, Shape { rows, length, .. }: Shape) -> Search {
         let width = K::TYPE.width();
-        let kernels = [kernel_for!(width, "draw", "_filter"), kernel_for!(width, "draw_cluster", "_filter")];
+        let kernels = SearchKernels {
+            for_teams: kernel_for!(width, "draw", "_short_filter"),
+            for_blocks: kernel_for!(width, "draw", "_filter"),
+            for_clusters: kernel_for!(width, "draw_cluster", "_filter"),
+        };
         gpu.search(kernels, [rows, length])
     }
 
@@ -31,7 +35,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         Ok(plan_of_search::<K>(of_gpu, [rows, length, max_k, pitch], reason))
     }
 
-    /// [`Job::prepare`](crate::Job::prepare). One kernel serves all calls with logits of this size.
+    /// [`Job::prepare`](crate::Job::prepare). It prepares all calls with logits of this size.
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         Self::search(&env.engine, self.checked()?).prepare(&env.engine)
     }
@@ -64,6 +68,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         let apart = if let Rows::Apart(logits) = self.logits { Some(logits.lower()) } else { None };
         let search = Self::search(gpu, shape);
         let mut launch = gpu.beside(search.kernel, lifetimes)?;
+        search.load(gpu)?;
         let out = launch.write(BufferName::Filtered, &mut self.out, written)?.address;
         let of_output = Vocabulary {
             logits: out,
@@ -96,8 +101,8 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
             is_top_p_of_vocabulary: self.rule.needs_vocabulary().into(),
         };
         launch.begin(&Scratch::NONE)?;
-        // SAFETY: the launch that the kernel asks for. `checked` has found all buffers long enough, and each
+        // SAFETY: `checked` has found all buffers long enough, and each
         // row of the mask to cover the logits; `begin` the output apart from other logits.
-        unsafe { launch.launch_as(search.shape, &params) }
+        unsafe { search.launch(&launch, params) }
     }
 }

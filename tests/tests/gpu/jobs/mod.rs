@@ -5,12 +5,14 @@ mod filtering;
 mod merging;
 mod routing;
 mod sampling;
+mod short_rows;
 mod whole_rows;
 
 pub(crate) use filtering::filter;
 pub(crate) use merging::merge_parts;
 pub(crate) use routing::route;
 pub(crate) use sampling::draw;
+pub(crate) use short_rows::reach_every_team;
 pub(crate) use whole_rows::reach_every_step;
 
 use crate::harness::Tests;
@@ -22,6 +24,7 @@ use cluster_topk::{Error, Gpu, Job, gpu::DeviceMemory};
 pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
     filtering::add(tests);
+    short_rows::add(tests);
     whole_rows::add(tests);
     routing::add(tests);
     merging::add(tests);

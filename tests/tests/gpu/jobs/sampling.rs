@@ -32,7 +32,7 @@ pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize
     }
 }
 
-/// More candidates than one block sorts are drawn from without their survivors.
+/// With the survivors, unless the candidates are more than one block sorts; and without, which sorts less.
 pub(super) fn check_draw<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,
@@ -40,11 +40,12 @@ pub(super) fn check_draw<K: Logit + DeviceRepr + Default>(
 ) {
     let sorted = case.on_cpu(convert);
     case.check(&sorted);
-    let (case, expected) =
-        if case.max_k > 4096 { case.without_survivors(sorted) } else { (case.clone(), sorted) };
-    let found = drawn(gpu, &case, convert);
-    assert_eq!((&found.0, &found.3), (&expected.0, &expected.3));
-    assert!(found == expected, "other survivors");
+    let with_survivors = (case.max_k <= 4096).then(|| (case.clone(), sorted.clone()));
+    for (case, expected) in with_survivors.into_iter().chain([case.without_survivors(sorted)]) {
+        let found = drawn(gpu, &case, convert);
+        assert_eq!((&found.0, &found.3), (&expected.0, &expected.3));
+        assert!(found == expected, "other survivors");
+    }
 }
 
 fn draws_without_a_sort(gpu: &Gpu) {
@@ -111,7 +112,11 @@ fn draws_at_the_edges(gpu: &Gpu) {
 
 /// The kernels that read whole rows follow starts, a stride and a row map as the selection does.
 fn draws_from_scattered_rows(gpu: &Gpu) {
-    let (length, pitch, starts, map) = (4200, 8500, [3, 0, 40], [1, -1, 0]);
+    [70, 4200].into_iter().for_each(|length| from_scattered_rows(gpu, length));
+}
+
+fn from_scattered_rows(gpu: &Gpu, length: usize) {
+    let (pitch, starts, map) = (8500, [3, 0, 40], [1, -1, 0]);
     let mut case = all_filters(3, length).spread();
     let words = Vec::from_iter((0..2 * 132u32).map(|word| word.wrapping_mul(0x9E37_79B9)));
     let mut scattered = vec![99.0; 3 * pitch];
@@ -183,15 +188,20 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2), download(gpu, &log_probabilities))
 }
 
+/// In rows for a team, and in rows for a block.
 fn draws_with_wrong_numbers(gpu: &Gpu) {
+    [30, 8200].into_iter().for_each(|length| with_wrong_numbers(gpu, length));
+}
+
+fn with_wrong_numbers(gpu: &Gpu, length: usize) {
     let valid = sampling::Case {
         allowed: None,
         ks: vec![20; 6],
         temperatures: vec![0.0, 0.0, 1.0, 1.0, 1.0, f32::INFINITY],
         min_ps: vec![0.0; 6],
         top_ps: vec![1.0, 1.0, 1.0, 0.0, 0.0, 1.0],
-        logits: (0..6 * 31).map(|at| (at * 7 % 31 / 2) as f32 / 4.0).collect(),
-        ..sampling::Case::random(0, 6, 30, 20)
+        logits: (0..6 * (length + 1)).map(|at| (at * 7 % 31 / 2) as f32 / 4.0).collect(),
+        ..sampling::Case::random(0, 6, length, 20)
     };
     let wrong = sampling::Case {
         ks: vec![20, 20, -1, 21, 20, 20],
@@ -201,6 +211,8 @@ fn draws_with_wrong_numbers(gpu: &Gpu) {
         ..valid.clone()
     };
     assert_eq!(drawn(gpu, &wrong, |logit| logit), valid.on_cpu(|logit| logit));
+    let (unsorted, expected) = wrong.without_survivors(valid.on_cpu(|logit| logit));
+    assert_eq!(drawn(gpu, &unsorted, |logit| logit), expected);
     let [valid, wrong] = [valid, wrong].map(with_gaps);
     assert_eq!(
         filtered(gpu, &wrong, |logit| logit, false, false),
@@ -209,11 +221,11 @@ fn draws_with_wrong_numbers(gpu: &Gpu) {
 }
 
 fn draws_in_a_graph(gpu: &Gpu) {
-    let (env, host) = (env(gpu), Vec::from_iter((0..60).map(|at| (at % 7) as f32 / 4.0)));
+    let (env, host) = (env(gpu), Vec::from_iter((0..600).map(|at| (at % 7) as f32 / 4.0)));
     let (logits, mut position, mut tokens) = (upload(gpu, &host), upload(gpu, &[0u64]), upload(gpu, &[9; 2]));
     macro_rules! sampling {
         ($logits:expr, $position:expr, $tokens:expr) => {
-            sample(Segments::rows($logits, 2, 30), 20, Draw { seed: 3, position: $position }, $tokens)
+            sample(Segments::rows($logits, 2, 300), 20, Draw { seed: 3, position: $position }, $tokens)
                 .temperature(0.7)
                 .top_p(0.9)
                 .min_p(0.1)

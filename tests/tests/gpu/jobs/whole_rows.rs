@@ -128,7 +128,7 @@ fn random_rules(gpu: &Gpu) {
 }
 
 /// Compares a draw and a filter with the oracle, and with the CPU engine.
-fn check_case(gpu: &Gpu, case: &Case, keeps_ties: bool) {
+pub(super) fn check_case(gpu: &Gpu, case: &Case, keeps_ties: bool) {
     let case = with_gaps(Case { wants_survivors: true, ..case.clone() });
     let sorted = case.on_cpu(|logit| logit);
     case.check(&sorted);
@@ -170,7 +170,7 @@ fn among_the_vocabulary(gpu: &Gpu) {
 }
 
 /// Evenly from −1 to 1.
-fn noise(token: usize) -> f32 {
+pub(super) fn noise(token: usize) -> f32 {
     ((token as u32).wrapping_mul(0x9E37_79B9) >> 8) as f32 / (1 << 23) as f32 - 1.0
 }
 

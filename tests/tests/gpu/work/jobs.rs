@@ -39,6 +39,31 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
 }
 
+/// A block draws from 16 rows of 256 logits, or filters them. Neither a distant logit nor ties cost much
+/// more.
+pub(super) fn short_rows_take_few_instructions() {
+    let stream = &stream();
+    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let normal = stream.clone_dtoh(&logits(stream, 32 * 256)).unwrap();
+    let (mut tokens, mut kept) = (stream.alloc_zeros(32).unwrap(), stream.alloc_zeros(normal.len()).unwrap());
+    let kinds: [fn(f32) -> f32; 3] =
+        [|logit| logit, |logit| if logit < -1.0 { f32::MIN } else { logit }, f32::round];
+    for kind in kinds {
+        let logits = stream.clone_htod(&Vec::from_iter(normal.iter().copied().map(kind))).unwrap();
+        let rows = Segments::rows(&logits, 32, 256);
+        let sampling = sample_all(rows, Draw { seed: 1, position: 0 }, &mut tokens);
+        let draw = counted(stream, &logits, || sampling.run(&env).unwrap());
+        let filter = counted(stream, &logits, || filter_logits(rows, 10, &mut kept).run(&env).unwrap());
+        assert_eq!([draw.steps, filter.steps], [["draw_32_short"], ["draw_32_short_filter"]]);
+        assert!(
+            draw.busiest <= 4.0 * 7000.0 && filter.busiest <= 4.0 * 7000.0,
+            "{} and {}",
+            draw.busiest,
+            filter.busiest
+        );
+    }
+}
+
 /// A top-k adds little to a draw whose top-p is a share of the vocabulary.
 pub(super) fn top_k_and_top_p_share_a_search() {
     let stream = &stream();

@@ -51,6 +51,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(options::the_order_of_nans_is_free, "132");
     add!(jobs::a_router_reads_once, "1");
     add!(jobs::a_draw_without_top_k_sorts_nothing, "132");
+    add!(jobs::short_rows_take_few_instructions, "1");
     add!(jobs::top_k_and_top_p_share_a_search, "132");
     add!(jobs::flat_rows_are_not_slow, "132");
 }

@@ -1,10 +1,10 @@
 //! Step 1 of a [search](super): the histogram of the row.
 
-use super::exponents::Exponents;
 use super::histogram::{Histogram, TAIL, own_refused, own_tail};
 use super::row::Row;
 use super::target::{NO_GUESS, Target};
 use super::totals::is_accountant;
+use crate::apps::draw::exponents::Exponents;
 use crate::apps::draw::tile::marks_of;
 use crate::apps::draw::vocabulary::{Extremes, Tiles};
 use crate::apps::draw::{THREADS, anew};

@@ -19,7 +19,6 @@
 mod buckets;
 mod count;
 mod crowded;
-mod exponents;
 mod finalists;
 mod gather;
 mod histogram;

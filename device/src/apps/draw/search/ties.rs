@@ -29,7 +29,8 @@ pub(super) unsafe fn select<K: Scalar>(
 ) {
     let units = || DrawRule::units_of(row.admitted_weight(logit));
     if is_accountant() {
-        target.skip_ties(most_within_limit(target, units(), opaque(row.logits.length())));
+        let (units, length) = (units(), opaque(row.logits.length()));
+        target.skip_ties(target.before().most_equal_within(target.limit(), units, length));
     }
     let token = nth(row, logit, target, slot);
     if is_accountant() {
@@ -38,19 +39,6 @@ pub(super) unsafe fn select<K: Scalar>(
         target.end_at(DrawRule::place(logit, token), units, before.units);
     }
     block::sync();
-}
-
-/// How many tokens with these `units` can follow those before the target without exceeding its limit. That is
-/// less than the row's `length`. It is a division of 96 bits, bit by bit.
-#[inline(always)]
-fn most_within_limit(target: &Target, units: u64, length: u32) -> u32 {
-    let (before, limit) = (target.before(), target.limit());
-    let (mut count, mut bit) = (0, 1 << (length | 1).ilog2());
-    while bit != 0 {
-        count |= if before.and(Sums::of_equal(count | bit, units)).exceed(limit) { 0 } else { bit };
-        bit /= 2;
-    }
-    count
 }
 
 /// The token with this logit that follows the [skipped](Target::skipped_ties) ones. Each warp counts those in

@@ -1,0 +1,144 @@
+//! Draws from short rows and filters them, with a [team](Teams) of threads for each.
+//!
+//! A [search](super::search) has histograms and lists, which cost more than all work on a few thousand
+//! logits. A team instead loads its row to registers, and selects by [bisection]. The rules are those of the
+//! CPU engine: [`DrawRule::draw_unsorted`] and [`FilterRule::last_place`]. They see one copy of the logits,
+//! so a row that changes meanwhile cannot mislead them.
+//!
+//! The teams of a warp take all steps together. If one row needs a step, the others ignore its result.
+
+mod bisection;
+mod row;
+mod team;
+
+use super::search::logit_at;
+use super::vocabulary::Logits;
+use super::{NO_TOKEN, of_row, write_row};
+use crate::arch::Scalar;
+use crate::arch::global::Global;
+use crate::primitives::segment::read;
+use crate::primitives::strided;
+use bisection::{Bisection, ties_behind};
+use cluster_topk_abi::params::{
+    DrawRule, FilterRule, RowParameter, ShortDrawParams, ShortFilterParams, ShortParams, Teams, Vocabulary,
+};
+use core::array::from_fn;
+use row::Row;
+use team::{Team, any_team};
+
+/// Draws a token for each row.
+///
+/// # Safety
+///
+/// Launched as the [`Teams`] say; `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
+    let team = Team::new(*teams);
+    let mut row = Row::load(&team, &logits_of::<K>(&team, &params.vocabulary, params.is_bf16));
+    let given = rule_of(&team, [&params.temperature, &params.min_p, &params.top_p]);
+    let k = read(&params.k, team.row().into());
+    let random = DrawRule::random(of_row(&params.seed, team.row()), of_row(&params.position, team.row()));
+
+    let extremes = row.extremes();
+    // That makes a greedy row one with a single candidate.
+    let FilterRule { draw: rule, k, .. } =
+        FilterRule::of(DrawRule { best: extremes.largest, ..given }, k, params.max_k, false);
+    let vocabulary = row.weigh(rule, params.is_top_p_of_vocabulary != 0);
+    let all = row.sums(k);
+    let bisection = Bisection::new(&row, rule, (extremes, all), k > 0);
+    let drawn = rule.draw_unsorted((k, all, vocabulary), random, bisection);
+    if team.writes() {
+        let result = match drawn {
+            None => (NO_TOKEN, f32::NEG_INFINITY),
+            // Its divisions would take a good part of the time of a very short row.
+            Some((place, _)) if params.log_probabilities == 0 => (place as u32, 0.0),
+            Some((place, total)) => (place as u32, rule.log_probability(logit_at(place), total)),
+        };
+        write_row(params, team.row(), result);
+    }
+}
+
+/// Writes each row with −∞ for the tokens that a draw would leave out. A token is read and written by one
+/// thread only, so the row may be its own output.
+///
+/// # Safety
+///
+/// Launched as the [`Teams`] say; `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilterParams) {
+    let team = Team::new(*teams);
+    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
+    let mut row = Row::load(&team, &logits);
+    let given = rule_of(&team, params.floats.each_ref());
+    let k = read(&params.k, team.row().into());
+
+    let extremes = row.extremes();
+    let rule =
+        FilterRule::of(DrawRule { best: extremes.largest, ..given }, k, params.max_k, params.keeps_ties != 0);
+    let evident = rule.evident(logits.length());
+    let mut vocabulary = None;
+    if any_team(rule.draw.top_p < 1.0) {
+        vocabulary = row.weigh(rule.draw, params.is_top_p_of_vocabulary != 0);
+    }
+    let all = row.sums(rule.k);
+    let bisection = Bisection::new(&row, rule.draw, (extremes, all), evident.is_none());
+    let found = rule.last_place((all, vocabulary), bisection, |place| ties_behind(&row, place));
+    let last = evident.unwrap_or(found);
+
+    // The survivors keep their bits, which the registers do not have. The cache has them.
+    let length = if team.has_row() { logits.length() } else { 0 };
+    let address = params.out + u64::from(team.row()) * params.out_pitch * u64::from(K::BYTES);
+    let (out, impossible) = (Global::new(address, length.into()), K::truncate(params.impossible.into()));
+    let mut next = logits.every(team.token(0), team.threads());
+    for first in strided(team.token(0), length, Teams::CHUNK * team.threads()) {
+        let bits: [K; Teams::CHUNK as usize] = from_fn(|_| next());
+        for (nth, (&bits, &logit)) in (0..).zip(bits.iter().zip(&logits.widened(bits))) {
+            let token = first + nth * team.threads();
+            let survives = rule.keeps(logit, token, last) & !logits.excludes(token);
+            if token < length {
+                out.store(token.into(), if survives { bits } else { impossible });
+            }
+        }
+    }
+}
+
+/// Replaces the log-probability of each drawn token by that under the softmax of the row as it is.
+///
+/// # Safety
+///
+/// Launched as the [`Teams`] say, behind a draw that has written log-probabilities; `params` describes live
+/// device memory.
+#[inline(always)]
+pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
+    let team = Team::new(*teams);
+    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16).without_mask();
+    let mut row = Row::load(&team, &logits);
+    let rule = DrawRule::plain(row.extremes().largest);
+    row.weigh(rule, false);
+    let total = row.units();
+    if team.writes() {
+        logits.replace_log_probability(params, team.row(), rule, total);
+    }
+}
+
+/// The logits of a team's row. One without a row reads none: another team may be writing them.
+///
+/// # Safety
+///
+/// `all` describes live device memory.
+#[inline(always)]
+unsafe fn logits_of<'p, K: Scalar>(team: &Team, all: &'p Vocabulary, is_bf16: u32) -> Logits<'p, K> {
+    let logits = Logits::of_row(all, is_bf16, team.row());
+    if team.has_row() { logits } else { logits.unreadable() }
+}
+
+/// The rule of a team's row, but for its best logit. The `floats` are temperature, min-p and top-p.
+///
+/// # Safety
+///
+/// They describe live device memory.
+#[inline(always)]
+unsafe fn rule_of(team: &Team, floats: [&RowParameter; 3]) -> DrawRule {
+    let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(of_row(of, team.row())));
+    DrawRule { best: f32::NEG_INFINITY, temperature, min_p, top_p }
+}
