@@ -31,7 +31,7 @@ pub(crate) use launch::beside::{Beside, Part, Scratch};
 #[doc(hidden)]
 pub use launch::pack_mask::BooleanRows;
 pub(crate) use launch::planned::Planned;
-pub(crate) use launch::search::Search;
+pub(crate) use launch::search::{Search, SearchKernels};
 pub(crate) use launch::shard_candidates::Sampled;
 #[doc(hidden)]
 pub use lower as lowering;

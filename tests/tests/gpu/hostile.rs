@@ -41,6 +41,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
         jobs::reach_every_step(Device::get().unwrap().runner.gpu());
     });
+    tests.add_on_emulated("hostile::logits_change_in_short_rows", &[(CHANGING, "1")], || {
+        jobs::reach_every_team(Device::get().unwrap().runner.gpu());
+    });
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
@@ -54,7 +57,7 @@ fn jobs(gpu: &Gpu, seed: u64) {
     let shapes = [(2, 300, 50), (1, 4200, 4096), (2, 4097, 4097)];
     let all: [&dyn Fn(); 4] = [
         &|| jobs::draw(gpu, seed, shapes[seed as usize / 2 % 3]),
-        &|| jobs::filter(gpu, seed, (1, 300, [50, 300][seed as usize / 3 % 2])),
+        &|| jobs::filter(gpu, seed, (1, 4200, [50, 4200][seed as usize / 3 % 2])),
         &|| jobs::route(gpu, seed),
         &|| jobs::merge_parts(gpu, seed, 300, 140),
     ];
@@ -77,6 +80,7 @@ fn barriers(file: &str) {
     }
     if mutated.iter().any(|kernel| kernel.starts_with("draw")) {
         jobs::reach_every_step(gpu);
+        jobs::reach_every_team(gpu);
     }
     if is_chosen("sampled_cooperative_32") {
         partition::much_of_a_row::<f32>(gpu, 2..3);
