@@ -105,9 +105,9 @@ impl core::error::Error for Unsupported {}
 /// Where this says cluster, the engine takes the grid backend if that is
 /// [faster](crate::plan::Planner::choose) and has the workspace that it needs. Where this says baseline, a
 /// call with a workspace goes to the backend of longer segments if it sorts more items than the baseline's
-/// [bucket sort holds](crate::policy::BlockMemory::sorted_capacity). All backends serve every contract, so it
-/// does not matter here. A forced backend is taken where it can serve the request, and never replaced by
-/// another one.
+/// [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and a block cannot sort all its keys.
+/// All backends serve every contract, so it does not matter here. A forced backend is taken where it can
+/// serve the request, and never replaced by another one.
 ///
 /// # Errors
 ///

@@ -172,8 +172,10 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
     any "prefill" "_t256", 256: prefill::run::<K, 256, 8>[PrefillParams], 16 => 4, 32 => 4;
 
-    any "sort_block" "", 1024: sort::block::run::<K, 1024, 4>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, GRID_THREADS, 2048>[GroupOrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_block" "", 1024: sort::block::run::<K, { sort::items::<K>() }>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, { sort::items::<K>() }, GRID_THREADS, 2048>[GroupOrderParams],
+        8 => 1, 16 => 1, 32 => 1, 64 => 1;
 
     any "compact" "_collect", 256: collect::run::<K, 256>[CollectParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_collect_t32", 32: collect::run::<K, 32>[CollectParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;

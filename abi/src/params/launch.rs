@@ -13,8 +13,8 @@ pub struct LaunchParams {
     /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
     /// if it does neither.
     pub listed: u32,
-    /// Reserved: zero.
-    pub padding: u32,
+    /// Threads of a block, for the sorting kernels, which are compiled for any number.
+    pub threads: u32,
     /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
     /// [lists](crate::policy::ClusterLists) of a cluster.
     pub selecting_bytes: u32,
@@ -39,7 +39,7 @@ impl LaunchParams {
         members: 1,
         candidates: 0,
         listed: 0,
-        padding: 0,
+        threads: 0,
         selecting_bytes: 0,
         warp_bytes: 0,
         list: 0,

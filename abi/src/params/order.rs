@@ -6,7 +6,8 @@ use crate::policy::Workspace;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct OrderParams {
-    /// The call. The order kernel writes its output rows, with what fills them up.
+    /// The call. The order kernel writes its output rows, with what fills them up. Its
+    /// [`launch`](KernelParams::launch) describes that of the order kernel.
     pub call: KernelParams,
     /// Device address of the workspace, aligned to [`Workspace::ALIGN`].
     pub workspace: u64,
@@ -43,18 +44,14 @@ impl OrderParams {
     }
 }
 
-/// A sorted call as the kernel receives it that sorts the selected items of a segment by several blocks.
+/// A sorted call as the kernel receives it that sorts the selected items of a segment by a group of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct GroupOrderParams {
     /// The call, and where the selecting kernel has left the items' indices.
     pub order: OrderParams,
     /// Device address of the exchange of each group, one after the other: that part of a
-    /// [workspace](crate::policy::GridWorkspace). Zero when the kernel starts.
+    /// [workspace](crate::policy::GridWorkspace). Zero when the kernel starts. A group of one block has
+    /// none.
     pub exchange: u64,
-    /// The number of groups.
-    pub groups: u32,
-    /// Blocks of a group: at least 2, and four buckets of a histogram for each. All blocks of the launch
-    /// must run at once.
-    pub members: u32,
 }

@@ -56,7 +56,8 @@ impl<'a> Call<'a> {
             RowLengths::Full
         };
         let kind = kind_of(planner, demand, wanted, lengths);
-        let has_long_rows = backend != Backend::Baseline || (demand.is_known && sorts_by_network(demand));
+        let has_long_rows =
+            backend != Backend::Baseline || (demand.is_known && sorts_by_network(planner, demand));
         Ok(Self { planner, demand, backend, is_backend_forced, is_portable, lengths, kind, has_long_rows })
     }
 

@@ -8,8 +8,8 @@
 //! and the fitted ones of other families. Fitted families compete by their estimates alone.
 
 use super::call::{Call, CallKind};
-use super::family::prefill;
-use super::{Family, Launch, Variant};
+use super::family::{prefill, selects_by_sorting};
+use super::{Demand, Family, Launch, Variant};
 use crate::params::{ServingPlan, Start};
 use crate::selector::Backend;
 
@@ -26,6 +26,15 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
         && !has_needless_launches(call, variant)
         && !yields_to_serving(call, variant.family)
         && !is_barred_by_share(call, variant.family)
+        && !yields_to_sort(call, variant)
+}
+
+/// Where a block selects by sorting, warps and the blocks of more threads are slower.
+fn yields_to_sort(call: &Call, variant: Variant) -> bool {
+    let demand =
+        Demand { has_options: call.demand.has_options && !variant.options_in_other_launches, ..*call.demand };
+    matches!(variant.family, Family::Warp | Family::BlockOfMoreThreads)
+        && selects_by_sorting(call.planner, &demand)
 }
 
 /// The prefill kernel competes only for many rows of which many keys are selected. Where these are a large

@@ -52,10 +52,8 @@ pub struct OrderPolicy {
 impl OrderPolicy {
     /// The policy of the kernels.
     pub const DEFAULT: Self = Self { threads: 1024, items_per_thread: 4 };
-    /// Digits of a radix pass, 8 bits each.
-    pub const DIGITS: u32 = 256;
 
-    /// The items that a block sorts in shared memory; more are sorted in the workspace.
+    /// The items that a block sorts in shared memory.
     #[must_use]
     pub const fn capacity(self) -> u32 {
         self.threads * self.items_per_thread
@@ -72,16 +70,14 @@ impl OrderPolicy {
 
 /// Shared memory of a block that sorts items; offsets in bytes.
 ///
-/// At the front lies what scans and reductions need; behind it either the counters of a radix pass, one per
-/// warp and digit, or where buckets start and the items: eight bytes each, an ordered key of four bytes above
-/// its index or an ordered key of eight, whose index of 32 bits then lies apart.
+/// At the front lies what scans and reductions need; behind it where buckets start and the items: eight bytes
+/// each, an ordered key of four bytes above its index or an ordered key of eight, whose index of 32 bits then
+/// lies apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OrderMemory {
     /// Where the sums of the warps start.
     pub scratch: u32,
-    /// Where the word starts that says which radix pass has nothing to do.
-    pub skipped: u32,
-    /// Where the counters of a radix pass start, or where buckets start.
+    /// Where the starts of the buckets lie.
     pub counters: u32,
     /// Where the items start; a multiple of 16.
     pub items: u32,
@@ -104,14 +100,12 @@ impl OrderMemory {
         let capacity = policy.capacity();
         let in_shared = if count < capacity { count } else { capacity };
         let scratch = 2 * warps * word_bytes;
-        let skipped = scratch + 4 * warps;
-        let counters = (skipped + 4).next_multiple_of(16);
+        // With a spare word, as in the kernels that were timed.
+        let counters = (scratch + 4 * warps + 4).next_multiple_of(16);
         let items = (counters + 4 * (policy.buckets(in_shared) + 1)).next_multiple_of(16);
         let indices = items + 8 * in_shared;
-        let end = indices + if word_bytes > 4 { 4 * in_shared } else { 0 };
-        let radix = counters + 4 * warps * OrderPolicy::DIGITS;
-        let bytes = if count > capacity && radix > end { radix } else { end };
-        Self { scratch, skipped, counters, items, indices, bytes }
+        let bytes = indices + if word_bytes > 4 { 4 * in_shared } else { 0 };
+        Self { scratch, counters, items, indices, bytes }
     }
 }
 
@@ -119,7 +113,7 @@ impl OrderMemory {
 /// its length.
 ///
 /// The front of a row receives the indices of the segment's items, four bytes each. Where they are more than
-/// shared memory holds, a row has two halves that radix passes move records between: eight bytes for an
+/// shared memory holds, a row has two halves between which records move: eight bytes for an
 /// ordered key and an index, and four more where the ordered key alone takes eight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Workspace {
@@ -134,18 +128,14 @@ impl Workspace {
     /// What the address of a workspace must be a multiple of.
     pub const ALIGN: u64 = 16;
 
-    /// The workspace for segments that give up to `items` items, whose ordered keys take `word_bytes`, 4 or
-    /// 8.
+    /// The workspace whose rows hold only the indices of up to `items` items.
     #[must_use]
-    pub const fn of(policy: OrderPolicy, word_bytes: u32, items: u64) -> Self {
-        let halves = Self::with_halves(word_bytes, items);
-        if halves.items <= policy.capacity() {
-            return Self { row_bytes: 4 * halves.items as u64, ..halves };
-        }
-        halves
+    pub const fn of_indices(items: u32) -> Self {
+        Self { items, row_bytes: 4 * items as u64 }
     }
 
-    /// The workspace whose rows have two halves, however few their items are.
+    /// The workspace whose rows have two halves for up to `items` items, whose ordered keys take
+    /// `word_bytes`, 4 or 8.
     #[must_use]
     pub const fn with_halves(word_bytes: u32, items: u64) -> Self {
         let items = arith::min(items, crate::MAX_SEGMENT_SIZE) as u32;
@@ -208,25 +198,21 @@ mod tests {
         }
     }
 
-    /// Scratch, skipped, counters, items, indices and all of it, in bytes.
+    /// Scratch, counters, items, indices and all of it, in bytes.
     #[test]
     fn layouts_are_as_small_as_they_were() {
         for (policy, word, count, expected) in [
-            (POLICIES[0], 4, 1, [256, 384, 400, 416, 424, 424]),
-            (POLICIES[0], 4, 100, [256, 384, 400, 1440, 2240, 2240]),
-            (POLICIES[0], 8, 4096, [512, 640, 656, 17_056, 49_824, 66_208]),
-            (POLICIES[0], 4, 5000, [256, 384, 400, 16_800, 49_568, 49_568]),
-            (ClusterPolicy::DEFAULT.order(), 8, 2048, [256, 320, 336, 8544, 24_928, 33_120]),
-            (POLICIES[1], 4, 32, [8, 12, 16, 160, 416, 416]),
-            (POLICIES[1], 4, 33, [8, 12, 16, 160, 416, 1040]),
+            (POLICIES[0], 4, 1, [256, 400, 416, 424, 424]),
+            (POLICIES[0], 4, 100, [256, 400, 1440, 2240, 2240]),
+            (POLICIES[0], 8, 4096, [512, 656, 17_056, 49_824, 66_208]),
+            (POLICIES[0], 4, 5000, [256, 400, 16_800, 49_568, 49_568]),
+            (ClusterPolicy::DEFAULT.order(), 8, 2048, [256, 336, 8544, 24_928, 33_120]),
+            (POLICIES[1], 4, 32, [8, 16, 160, 416, 416]),
+            (POLICIES[1], 4, 33, [8, 16, 160, 416, 416]),
         ] {
-            let OrderMemory { scratch, skipped, counters, items, indices, bytes } =
+            let OrderMemory { scratch, counters, items, indices, bytes } =
                 OrderMemory::of(policy, word, count);
-            assert_eq!(
-                [scratch, skipped, counters, items, indices, bytes],
-                expected,
-                "{policy:?} {word} {count}"
-            );
+            assert_eq!([scratch, counters, items, indices, bytes], expected, "{policy:?} {word} {count}");
         }
     }
 
@@ -240,17 +226,13 @@ mod tests {
                     let memory = OrderMemory::of(policy, word, count);
                     let held = count.min(policy.capacity());
                     assert!(memory.scratch >= OrderMemory::EXTREMES + 2 * warps * word);
-                    assert!(memory.skipped >= memory.scratch + 4 * warps);
-                    assert!(memory.counters >= memory.skipped + 4);
+                    assert!(memory.counters >= memory.scratch + 4 * warps);
                     assert_eq!((memory.counters % 4, memory.items % 16, memory.indices % 4), (0, 0, 0));
                     assert!(memory.items >= memory.counters + 4 * (policy.buckets(held) + 1));
                     assert!(memory.indices >= memory.items + 8 * held);
                     assert!(memory.bytes >= memory.indices + if word == 8 { 4 * held } else { 0 });
                     assert!(memory.bytes >= last, "a segment with fewer items takes no more");
                     last = memory.bytes;
-                    if count > policy.capacity() {
-                        assert!(memory.bytes >= memory.counters + 4 * warps * 256);
-                    }
                 }
             }
         }
@@ -261,25 +243,18 @@ mod tests {
     #[test]
     fn a_workspace_takes_a_few_bytes_an_item() {
         assert_eq!((Workspace::half_bytes(4, 10), Workspace::half_bytes(8, 10)), (80, 128));
-        for policy in POLICIES {
+        for items in [1, 2, 31, 32, 33, 4096, 4097, 100_001, (1 << 31) - 1] {
+            assert_eq!(Workspace::of_indices(items as u32).bytes(3), 3 * 4 * items);
             for word in [4, 8] {
-                for items in [1, 2, 31, 32, 33, 4096, 4097, 100_001, (1 << 31) - 1] {
-                    let workspace = Workspace::of(policy, word, items);
-                    assert_eq!(u64::from(workspace.items), items);
-                    assert!(workspace.row_bytes >= 4 * items && workspace.row_bytes.is_multiple_of(4));
-                    assert!(workspace.row_bytes <= 24 * items + 30);
-                    if items > u64::from(policy.capacity()) {
-                        let half = Workspace::half_bytes(word, workspace.items);
-                        assert!(half.is_multiple_of(16) && workspace.row_bytes == 2 * half);
-                        assert!(half >= (word as u64 + 4) * items);
-                    } else {
-                        assert_eq!(workspace.row_bytes, 4 * items);
-                    }
-                    assert_eq!(workspace.bytes(3), 3 * workspace.row_bytes);
-                }
+                let workspace = Workspace::with_halves(word, items);
+                assert_eq!(u64::from(workspace.items), items);
+                assert!(workspace.row_bytes <= 24 * items + 30);
+                let half = Workspace::half_bytes(word, workspace.items);
+                assert!(half.is_multiple_of(16) && workspace.row_bytes == 2 * half);
+                assert!(half >= (word as u64 + 4) * items);
             }
         }
-        assert_eq!(Workspace::of(OrderPolicy::DEFAULT, 8, u64::MAX).items, (1 << 31) - 1);
-        assert_eq!(Workspace::of(OrderPolicy::DEFAULT, 8, u64::MAX).bytes(u64::MAX), u64::MAX);
+        assert_eq!(Workspace::with_halves(8, u64::MAX).items, (1 << 31) - 1);
+        assert_eq!(Workspace::with_halves(8, u64::MAX).bytes(u64::MAX), u64::MAX);
     }
 }

@@ -39,9 +39,9 @@ mod scalar;
 
 pub(crate) use machine::clock::begin_stage;
 pub use machine::opaque::opaque;
-pub use machine::{block, fence, float, global, shared, thread, warp};
+pub use machine::{block, fence, float, global, integer, shared, thread, warp};
 #[cfg(feature = "cluster")]
 pub use machine::{bulk, cluster, grid, mbarrier};
 #[cfg(target_arch = "nvptx64")]
-pub use machine::{compare, copy, integer, parameter};
+pub use machine::{compare, copy, parameter};
 pub use scalar::{Scalar, Vec16};

@@ -83,24 +83,10 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
 
     /// Reserves `count` places of bucket `bucket` for this block and returns the first. The members' places
     /// follow one another from 0 on, in any order. One thread for each bucket. Until the next barrier the
-    /// group neither adds up histograms nor [publishes](Self::publish) words, which use the same memory.
+    /// group adds up no histograms, which use the same memory.
     #[inline(always)]
     pub fn claim_in_bucket(&self, bucket: u32, count: u32) -> u32 {
         self.buckets_of(self.barriers).fetch_add_in_grid(bucket.into(), count)
-    }
-
-    /// Stores a word for all members, who can read it by [`Self::published`] after the next barrier. `place`
-    /// is below the number of buckets, and only one thread of the group uses it between two barriers.
-    #[inline(always)]
-    pub fn publish(&self, place: u32, word: u32) {
-        self.buckets_of(self.barriers).store(place.into(), word);
-    }
-
-    /// The word that [`Self::publish`] stored at `place` before the last barrier. Any thread, before the next
-    /// one.
-    #[inline(always)]
-    pub fn published(&self, place: u32) -> u32 {
-        self.buckets_of(self.barriers.wrapping_sub(1)).load(place.into())
     }
 
     /// Adds to a counter of the group. One thread.

@@ -4,5 +4,6 @@
 pub mod index_map;
 pub mod list;
 pub mod row;
+mod sorted;
 pub(crate) mod team;
 pub mod writer;

@@ -96,6 +96,17 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         if W::BYTES == 4 { self.words.load(at) as u32 } else { self.indices.load(at).widen() as u32 }
     }
 
+    /// Item `at`, in a form that compares by ordered key and index. Any thread.
+    #[inline(always)]
+    pub fn item(self, at: u32) -> W::Item {
+        let word = self.words.load(at);
+        if W::BYTES == 4 {
+            W::truncate(word >> 32).with_index(word as u32)
+        } else {
+            W::truncate(word).with_index(self.index(at))
+        }
+    }
+
     /// The number of items among `from..to` that precede item `own` in the order of ordered key and index.
     /// Any thread.
     #[inline(always)]

@@ -7,7 +7,7 @@
 //! | its length and its indices, on a GPU only | `numbers`, `translation` |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | the k-th of the values in a warp's registers | `warp_bound`, `warp_tile` |
-//! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
+//! | sorting | [`items`], [`records`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`interpolation_sort`] |
 //! | shared memory | a [`region`] of it |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`], [`afresh`] |
 //!
@@ -20,13 +20,14 @@ pub mod bucket_sort;
 mod clear;
 pub mod distribution;
 pub mod extremes;
+pub mod interpolation_sort;
 pub mod interval;
 pub mod items;
 #[cfg(target_arch = "nvptx64")]
 pub mod numbers;
 pub mod options;
 pub mod ordered_key;
-pub mod radix_sort;
+pub mod records;
 mod reduce;
 pub mod region;
 mod scan;

@@ -69,8 +69,8 @@ pub struct OrderPlan {
     pub threads_per_block: u32,
     /// Dynamic shared memory of a block, in bytes.
     pub shared_bytes_per_block: u32,
-    /// Whether the items of a segment fit one block's shared memory. If not, one block sorts them by radix
-    /// passes over the workspace; several blocks distribute them and sort in shared memory.
+    /// Whether the items of a segment fit one block's shared memory. If not, they are first distributed
+    /// into runs that do, in the workspace.
     pub in_shared_memory: bool,
     /// Bytes of the workspace that it uses.
     pub workspace_bytes: u64,
@@ -167,7 +167,6 @@ impl fmt::Display for GpuPlan {
         if let Some(order) = &self.order {
             let how = match order.blocks_per_segment {
                 1 if order.in_shared_memory => "in shared memory",
-                1 => "by radix passes over the workspace",
                 _ => "in shared memory, once they are distributed",
             };
             write!(
@@ -331,7 +330,7 @@ mod tests {
                    block, kernel sort_block_32\nworkspace 2048 bytes"
         );
         for (blocks_per_segment, in_shared_memory, how) in [
-            (1, false, "by radix passes over the workspace"),
+            (1, false, "in shared memory, once they are distributed"),
             (8, true, "in shared memory, once they are distributed"),
         ] {
             let order = ordered.order.clone().map(|order| OrderPlan {

@@ -27,6 +27,8 @@ pub(crate) struct Call {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Plain,
+    /// A plain call whose items are always sorted.
+    Sorted,
     Options,
     /// A server's call: scores, with their lengths on the device.
     Indexer,
@@ -45,7 +47,7 @@ impl Call {
         let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
         let shape = Shape { k, ..self.shape };
         let mut case = match self.kind {
-            Kind::Plain => plain(seed, shape),
+            Kind::Plain | Kind::Sorted => plain(seed, shape),
             Kind::Options => with_options(seed, shape),
             Kind::Indexer => of_indexer(seed, shape),
             Kind::LongRow => long_rows::case(seed, shape),
@@ -54,7 +56,9 @@ impl Call {
         };
         if self.is_ascending {
             case.request.requirement.order = Some(Order::SortedByIndex);
-        } else if matches!(self.kind, Kind::Indexer | Kind::LongRow) && seed % 5 >= 3 {
+        } else if self.kind == Kind::Sorted
+            || (matches!(self.kind, Kind::Indexer | Kind::LongRow) && seed % 5 >= 3)
+        {
             case.request.requirement.order = Some(Order::StableSorted);
         }
         case
@@ -188,6 +192,13 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
         }
     }
     all.extend(further_radix_calls::<K>(&forced(Family::ClusterRadix)));
+    all.push(Call {
+        gpu: forced(Family::Block),
+        shape: Shape { segments: 1, row: 1500, k: 1400 },
+        entry: kernel_for!(width_of::<K>(), "sort_block", "_segment").entry,
+        kind: Kind::Sorted,
+        is_ascending: false,
+    });
     all
 }
 
@@ -260,7 +271,7 @@ fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
     [
         call(kernel_for!(width_of::<K>(), "radix_ring"), capped(THROUGH_RING), 50),
         // Too many items for delegates. More than one block sorts them.
-        call(large_k, capped(ClusterCaps::NONE), 15_000),
+        call(large_k, capped(ClusterCaps::NONE), 16_500),
         call(large_k, capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), 3000),
     ]
 }

@@ -40,6 +40,7 @@ mod images;
 mod jobs;
 mod kernels;
 mod large_k;
+mod large_sorts;
 mod lifetimes;
 mod limits;
 mod long;
@@ -118,6 +119,7 @@ fn main() -> ExitCode {
     streamed::add(&mut tests);
     sets::add(&mut tests);
     large_k::add(&mut tests);
+    large_sorts::add(&mut tests);
     limits::add(&mut tests);
     beyond::add(&mut tests);
     wide_numbers::add(&mut tests);

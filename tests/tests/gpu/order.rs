@@ -8,7 +8,7 @@ use super::limits::STREAMED;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, OrderPolicy};
+use cluster_topk_abi::policy::CLUSTER_SORTS_UP_TO;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, pick, rng};
@@ -17,8 +17,8 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
-/// Items that shared memory holds.
-const CAPACITY: usize = OrderPolicy::DEFAULT.capacity() as usize;
+/// Items that a block of an H200 holds if keys have up to 32 bits. Of wider ones it holds half as many.
+const CAPACITY: usize = 16_384;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("order::few_items_of_long_segments", |device| {
@@ -32,7 +32,9 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add_skippable("order::around_what_shared_memory_holds", |device| {
         device.has_clusters()?;
-        for (seed, k) in (0..).zip([CAPACITY / 2, CAPACITY - 1, CAPACITY, CAPACITY + 1]) {
+        for (seed, k) in
+            (0..).zip([4096, 4097, CAPACITY / 2, CAPACITY / 2 + 1, CAPACITY - 1, CAPACITY, CAPACITY + 1])
+        {
             rows::<f32>(device, seed, 20_000, k, 3, Distribution::Bits, all());
             rows::<f64>(device, seed, 20_000, k, 3, Distribution::LastBits, all());
             rows::<u8>(device, seed, 20_000, k, 3, Distribution::Bits, all());
@@ -174,7 +176,7 @@ fn plans(device: &'static Device) -> Outcome {
     let k = CLUSTER_SORTS_UP_TO as usize + 64;
     let few = order(50_000, k).expect("the cluster kernel does not sort so many");
     assert_eq!((few.kernel, few.blocks), ("sort_block_32", 3));
-    assert_eq!(few.in_shared_memory, k <= CAPACITY);
+    assert!(few.in_shared_memory);
     assert!(few.workspace_bytes as usize >= 3 * 4 * k);
     let many = order(50_000, 50_000).expect("more than shared memory holds");
     assert!(!many.in_shared_memory);

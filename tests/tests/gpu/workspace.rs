@@ -21,18 +21,19 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("workspace::many_sorted_items_of_short_segments", |device| {
         let gpu = device.runner.gpu();
         for gpu in [gpu.clone(), gpu.clone().treated_as(8, 0)] {
-            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, StableSorted));
-            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, SortedByIndex));
+            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, StableSorted), &[1, 0]);
+            // A block sorts all of these indices, so no part of the workspace is optional.
+            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, SortedByIndex), &[0]);
         }
     });
     tests.add("workspace::none_for_what_the_baseline_sorts_fast", baseline_needs_none);
 }
 
-/// More items than the baseline sorts by buckets: it sorts them until the workspace suffices for the order
-/// kernel. The output is the CPU's either way.
-fn many_items(gpu: &Gpu, requirement: impl Requirements) {
+/// More items than the baseline sorts by buckets, of more wide keys than a block sorts: it sorts them until
+/// the workspace suffices for the order kernel. The output is the CPU's either way.
+fn many_items(gpu: &Gpu, requirement: impl Requirements, missing_bytes: &[usize]) {
     const K: usize = 5200;
-    let on_host: Vec<f32> = keys(&mut rng(0), Distribution::Boundary, 6000);
+    let on_host: Vec<f64> = keys(&mut rng(0), Distribution::Boundary, 8200);
     let mut expected = vec![0u32; K];
     max_indices(&on_host, K, &mut expected).run(&Env::cpu().require(requirement)).expect("it is served");
 
@@ -40,7 +41,8 @@ fn many_items(gpu: &Gpu, requirement: impl Requirements) {
     let keys = stream.clone_htod(&on_host).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(K).expect("the GPU has room");
     let bytes = max_indices(&keys, K, &mut best).workspace_bytes(&env).expect("it is served");
-    for (given, wanted) in [(bytes - 1, Some(bytes as u64)), (bytes, None)] {
+    for &missing in missing_bytes {
+        let (given, wanted) = (bytes - missing, (missing > 0).then_some(bytes as u64));
         stream.memset_zeros(&mut best).expect("the GPU failed");
         let mut workspace = stream.alloc_zeros::<u8>(given).expect("the GPU has room");
         let request = max_indices(&keys, K, &mut best).workspace(&mut workspace);
@@ -58,13 +60,15 @@ fn many_items(gpu: &Gpu, requirement: impl Requirements) {
     }
 }
 
-/// The baseline keeps short segments if its buckets hold the items, if they are not sorted, if they may be
-/// few, or if it is forced.
+/// The baseline keeps short segments if a block sorts all their keys, if its buckets hold the items, if they
+/// are not sorted, if they may be few, or if it is forced.
 fn baseline_needs_none(device: &'static Device) {
     let (env, stream) = (Env::gpu(device.runner.gpu().clone()), device.stream());
-    let keys = stream.alloc_zeros::<f32>(16_384).expect("the GPU has room");
+    let keys = stream.alloc_zeros::<f64>(16_384).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(8000).expect("the GPU has room");
-    let most = BlockMemory::of(4, 512, 32).sorted_capacity() as usize;
+    let narrow = stream.alloc_zeros::<f32>(7000).expect("the GPU has room");
+    assert_eq!(max_indices(&narrow, 7000, &mut best).workspace_bytes(&env), Ok(0));
+    let most = BlockMemory::of(8, 512, 32).sorted_capacity() as usize;
     assert_eq!(max_indices(&keys, most, &mut best).workspace_bytes(&env), Ok(0));
     assert!(max_indices(&keys, most + 1, &mut best).workspace_bytes(&env).expect("it is served") > 0);
 

@@ -70,9 +70,9 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cooperative_options_32", "sm_", 1580),
     ("sampled_cluster_", "sm_", 780),
     ("sampled_cluster_8", "sm_", 1260),
-    // With keys of 64 bits about 60 times a warp for a segment.
-    ("sort_grid_", "sm_", 180),
-    ("sort_grid_64", "sm_", 440),
+    // A few words beside the items that a thread holds, and none in the loop that ranks and writes them.
+    ("sort_block_", "sm_", 160),
+    ("sort_grid_", "sm_", 1300),
     // A few words once a row, outside the loop over the turns of a stream.
     ("serving_16", "sm_", 72),
     ("serving_32", "sm_", 84),

@@ -21,6 +21,11 @@ pub(in crate::plan) struct Guessed {
     /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the
     /// instructions of the other sorts, all in one block.
     pub network_kilo_item: u64,
+    /// A multiprocessor's time for 1,024 keys of up to 32 bits, if it selects by sorting. This and the next
+    /// are from a model of the H200.
+    pub sorted_kilo_key: u64,
+    /// What 1,024 selected items add to that.
+    pub sorted_kilo_item: u64,
     /// A form with options beside the plain kernel, as in the mean on an H200.
     pub options_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
@@ -74,6 +79,8 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     block_wave: 2000,
     more_threads_wave: 1500,
     network_kilo_item: 12_000,
+    sorted_kilo_key: 440,
+    sorted_kilo_item: 540,
     options_percent: 140,
     behind_warps_percent: 50,
     general_launch: 596,

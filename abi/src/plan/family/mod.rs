@@ -12,7 +12,7 @@ mod table;
 mod tiles;
 mod warp;
 
-pub(super) use block::sorts_by_network;
+pub(super) use block::{selects_by_sorting, sorts_by_network};
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
 pub use prefill::PrefillSize;
 pub use serving::{BlockSize, ServingMode};

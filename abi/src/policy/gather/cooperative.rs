@@ -107,35 +107,6 @@ impl GridMemory {
     }
 }
 
-/// Shared memory of a block of a group that sorts the selected items of a segment; offsets in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct GroupOrderMemory {
-    /// What the group needs.
-    pub group: GridMemory,
-    /// Where the starts of the buckets lie, and the end of the last.
-    pub starts: u32,
-    /// Where the next free place of each bucket lies.
-    pub next: u32,
-    /// Where the memory of the sort starts; a multiple of 16.
-    pub order: u32,
-    /// All of it.
-    pub bytes: u32,
-}
-
-impl GroupOrderMemory {
-    /// The memory for ordered keys of `word_bytes`, 4 or 8.
-    #[must_use]
-    #[inline(always)]
-    pub const fn of(policy: GridPolicy, word_bytes: u32) -> Self {
-        let group = GridMemory::of(policy, word_bytes, 0, 0);
-        let starts = group.bytes.next_multiple_of(16);
-        let next = starts + 4 * (policy.buckets + 1);
-        let order = (next + 4 * policy.buckets).next_multiple_of(16);
-        let bytes = order + OrderMemory::of(policy.order(), word_bytes, u32::MAX).bytes;
-        Self { group, starts, next, order, bytes }
-    }
-}
-
 /// The workspace of a call on the grid backend, through which the blocks of a segment exchange results. Each
 /// group of blocks has a part of its own; a group that is a single block needs none.
 ///
@@ -277,10 +248,6 @@ mod tests {
             let GridMemory { scratch, histogram, candidates, indices, order, bytes } =
                 GridMemory::of(policy, word, 100, sorted);
             assert_eq!([scratch, histogram, candidates, indices, order, bytes], expected, "{word} {sorted}");
-        }
-        for (word, expected) in [(4, [8480, 16_676, 24_880, 74_448]), (8, [8736, 16_932, 25_136, 91_344])] {
-            let GroupOrderMemory { starts, next, order, bytes, .. } = GroupOrderMemory::of(policy, word);
-            assert_eq!([starts, next, order, bytes], expected, "{word}");
         }
     }
 

@@ -5,5 +5,5 @@ mod cooperative;
 mod sampled;
 
 pub use cluster_lists::ClusterLists;
-pub use cooperative::{GridMemory, GridPolicy, GridWorkspace, GroupOrderMemory, sample_rank};
+pub use cooperative::{GridMemory, GridPolicy, GridWorkspace, sample_rank};
 pub use sampled::ClusterFilter;

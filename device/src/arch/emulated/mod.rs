@@ -18,6 +18,7 @@ pub mod float;
 pub mod global;
 #[cfg(feature = "cluster")]
 pub mod grid;
+pub mod integer;
 #[cfg(feature = "cluster")]
 pub mod mbarrier;
 pub(super) mod opaque;

@@ -1,216 +1,196 @@
-//! Moves the items of a group to their buckets.
+//! Moves the items of a part to their buckets, in the other half of the row.
 
+use super::row::{Part, Row};
 use crate::arch::shared::Shared;
-use crate::arch::{block, thread};
+use crate::arch::{begin_stage, block, thread};
 use crate::group::{Grid, Group};
-use crate::primitives::distribution::{BucketMap, Distribution};
+use crate::primitives::interpolation_sort::Sorter;
 use crate::primitives::items::Items;
-use crate::primitives::ordered_key::OrderedKey;
-use crate::primitives::radix_sort::Records;
-use crate::primitives::sort::sort;
-use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use crate::stages::sort::ITEMS;
-use cluster_topk_abi::policy::{GroupOrderMemory, OrderMemory, OrderPolicy};
+use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::{block_sum_before, strided};
+use cluster_topk_abi::policy::GroupOrderMemory;
+use core::num::NonZero;
 
-/// A bucket of a sample sort rarely has more than this many times the mean size. Equal widths are kept up to
-/// that size.
-const SKEW: u32 = 8;
+/// Buckets for as many items as a block holds, if the histogram has enough. Small buckets make full runs.
+const BUCKETS_PER_RUN: u32 = 6;
 
-/// The map of a sample sort (Frazer and McKellar, 1970): each bucket starts at an item of a sorted sample.
-/// The buckets have similar sizes for any keys, but the sample must be sorted, and finding a bucket takes a
-/// binary search.
+/// Sampled items for each bucket, if a block holds so many.
+const OVERSAMPLING: u32 = 12;
+
+/// The shared memory with which a block distributes items.
 #[derive(Clone, Copy)]
-struct Splitters<W> {
-    items: Items<W, u32>,
-    /// Their number, a power of two.
-    len: u32,
+pub(super) struct Distributor<W, const ITEMS: usize> {
+    sorter: Sorter<W, ITEMS>,
+    /// The first items of all buckets but the first, as a search tree whose node `n` has the children `2n`
+    /// and `2n + 1`. In sorted order the splitters of one step of the search would share a bank.
+    splitters: Items<W, u32>,
+    /// The place of this block's next item in each bucket.
+    next: Shared<u32>,
 }
 
-impl<W: OrderedKey> Splitters<W> {
-    /// Up to `BUCKETS` splitters of `count` records. Every block of the group gets the same.
+impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
+    /// # Safety
+    ///
+    /// The launch provides `memory`, which is laid out for so many `buckets`.
+    #[inline(always)]
+    pub(super) unsafe fn carve(memory: &GroupOrderMemory, sorter: Sorter<W, ITEMS>, buckets: u32) -> Self {
+        let splitters = Items::carve(memory.splitters, memory.indices, buckets);
+        Self { sorter, splitters, next: Shared::carve(memory.next, buckets) }
+    }
+
+    /// Distributes a part that is not empty. Returns the end of each bucket within it. Two barriers of the
+    /// group.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier of the group has followed the last write to the
-    /// records. Nobody else uses the items of the sort's memory.
+    /// All threads of the group call it together. A barrier has followed the last use of the memory.
     #[inline(always)]
-    unsafe fn of<const THREADS: u32, const BUCKETS: u32>(
-        memory: &GroupOrderMemory,
-        records: Records<W>,
-        count: u32,
-    ) -> Self {
-        const { assert!(BUCKETS <= THREADS * ITEMS as u32) };
-        let policy = const { OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 } };
-        let (of_sort, start) = (OrderMemory::of(policy, W::BYTES, BUCKETS), memory.order);
-        // SAFETY: the launch provides the memory for as many items as a block sorts.
-        let items =
-            unsafe { Items::<W, u32>::carve(start + of_sort.items, start + of_sort.indices, BUCKETS) };
-        // Few splitters are sorted sooner. With this many, the largest bucket is about half of what a block
-        // sorts.
-        let len = (count / const { THREADS * ITEMS as u32 / (2 * SKEW) }).next_power_of_two().min(BUCKETS);
-        for nth in strided(thread::index(), len, THREADS) {
-            let (ordered, index) = records.get(nth * (count >> len.trailing_zeros()));
-            items.set(nth, ordered, index);
+    pub(super) unsafe fn distribute<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
+        &self,
+        grid: &mut Grid<THREADS, BUCKETS>,
+        row: &Row<'_, K>,
+        part: Part,
+    ) -> Shared<u32> {
+        let capacity = self.sorter.capacity();
+        let wanted = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(2 * grid.size());
+        let most = part.count.min(BUCKETS).min(self.sorter.fine.len);
+        let levels = wanted.bit_length().min((most / 2).bit_length());
+        grid.clear();
+        self.choose_splitters(row, part, levels);
+
+        begin_stage!("count");
+        let share = part.count.div_ceil(grid.size().max(1));
+        let [from, to] = [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * share));
+        let tiles = || strided(from, to, capacity).map(|first| part.slice(first, to.min(first + capacity)));
+        for tile in tiles() {
+            let held =
+                Sorter::<W, ITEMS>::hold(tile.start, tile.count, |positions| row.load(tile, positions));
+            if tile.are_indices {
+                Sorter::<W, ITEMS>::each_held(tile.count, |nth| {
+                    let at = tile.start + Sorter::<W, ITEMS>::position(nth);
+                    row.half_of(tile).set(at, held[nth].0, held[nth].1);
+                });
+            }
+            let buckets = self.buckets_of(&held, tile.count, levels);
+            Sorter::<W, ITEMS>::each_held(tile.count, |nth| grid.count(buckets[nth]));
+        }
+        let ends = self.claim_places(grid, part.start).slice(0, 1 << levels);
+
+        begin_stage!("scatter");
+        for tile in tiles() {
+            self.move_tile::<K, THREADS>(row, tile.as_records(), levels);
+        }
+        if grid.size() > 1 {
+            grid.sync();
+        }
+        ends
+    }
+
+    /// Sorts a sample of the part, and takes splitters for a tree of so many `levels` from it. Every block of
+    /// the group gets the same. It ends with a barrier.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together. The part has an item for each bucket.
+    #[inline(always)]
+    unsafe fn choose_splitters<K: Key<Ordered = W>>(&self, row: &Row<'_, K>, part: Part, levels: u32) {
+        let per_bucket = OVERSAMPLING.min(part.count.min(self.sorter.capacity()) >> levels);
+        let per_bucket = NonZero::new(per_bucket).unwrap_or(NonZero::<u32>::MIN);
+        let count = per_bucket.get() << levels;
+        let stride = part.count / count.max(1);
+        // The golden ratio spreads the sampled items within their strides, whatever period the keys have.
+        let sampled = |nth: u32| {
+            let within = (u64::from(nth.wrapping_mul(0x9e37_79b9)) * u64::from(stride)) >> 32;
+            part.start + nth * stride + within as u32
+        };
+        let held = Sorter::<W, ITEMS>::hold(0, count, |numbers| row.load(part, numbers.map(sampled)));
+        let keep = |place: u32, ordered, index| {
+            let bucket = place / per_bucket;
+            if bucket > 0 && bucket * per_bucket.get() == place {
+                self.splitters.set((1 << levels | bucket) >> bucket.trailing_zeros() >> 1, ordered, index);
+            }
+        };
+        self.sorter.sort(count, count, row.selected.last_index(), |nth| held[nth]);
+        self.sorter.each_best(count, keep);
+        block::sync();
+    }
+
+    /// The bucket of each item that this thread holds of `count`. Any thread.
+    #[inline(always)]
+    fn buckets_of(&self, held: &[(W, u32); ITEMS], count: u32, levels: u32) -> [u32; ITEMS] {
+        let mut nodes = [1u32; ITEMS];
+        if Sorter::<W, ITEMS>::holds_any(count) {
+            for _ in strided(0, levels, 1) {
+                for (node, &(ordered, index)) in nodes.iter_mut().zip(held) {
+                    *node = 2 * *node + u32::from(self.splitters.item(*node) <= ordered.with_index(index));
+                }
+            }
+        }
+        nodes.map(|node| node.wrapping_sub(1 << levels))
+    }
+
+    /// Adds up the group's counts, and reserves the places of this block's items, the first bucket at
+    /// `start`. Returns the histogram, which then has the end of each bucket. One barrier of the group.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, after they have counted their items.
+    #[inline(always)]
+    unsafe fn claim_places<const THREADS: u32, const BUCKETS: u32>(
+        &self,
+        grid: &mut Grid<THREADS, BUCKETS>,
+        start: u32,
+    ) -> Shared<u32> {
+        let (histogram, per_thread) = (grid.block.histogram, const { BUCKETS / THREADS });
+        let own_buckets = || (0..per_thread).map(|nth| thread::index() * per_thread + nth);
+        block::sync();
+        own_buckets().for_each(|bucket| self.next.store(bucket, histogram.load(bucket)));
+        grid.sum();
+        let sum = own_buckets().map(|bucket| histogram.load(bucket)).sum();
+        let mut end = block_sum_before(THREADS, grid.block.scratch, sum);
+        for bucket in own_buckets() {
+            let own = self.next.load(bucket);
+            let of_others = if own > 0 && grid.size() > 1 { grid.claim_in_bucket(bucket, own) } else { 0 };
+            self.next.store(bucket, start + end + of_others);
+            end += histogram.load(bucket);
+            histogram.store(bucket, end);
+        }
+        histogram
+    }
+
+    /// Moves as many records as the block holds. They pass through the list of the sort, so that those of a
+    /// bucket are written together. It ends with a barrier.
+    ///
+    /// # Safety
+    ///
+    /// All `THREADS` threads of the block call it together, after they have claimed their places.
+    #[inline(always)]
+    unsafe fn move_tile<K: Key<Ordered = W>, const THREADS: u32>(
+        &self,
+        row: &Row<'_, K>,
+        tile: Part,
+        levels: u32,
+    ) {
+        let (sorter, count) = (&self.sorter, tile.count);
+        sorter.clear();
+        block::sync();
+        let held = Sorter::<W, ITEMS>::hold(tile.start, count, |positions| row.load(tile, positions));
+        let mut slots = self.buckets_of(&held, count, levels);
+        sorter.assign(count, count, &mut slots);
+        sorter.store(count, &slots, |nth| held[nth]);
+        for at in strided(thread::index(), count, THREADS) {
+            let bucket = sorter.buckets.load(at).into();
+            let place = self.next.load(bucket).wrapping_add(at - sorter.fine.extent(bucket).start);
+            let (ordered, index) = W::of_item(sorter.list.item(at));
+            // There are as many places as items, unless somebody else writes to the workspace.
+            if place < row.selected.count {
+                row.half_of(tile.moved()).set(place, ordered, index);
+            }
         }
         block::sync();
-        sort::<THREADS>(len, |low, high| items.exchange(low, high));
-        Self { items, len }
-    }
-}
-
-impl<W: OrderedKey> BucketMap<W> for Splitters<W> {
-    #[inline(always)]
-    fn bucket(self, ordered: W, index: u32) -> u32 {
-        let (mut bucket, mut step) = (0, self.len / 2);
-        while step > 0 {
-            let (key, its_index) = (self.items.ordered(bucket + step), self.items.index(bucket + step));
-            if key < ordered || (key == ordered && its_index <= index) {
-                bucket += step;
-            }
-            step /= 2;
+        for bucket in strided(thread::index(), 1 << levels, THREADS) {
+            self.next.store(bucket, self.next.load(bucket).wrapping_add(sorter.fine.extent(bucket).len));
         }
-        bucket
+        block::sync();
     }
-}
-
-/// Moves the `count` records of the group from `from` to `to`, each to its bucket. Returns the start of each
-/// bucket, and the end of the last. Two barriers of the group, and a third if `distribution` gives a bucket
-/// too many items.
-///
-/// # Safety
-///
-/// All threads of the group call it together. A barrier of the group has followed the last write to `from`.
-#[inline(always)]
-pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
-    grid: &mut Grid<THREADS, BUCKETS>,
-    memory: &GroupOrderMemory,
-    from: Records<W>,
-    to: Records<W>,
-    count: u32,
-    distribution: Distribution<W>,
-) -> Shared<u32> {
-    // SAFETY: behind the group's own memory.
-    let starts = unsafe { Shared::<u32>::carve(memory.starts, BUCKETS + 1) };
-    // SAFETY: behind the starts.
-    let next = unsafe { Shared::<u32>::carve(memory.next, BUCKETS) };
-    // SAFETY: what is branched on is the same in the whole group.
-    if unsafe { count_items(grid, starts, next, memory.order, from, count, distribution) } {
-        move_items(grid, starts, next, from, to, count, distribution);
-    } else {
-        let splitters = Splitters::of::<THREADS, BUCKETS>(memory, from, count);
-        count_items(grid, starts, next, memory.order, from, count, splitters);
-        move_items(grid, starts, next, from, to, count, splitters);
-    }
-    starts
-}
-
-/// Counts this block's records of each bucket in `own`, and finds the `starts` of the group's buckets.
-/// Returns whether all buckets are small. One barrier of the group.
-///
-/// # Safety
-///
-/// As for [`distribute`]. Nobody else uses the scratch `scratch` bytes into shared memory.
-#[inline(always)]
-unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
-    grid: &mut Grid<THREADS, BUCKETS>,
-    starts: Shared<u32>,
-    own: Shared<u32>,
-    scratch: u32,
-    records: Records<W>,
-    count: u32,
-    map: impl BucketMap<W>,
-) -> bool {
-    grid.clear();
-    for at in own_items(grid, count) {
-        let (ordered, index) = records.get(at);
-        grid.count(map.bucket(ordered, index));
-    }
-    block::sync();
-    for bucket in strided(thread::index(), BUCKETS, THREADS) {
-        own.store(bucket, grid.block.histogram.load(bucket));
-    }
-    grid.sum();
-    // A run with a larger bucket may not fit shared memory, and one block would sort it while the others
-    // wait.
-    let limit = (const { THREADS * ITEMS as u32 / 2 }).max((count / BUCKETS).saturating_mul(SKEW));
-    find_starts::<THREADS, BUCKETS>(grid.block.histogram, starts, scratch, limit)
-}
-
-/// Moves the records to their buckets. One barrier of the group.
-///
-/// # Safety
-///
-/// As for [`distribute`]. [`count_items`] has counted by the same map, into `starts` and `next`.
-#[inline(always)]
-unsafe fn move_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
-    grid: &mut Grid<THREADS, BUCKETS>,
-    starts: Shared<u32>,
-    next: Shared<u32>,
-    from: Records<W>,
-    to: Records<W>,
-    count: u32,
-    map: impl BucketMap<W>,
-) {
-    for bucket in strided(thread::index(), BUCKETS, THREADS) {
-        let own = next.load(bucket);
-        if own > 0 {
-            next.store(bucket, starts.load(bucket).wrapping_add(grid.claim_in_bucket(bucket, own)));
-        }
-    }
-    block::sync();
-    for at in own_items(grid, count) {
-        let (ordered, index) = from.get(at);
-        let place = next.fetch_add(map.bucket(ordered, index), 1);
-        // There are as many places as items.
-        if place < count {
-            to.set(place, ordered, index);
-        }
-    }
-    grid.sync();
-}
-
-/// The items of this thread among `count` items of the group.
-#[inline(always)]
-pub(super) fn own_items<const THREADS: u32, const BUCKETS: u32>(
-    grid: &Grid<THREADS, BUCKETS>,
-    count: u32,
-) -> impl Iterator<Item = u32> + use<THREADS, BUCKETS> {
-    strided(grid.rank() * THREADS + thread::index(), count, grid.size() * THREADS)
-}
-
-/// Turns the sizes of all buckets into their starts, and the end of the last. Returns whether no size is
-/// above `limit`.
-///
-/// # Safety
-///
-/// All threads of the block call it together; nobody else uses the starts, and the scratch `scratch` bytes
-/// into shared memory.
-#[inline(always)]
-unsafe fn find_starts<const THREADS: u32, const BUCKETS: u32>(
-    sizes: Shared<u32>,
-    starts: Shared<u32>,
-    scratch: u32,
-    limit: u32,
-) -> bool {
-    let per_thread = const { BUCKETS.div_ceil(THREADS) };
-    let first = thread::index() * per_thread;
-    let (mut sum, mut largest) = (0u32, 0);
-    if first < BUCKETS {
-        for bucket in first..first + per_thread {
-            let size = sizes.load(bucket);
-            (sum, largest) = (sum.wrapping_add(size), largest.max(size));
-        }
-    }
-    let scratch = Shared::carve(scratch, const { block_scan_scratch(THREADS) });
-    let (mut start, all) = block_exclusive_sum::<THREADS>(scratch, sum);
-    if first < BUCKETS {
-        for bucket in first..first + per_thread {
-            starts.store(bucket, start);
-            start = start.wrapping_add(sizes.load(bucket));
-        }
-    }
-    if thread::index() == 0 {
-        starts.store(BUCKETS, all);
-    }
-    block::sync_all(largest <= limit)
 }

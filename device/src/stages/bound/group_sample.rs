@@ -8,7 +8,7 @@ use crate::arch::{begin_stage, warp};
 use crate::group::Block;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
-use crate::primitives::radix_sort::Records;
+use crate::primitives::records::Records;
 use crate::primitives::ties::Preference;
 use crate::primitives::warps;
 use crate::source::{Candidates, Keys};

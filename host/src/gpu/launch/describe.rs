@@ -13,7 +13,6 @@ use crate::plan::{
     Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, WidthReason,
 };
 use cluster_topk_abi::plan::{Choice, FamilyWords, Form, SortLaunch};
-use cluster_topk_abi::policy::OrderPolicy;
 
 impl Gpu {
     pub(crate) fn plan<K: Key>(
@@ -137,7 +136,7 @@ fn describe_sort(sort: SortLaunch) -> OrderPlan {
         blocks_per_segment: sort.members,
         threads_per_block: sort.shape.threads,
         shared_bytes_per_block: sort.shape.shared_bytes,
-        in_shared_memory: sort.rows.items <= OrderPolicy::DEFAULT.capacity(),
+        in_shared_memory: sort.rows.items <= sort.capacity,
         workspace_bytes: sort.workspace_bytes,
     }
 }

@@ -74,14 +74,16 @@ impl<'p> LoweredCall<'p> {
                 self.select(call, choice, choice.warps.as_ref()?, address)
             }
             Job::Sort(part) => {
-                let (Selection { choice, shape }, call) = self.selection(part)?;
+                let (Selection { choice, .. }, call) = self.selection(part)?;
                 let sort = choice.sort?;
                 // The kernel of one block reads only the first field, `order`.
                 Params::Sort(GroupOrderParams {
-                    order: OrderParams::of(call, sort.rows, address),
+                    order: OrderParams::of(
+                        KernelParams { launch: sort.params(), ..call },
+                        sort.rows,
+                        address,
+                    ),
                     exchange: address + sort.exchange,
-                    groups: shape.num_segments as u32,
-                    members: sort.members,
                 })
             }
             Job::Compact(job) => job.params(compact.as_ref()?, numbers, shape, &self.whole),

@@ -14,9 +14,9 @@ fn on(multiprocessors: u32, width: KeyWidth, segments: u64, items: u64, sorts: b
     let sort = planner.choose(&demand, BackendOverride::ForceCluster, 0).unwrap().sort?;
     let kernel = built(sort.kernel);
     assert!(
-        kernel.max_threads == sort.shape.threads
+        kernel.max_threads >= sort.shape.threads
             && !kernel.needs_cluster
-            && sort.shape.shared_bytes <= 99 << 10,
+            && sort.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes,
         "{sort:?}"
     );
     assert_eq!((sort.shape.blocks, sort.shape.cluster_width), (segments as u32 * sort.members, 1));
@@ -37,8 +37,8 @@ fn the_workspace_is_proportional_to_the_items() {
     }
 }
 
-/// Segments share the multiprocessors, a block has at least 512 items, and a group no more members than its
-/// exchange has room for.
+/// If one block does not hold their items, segments share the multiprocessors, a block has at least 512
+/// items, and a group no more members than its exchange has room for.
 #[test]
 fn groups_are_as_large_as_it_pays() {
     for width in KeyWidth::ALL {
@@ -49,7 +49,8 @@ fn groups_are_as_large_as_it_pays() {
             (67, 100_000, 132, 1),
             (7, FEW, 132, 1),
             (1, 4096, 132, 1),
-            (1, 5000, 132, 9),
+            (1, 8192, 132, 1),
+            (1, 16_385, 132, 32),
             (4, 20_000, 132, 33),
             (1, 1 << 30, 10_000, 512),
         ] {

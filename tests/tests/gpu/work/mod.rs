@@ -10,6 +10,7 @@ mod lengths;
 mod options;
 mod paths;
 mod prefill;
+mod sorts;
 
 pub(crate) use counts::counting;
 
@@ -34,6 +35,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(hard_keys::no_keys_are_a_cliff_for_a_cluster, "8");
     add!(hard_keys::no_keys_are_a_cliff_for_a_divided_launch, "32");
     add!(hard_keys::rows_in_trouble_are_rescued, "1");
+    add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");

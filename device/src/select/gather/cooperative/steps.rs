@@ -5,7 +5,7 @@ use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
 use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::radix_sort::Records;
+use crate::primitives::records::Records;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;

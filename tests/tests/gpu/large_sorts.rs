@@ -1,0 +1,91 @@
+//! The kernels that sort many items, on inputs that are small enough for the emulated driver.
+
+use super::device::Device;
+use super::harness::Tests;
+use cluster_topk::Gpu;
+use cluster_topk::prelude::*;
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::cover::PAIRS;
+use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::harness::run;
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
+use cluster_topk_tests::runner::gpu::of_gpu;
+use half::bf16;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("small::a_block_selects_by_sorting", |device| {
+        whole_segments::<f32>(device, 0);
+        whole_segments::<bf16>(device, 1);
+        whole_segments::<u8>(device, 2);
+        whole_segments::<i64>(device, 3);
+    });
+    tests.add("small::more_items_than_a_block_sorts", |device| {
+        let on =
+            |multiprocessors| device.runner.gpu().clone().with_max_multiprocessors(multiprocessors).unwrap();
+        beyond_a_block(&on(3), &keys::<f32>(&mut rng(0), Distribution::Boundary, 18_000), 17_000);
+        beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
+    });
+    tests.add("small::sorts_whose_sample_misleads", |device| {
+        let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
+        beyond_a_block(&gpu, &middle_keys_in_the_sample(), MISLED);
+    });
+}
+
+/// Each distribution and each tie-break, for lengths that fill the last warp or do not.
+fn whole_segments<K: TestKey>(device: &Device, first_seed: u64) {
+    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::Block));
+    for (seed, distribution) in (first_seed..).zip(Distribution::ALL) {
+        let (len, k) = [(257, 129), (1024, 1024), (700, 699), (1100, 200)][seed as usize % 4];
+        let order = if seed % 3 == 0 { Order::Sorted } else { Order::StableSorted };
+        let request = Request {
+            seed,
+            requirement: Requirement::of(PAIRS[seed as usize % 5], order),
+            form: Form::Rows { count: 2, size: Number::plain(len), pitch: None },
+            written: Written::ALL[seed as usize % Written::ALL.len()],
+            ..Request::single(k)
+        };
+        run(&runner, &request, &keys::<K>(&mut rng(seed), distribution, 2 * len));
+    }
+}
+
+/// Compares the stable order of the `k` largest keys with that of the standard library.
+fn beyond_a_block<K: TestKey + cluster_topk::cudarc::driver::DeviceRepr>(gpu: &Gpu, keys: &[K], k: usize) {
+    let mut expected = Vec::from_iter(0..keys.len() as u32);
+    expected.sort_by(|&one, &other| keys[other as usize].key_cmp(keys[one as usize]));
+
+    let env = Env::gpu(gpu.clone().with_variant(Family::SampledCooperative)).require((
+        GpuToGpu,
+        PreferSmallerIndex,
+        StableSorted,
+    ));
+    let stream = gpu.stream();
+    let keys = stream.clone_htod(keys).expect("the GPU has room");
+    let mut best = stream.alloc_zeros::<u32>(k).expect("the GPU has room");
+    let bytes = max_indices(&keys, k, &mut best).workspace_bytes(&env).expect("it is served");
+    let mut workspace = stream.alloc_zeros::<u8>(bytes).expect("the GPU has room");
+    let request = max_indices(&keys, k, &mut best).workspace(&mut workspace);
+    let plan = request.plan(&env).expect("it is served");
+    assert!(of_gpu(&plan).order.as_ref().is_some_and(|order| !order.in_shared_memory), "{plan}");
+    request.run(&env).expect("it is served");
+    assert!(stream.clone_dtoh(&best).expect("the GPU failed") == expected[..k], "{plan}");
+}
+
+/// More than twice as many items as a block holds of wide keys.
+const MISLED: usize = 18_000;
+
+/// Keys whose sample has only the middle ones, so that the first and the last bucket are both too large for a
+/// block. All keys are selected, so the sort gets them in the order of their indices.
+fn middle_keys_in_the_sample() -> Vec<i64> {
+    let far = |index: usize| (index as i64 + 1_000_000) * if index.is_multiple_of(2) { 1 } else { -1 };
+    let mut keys = Vec::from_iter((0..MISLED).map(far));
+    // The sample's size depends on the GPU's shared memory.
+    for count in [12 << 5, 12 << 6] {
+        let stride = MISLED / count;
+        for nth in 0..count {
+            let within = (u64::from((nth as u32).wrapping_mul(0x9e37_79b9)) * stride as u64) >> 32;
+            keys[nth * stride + within as usize] = nth as i64;
+        }
+    }
+    keys
+}

@@ -1,0 +1,61 @@
+//! What sorting many items costs for hard keys, beside normal ones.
+
+use super::counts::{counted, counting, stream};
+use cluster_topk::cudarc::driver::DeviceRepr;
+use cluster_topk::prelude::*;
+use cluster_topk_tests::generators::{rng, standard_normal};
+use cluster_topk_tests::key::TestKey;
+use half::bf16;
+
+/// The instructions with which `kernel` and the selection before it sort the `k` largest keys.
+fn instructions<K: TestKey + DeviceRepr>(keys: &[K], k: usize, kernel: &str) -> f64 {
+    let stream = &stream();
+    let env = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
+    let on_device = stream.clone_htod(keys).unwrap();
+    let mut best = stream.alloc_zeros::<u32>(k).unwrap();
+    let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
+    let request = max_indices(&on_device, k, &mut best).workspace(&mut workspace);
+    let work = counted(stream, &on_device, || request.run(&env).unwrap());
+    assert!(work.steps.last().is_some_and(|last| last.starts_with(kernel)), "{work:?}");
+
+    let mut expected = Vec::from_iter(0..keys.len() as u32);
+    expected.sort_by(|&one, &other| keys[other as usize].key_cmp(keys[one as usize]));
+    assert!(stream.clone_dtoh(&best).unwrap() == expected[..k]);
+    work.busiest
+}
+
+fn no_keys_are_a_cliff<K: TestKey + DeviceRepr>(narrow: fn(f32) -> K, len: usize, k: usize, kernel: &str) {
+    let rng = &mut rng(3);
+    let normal = Vec::from_iter((0..len).map(|_| standard_normal(rng)));
+    let mut ascending = normal.clone();
+    ascending.sort_by(f32::total_cmp);
+    type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
+    let work = |key: Keys<'_>| {
+        let keys = Vec::from_iter(normal.iter().enumerate().map(|(index, &z)| narrow(key(index, z))));
+        instructions(&keys, k, kernel)
+    };
+    let hard: [(&str, Keys<'_>); 7] = [
+        ("one key", &|_, _| 1.0),
+        ("whole numbers", &|_, z| z.round()),
+        ("a hundred levels", &|_, z| (16.0 * z).round() / 17.0),
+        ("a ReLU", &|_, z| (z - 2.0).max(0.0)),
+        ("probabilities", &|_, z| (3.0 * z - 4.5).exp() / len as f32),
+        ("a sorted row", &|i, _| ascending[i]),
+        ("close keys and one outlier", &|i, z| if i == len / 3 { 1e30 } else { 1.0 + z / 64.0 }),
+    ];
+    let of_normal_keys = work(&|_, z| z);
+    for (name, key) in hard {
+        let factor = work(key) / of_normal_keys;
+        println!("{name}: {factor:.2}");
+        assert!(factor <= 2.5, "{name}, {k} of {len}: {factor:.2}");
+    }
+}
+
+pub(super) fn no_keys_are_a_cliff_for_a_sort() {
+    for (len, k, kernel) in
+        [(6000, 6000, "sort_block"), (16_384, 4100, "sort_block"), (20_000, 17_000, "sort_grid")]
+    {
+        no_keys_are_a_cliff(|key| key, len, k, kernel);
+        no_keys_are_a_cliff(bf16::from_f32, len, k, kernel);
+    }
+}
