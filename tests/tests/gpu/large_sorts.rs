@@ -21,14 +21,23 @@ pub(crate) fn add(tests: &mut Tests) {
         whole_segments::<i64>(device, 3);
     });
     tests.add("small::more_items_than_a_block_sorts", |device| {
-        let on =
-            |multiprocessors| device.runner.gpu().clone().with_max_multiprocessors(multiprocessors).unwrap();
+        let on = |multiprocessors| {
+            device
+                .runner
+                .gpu()
+                .clone()
+                .with_max_multiprocessors(multiprocessors)
+                .unwrap()
+                .with_variant(Family::SampledCooperative)
+        };
         beyond_a_block(&on(3), &keys::<f32>(&mut rng(0), Distribution::Boundary, 18_000), 17_000);
         beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
     });
-    tests.add("small::sorts_whose_sample_misleads", |device| {
+    tests.add_skippable("small::sorts_whose_sample_misleads", |device| {
+        device.has_clusters()?;
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
-        beyond_a_block(&gpu, &middle_keys_in_the_sample(), MISLED);
+        beyond_a_block(&gpu.with_variant(Family::ClusterRadix), &middle_keys_in_the_sample(), MISLED);
+        Ok(())
     });
 }
 
@@ -54,11 +63,7 @@ fn beyond_a_block<K: TestKey + cluster_topk::cudarc::driver::DeviceRepr>(gpu: &G
     let mut expected = Vec::from_iter(0..keys.len() as u32);
     expected.sort_by(|&one, &other| keys[other as usize].key_cmp(keys[one as usize]));
 
-    let env = Env::gpu(gpu.clone().with_variant(Family::SampledCooperative)).require((
-        GpuToGpu,
-        PreferSmallerIndex,
-        StableSorted,
-    ));
+    let env = Env::gpu(gpu.clone()).require((GpuToGpu, PreferSmallerIndex, StableSorted));
     let stream = gpu.stream();
     let keys = stream.clone_htod(keys).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(k).expect("the GPU has room");
@@ -75,7 +80,7 @@ fn beyond_a_block<K: TestKey + cluster_topk::cudarc::driver::DeviceRepr>(gpu: &G
 const MISLED: usize = 18_000;
 
 /// Keys whose sample has only the middle ones, so that the first and the last bucket are both too large for a
-/// block. All keys are selected, so the sort gets them in the order of their indices.
+/// block. All keys are selected, so cluster radix hands them over in the order of their indices.
 fn middle_keys_in_the_sample() -> Vec<i64> {
     let far = |index: usize| (index as i64 + 1_000_000) * if index.is_multiple_of(2) { 1 } else { -1 };
     let mut keys = Vec::from_iter((0..MISLED).map(far));

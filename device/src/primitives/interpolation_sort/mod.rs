@@ -97,7 +97,7 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
 
     /// Calls `each` with the number of each item that this thread holds of `count` items.
     #[inline(always)]
-    pub fn each_held(count: u32, each: impl FnMut(usize)) {
+    fn each_held(count: u32, each: impl FnMut(usize)) {
         // Most threads have all items or none, and need no test for each.
         if Self::position(ITEMS - 1) < count {
             (0..ITEMS).for_each(each);

@@ -17,6 +17,9 @@ const BUCKETS_PER_RUN: u32 = 6;
 /// Sampled items for each bucket, if a block holds so many.
 const OVERSAMPLING: u32 = 12;
 
+/// Items that a thread loads before it counts them.
+const BATCH: usize = 4;
+
 /// The shared memory with which a block distributes items.
 #[derive(Clone, Copy)]
 pub(super) struct Distributor<W, const ITEMS: usize> {
@@ -61,24 +64,13 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         begin_stage!("count");
         let share = part.count.div_ceil(grid.size().max(1));
         let [from, to] = [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * share));
-        let tiles = || strided(from, to, capacity).map(|first| part.slice(first, to.min(first + capacity)));
-        for tile in tiles() {
-            let held =
-                Sorter::<W, ITEMS>::hold(tile.start, tile.count, |positions| row.load(tile, positions));
-            if tile.are_indices {
-                Sorter::<W, ITEMS>::each_held(tile.count, |nth| {
-                    let at = tile.start + Sorter::<W, ITEMS>::position(nth);
-                    row.half_of(tile).set(at, held[nth].0, held[nth].1);
-                });
-            }
-            let buckets = self.buckets_of(&held, tile.count, levels);
-            Sorter::<W, ITEMS>::each_held(tile.count, |nth| grid.count(buckets[nth]));
-        }
+        self.count_items(grid, row, part.slice(from, to), levels);
         let ends = self.claim_places(grid, part.start).slice(0, 1 << levels);
 
         begin_stage!("scatter");
-        for tile in tiles() {
-            self.move_tile::<K, THREADS>(row, tile.as_records(), levels);
+        for first in strided(from, to, capacity) {
+            let tile = part.as_records().slice(first, to.min(first + capacity));
+            self.move_tile::<K, THREADS>(row, tile, levels);
         }
         if grid.size() > 1 {
             grid.sync();
@@ -115,18 +107,42 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         block::sync();
     }
 
-    /// The bucket of each item that this thread holds of `count`. Any thread.
+    /// The buckets of some items, by a tree of so many `levels`. Any thread.
     #[inline(always)]
-    fn buckets_of(&self, held: &[(W, u32); ITEMS], count: u32, levels: u32) -> [u32; ITEMS] {
-        let mut nodes = [1u32; ITEMS];
-        if Sorter::<W, ITEMS>::holds_any(count) {
-            for _ in strided(0, levels, 1) {
-                for (node, &(ordered, index)) in nodes.iter_mut().zip(held) {
-                    *node = 2 * *node + u32::from(self.splitters.item(*node) <= ordered.with_index(index));
-                }
+    fn buckets_of<const N: usize>(&self, items: &[(W, u32); N], levels: u32) -> [u32; N] {
+        let mut nodes = [1u32; N];
+        for _ in strided(0, levels, 1) {
+            for (node, &(ordered, index)) in nodes.iter_mut().zip(items) {
+                *node = 2 * *node + u32::from(self.splitters.item(*node) <= ordered.with_index(index));
             }
         }
         nodes.map(|node| node.wrapping_sub(1 << levels))
+    }
+
+    /// Counts this block's `share` in the group's histogram, and turns indices into records. All threads of
+    /// the block, in any order.
+    #[inline(always)]
+    fn count_items<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
+        &self,
+        grid: &Grid<THREADS, BUCKETS>,
+        row: &Row<'_, K>,
+        share: Part,
+        levels: u32,
+    ) {
+        let end = share.start + share.count;
+        for first in strided(share.start + thread::index(), end, BATCH as u32 * THREADS) {
+            let positions: [u32; BATCH] = core::array::from_fn(|nth| first + nth as u32 * THREADS);
+            let items = row.load(share, positions.map(|at| at.min(end - 1)));
+            let buckets = self.buckets_of(&items, levels);
+            for nth in 0..BATCH {
+                if positions[nth] < end {
+                    grid.count(buckets[nth]);
+                    if share.are_indices {
+                        row.half_of(share).set(positions[nth], items[nth].0, items[nth].1);
+                    }
+                }
+            }
+        }
     }
 
     /// Adds up the group's counts, and reserves the places of this block's items, the first bucket at
@@ -175,7 +191,10 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         sorter.clear();
         block::sync();
         let held = Sorter::<W, ITEMS>::hold(tile.start, count, |positions| row.load(tile, positions));
-        let mut slots = self.buckets_of(&held, count, levels);
+        let mut slots = [0; ITEMS];
+        if Sorter::<W, ITEMS>::holds_any(count) {
+            slots = self.buckets_of(&held, levels);
+        }
         sorter.assign(count, count, &mut slots);
         sorter.store(count, &slots, |nth| held[nth]);
         for at in strided(thread::index(), count, THREADS) {

@@ -46,7 +46,6 @@ fn no_keys_are_a_cliff<K: TestKey + DeviceRepr>(narrow: fn(f32) -> K, len: usize
     let of_normal_keys = work(&|_, z| z);
     for (name, key) in hard {
         let factor = work(key) / of_normal_keys;
-        println!("{name}: {factor:.2}");
         assert!(factor <= 2.5, "{name}, {k} of {len}: {factor:.2}");
     }
 }
