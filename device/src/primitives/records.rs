@@ -16,13 +16,6 @@ pub struct Records<W> {
     of: core::marker::PhantomData<W>,
 }
 
-/// A record as it lies in memory.
-#[derive(Clone, Copy)]
-struct Record {
-    word: u64,
-    index: u32,
-}
-
 impl<W: OrderedKey> Records<W> {
     /// Half `half` of the row at `address` of a [`Workspace`] with room for `items` records.
     ///
@@ -45,14 +38,18 @@ impl<W: OrderedKey> Records<W> {
     #[inline(always)]
     pub fn set(self, at: u32, ordered: W, index: u32) {
         let word = if W::BYTES == 4 { ordered.widen() << 32 | u64::from(index) } else { ordered.widen() };
-        self.store(at, Record { word, index });
+        self.words.store(at.into(), word);
+        if W::BYTES != 4 {
+            self.indices.store(at.into(), index);
+        }
     }
 
     /// The ordered key and the index of record `at`. Any thread.
     #[inline(always)]
     pub fn get(self, at: u32) -> (W, u32) {
-        let record = self.load(at);
-        (Self::ordered_of(record), record.index)
+        let word = self.words.load(at.into());
+        let index = if W::BYTES == 4 { word as u32 } else { self.indices.load(at.into()) };
+        (W::truncate(if W::BYTES == 4 { word >> 32 } else { word }), index)
     }
 
     /// Copies the first `count` records, each to the same position: the part of this thread of `threads`.
@@ -76,25 +73,5 @@ impl<W: OrderedKey> Records<W> {
             }
         }
         (least, greatest)
-    }
-
-    #[inline(always)]
-    fn ordered_of(record: Record) -> W {
-        W::truncate(if W::BYTES == 4 { record.word >> 32 } else { record.word })
-    }
-
-    #[inline(always)]
-    fn load(self, at: u32) -> Record {
-        let word = self.words.load(at.into());
-        let index = if W::BYTES == 4 { word as u32 } else { self.indices.load(at.into()) };
-        Record { word, index }
-    }
-
-    #[inline(always)]
-    fn store(self, at: u32, record: Record) {
-        self.words.store(at.into(), record.word);
-        if W::BYTES != 4 {
-            self.indices.store(at.into(), record.index);
-        }
     }
 }

@@ -83,6 +83,8 @@ fn of<K: TestKey>(device: &Device) {
             select::<K>(&forced, (1, row), k, Requirement::of(Pair::Smaller, Order::SortedByIndex));
         }
     }
+    // A block that selects by sorting.
+    select::<K>(&runner.on_baseline(), (1, 600), 300, Requirement::DEFAULT);
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });
     for (runner, count, k, requirement) in [
         (&capped(ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE }), 1, 50, SERVED),
@@ -93,7 +95,7 @@ fn of<K: TestKey>(device: &Device) {
         (&runner.on_clusters(ClusterCaps::NONE), 1, 3000, Requirement::DEFAULT),
         (&runner.on_clusters(ClusterCaps::NONE), 3, 3000, Requirement::DEFAULT),
         (&capped(ClusterCaps::NONE), 1, 2100, Requirement::DEFAULT),
-        (&capped(ClusterCaps::NONE), 1, 5000, Requirement::DEFAULT),
+        (&capped(ClusterCaps::NONE), 1, 16_500, Requirement::DEFAULT),
     ] {
         select::<K>(runner, (count, beyond_the_ring::<K>()), k, requirement);
     }

@@ -45,7 +45,10 @@ fn sort_of_segments(planner: &Planner, demand: &Demand) -> Option<Launch> {
 
 /// Whether so many items are sorted that the sort may as well take all keys.
 fn is_large_sorted_share(demand: &Demand) -> bool {
+    /// Segments that fill no more than half of a warp.
     const SHORT: u32 = 256;
+    /// At this share both ways take about as long, unless an outlier crowds the buckets of the other.
+    const KEYS_PER_ITEM: u32 = 8;
     if demand.len() <= SHORT || demand.sorted() <= FEW_ITEMS {
         return false;
     }
@@ -53,9 +56,7 @@ fn is_large_sorted_share(demand: &Demand) -> bool {
         // The numbers are only bounds, and the sort is slow for small ones. But a network is slower still.
         return demand.lengths_vary && overflows_some_tile(demand);
     }
-    // The blocks of longer segments select faster for each key.
-    let keys_per_item = if demand.len() <= 4096 { 8 } else { 6 };
-    demand.sorted() >= demand.len() / keys_per_item
+    demand.sorted() >= demand.len() / KEYS_PER_ITEM
 }
 
 /// Whether [`Family::Block`] selects by sorting. It then beats the other families of the baseline, whose

@@ -26,6 +26,7 @@ impl Extent {
 /// A histogram in shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Histogram {
+    /// The count of each bucket, and after the scan its extent: its length above its start.
     pub(super) words: Shared<u32>,
     /// The number of buckets.
     pub(crate) len: u32,
@@ -74,18 +75,6 @@ impl Histogram {
     #[inline(always)]
     pub(super) fn clear(self) {
         self.each_four(|at| self.words.store16(at, Vec16([0; 4])));
-    }
-
-    /// Counts an item. Any thread.
-    #[inline(always)]
-    pub(super) fn add(self, bucket: u32) {
-        self.words.add(bucket, 1);
-    }
-
-    /// Counts an item, and returns its number within the bucket. Any thread.
-    #[inline(always)]
-    pub(super) fn claim(self, bucket: u32) -> u32 {
-        self.words.fetch_add(bucket, 1)
     }
 
     /// Turns the counts into extents. Returns whether a bucket up to that of the `k`-th item has more than

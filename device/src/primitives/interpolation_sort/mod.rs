@@ -160,7 +160,7 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
         if Self::holds_any(count) {
             slots =
                 core::array::from_fn(|nth| multiply_high(scale.fraction(item(nth)), self.coarse.len << 16));
-            Self::each_held(count, |nth| self.coarse.add(opaque(slots[nth]) >> 16));
+            Self::each_held(count, |nth| self.coarse.words.add(opaque(slots[nth]) >> 16, 1));
         }
         // A bucket with most of the items is usually a plateau, such as the zeros behind a ReLU. It gets a
         // scale of its own at once, since refining it would move all its items twice, however few are
@@ -229,7 +229,7 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
     pub unsafe fn assign(&self, count: u32, k: u32, slots: &mut [u32; ITEMS]) -> bool {
         if Self::holds_any(count) {
             Self::each_absent(count, |nth| slots[nth] = self.spare_bucket());
-            *slots = slots.map(|bucket| opaque(bucket + (self.fine.claim(bucket) << 16)));
+            *slots = slots.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
         }
         let is_crowded = self.fine.scan(self.threads, k, CROWDED);
         if Self::holds_any(count) {

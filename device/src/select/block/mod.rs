@@ -14,7 +14,8 @@
 //!
 //! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index.
 //! Sorted output is sorted in shared memory, by the module `write_sorted`. If there is no room for the keys
-//! beside the indices, a bitonic network sorts the indices, and loads the keys again.
+//! beside the indices, a bitonic network sorts the indices, and loads the keys again. The planner gives a
+//! large sorted share to `sort::segment` instead, if shared memory holds the segment.
 //!
 //! If few keys are within the bound, the modules `write_best` replace steps 2 to 4. Few means up to 256 keys
 //! for k up to 128 (96 keys in the kernels for few segments). For larger k it means up to 512 keys, unless

@@ -3,6 +3,7 @@
 use super::counts::{counted, counting, stream};
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{rng, standard_normal};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
@@ -10,7 +11,9 @@ use half::bf16;
 /// The instructions with which `kernel` and the selection before it sort the `k` largest keys.
 fn instructions<K: TestKey + DeviceRepr>(keys: &[K], k: usize, kernel: &str) -> f64 {
     let stream = &stream();
-    let env = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
+    let family = if keys.len() > 16_384 { Family::ClusterRadix } else { Family::Block };
+    let env =
+        Env::gpu(counting(stream).with_variant(family)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
     let on_device = stream.clone_htod(keys).unwrap();
     let mut best = stream.alloc_zeros::<u32>(k).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
@@ -52,7 +55,7 @@ fn no_keys_are_a_cliff<K: TestKey + DeviceRepr>(narrow: fn(f32) -> K, len: usize
 
 pub(super) fn no_keys_are_a_cliff_for_a_sort() {
     for (len, k, kernel) in
-        [(6000, 6000, "sort_block"), (16_384, 4100, "sort_block"), (20_000, 17_000, "sort_grid")]
+        [(6000, 6000, "sort_block"), (8192, 1024, "sort_block"), (20_000, 17_000, "sort_grid")]
     {
         no_keys_are_a_cliff(|key| key, len, k, kernel);
         no_keys_are_a_cliff(bf16::from_f32, len, k, kernel);
