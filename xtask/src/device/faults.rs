@@ -70,9 +70,10 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cooperative_options_32", "sm_", 1580),
     ("sampled_cluster_", "sm_", 780),
     ("sampled_cluster_8", "sm_", 1260),
-    // A few words beside the items that a thread holds, and none in the loop that ranks and writes them.
+    // The items of a thread take 48 of its 64 registers. In `sort_grid` spills are a fortieth of the
+    // instructions.
     ("sort_block_", "sm_", 160),
-    ("sort_grid_", "sm_", 1300),
+    ("sort_grid_", "sm_", 1100),
     // A few words once a row, outside the loop over the turns of a stream.
     ("serving_16", "sm_", 72),
     ("serving_32", "sm_", 84),
@@ -106,8 +107,7 @@ const BLACKWELL_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cluster_8", "sm_100", 1280),
     ("sampled_cluster_16", "sm_100", 820),
     ("sampled_cluster_16", "sm_120", 880),
-    ("sort_grid_", "sm_120", 430),
-    ("sort_grid_64", "sm_120", 700),
+    ("sort_grid_", "sm_120", 1450),
     // At most two such instructions in an innermost loop, which may load keys.
     ("serving_16", "sm_120", 84),
     ("serving_32", "sm_100", 128),

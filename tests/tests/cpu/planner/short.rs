@@ -2,7 +2,7 @@
 
 use super::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, Launch, LaunchShape, Loads, Planner};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, LaunchShape, Loads, Planner};
 use cluster_topk_abi::policy::WarpMemory;
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -45,7 +45,8 @@ fn few_segments_with_large_k_get_a_block_each() {
         let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
         launch(&AMPERE, &demand).unwrap().kernel.entry
     };
-    assert_eq!([entry(528, 1024, 129, false), entry(8, 300, 300, true)], ["block_32x1024_t256"; 2]);
+    assert_eq!([entry(528, 1024, 129, false), entry(8, 256, 256, true)], ["block_32x1024_t256"; 2]);
+    assert_eq!(entry(8, 300, 300, true), "sort_block_32_segment");
     assert_eq!(entry(1056, 1024, 129, false), "block_32x1024");
     let by_warps = [(1057, 1024, 129, false), (528, 1024, 128, true), (8, 1024, 1024, false)];
     assert_eq!(by_warps.map(|(segments, size, k, sorts)| entry(segments, size, k, sorts)), ["warp_32x32"; 3]);
@@ -63,12 +64,17 @@ fn blocks_have_the_memory_and_the_threads_that_they_need() {
     assert_eq!((of(528, 4096, 5).threads, of(529, 4096, 5).threads), (256, 128));
 }
 
-/// The limit depends on the threads of the kernel: 1,024 sort 5,150 items.
+/// The limit depends on the threads of the kernel: 1,024 sort 5,150 items. It counts only where no block can
+/// sort all keys.
 #[test]
 fn others_sort_what_the_launched_block_has_no_room_for() {
+    let small = |planner: Planner| Planner {
+        limits: DeviceLimits { smem_per_block_optin_bytes: 163 << 10, ..planner.limits },
+        ..planner
+    };
     for (planner, width, segments, entry, most) in [
-        (Planner::H200, KeyWidth::W32, 1, "block_32x16384", 5160),
-        (AMPERE, KeyWidth::W32, 1000, "block_32x16384", 5160),
+        (small(Planner::H200), KeyWidth::W32, 1, "block_32x16384", 5160),
+        (small(AMPERE), KeyWidth::W32, 1000, "block_32x16384", 5160),
         (AMPERE, KeyWidth::W64, 1000, "block_64x16384", 4625),
     ] {
         let of = |k, sorts| choice(&planner, &Demand { sorts, ..demand(width, segments, 16_384, k) });
