@@ -10,6 +10,7 @@ use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Assignment;
 use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Family, KernelName, Launch, Planner};
+use cluster_topk_abi::policy::{SortMemory, word_bytes};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
 use cluster_topk_device::{KERNELS, Kernel};
 use std::collections::BTreeSet;
@@ -113,8 +114,15 @@ fn the_ascending_order_has_the_launches_of_any_order() {
 fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
     let (Launch { family, shape, params, .. }, kernel, limits) =
         (*launch, built(launch.kernel), planner.limits);
+    let sorts_segments = kernel.module.starts_with("sort_");
+    // That kernel is told how many threads it has.
+    let has_its_threads = if sorts_segments {
+        shape.threads <= kernel.max_threads && shape.threads == params.threads
+    } else {
+        shape.threads == kernel.max_threads
+    };
     let holds = |fact: bool| assert!(fact, "{demand:?} {launch:?}");
-    holds(kernel.max_threads == shape.threads && shape.blocks > 0);
+    holds(has_its_threads && shape.blocks > 0);
     holds(shape.shared_bytes <= limits.smem_per_block_optin_bytes);
     holds(kernel.needs_cluster == (family.words().backend == Backend::Cluster));
     holds(!kernel.needs_cluster || planner.capability.cluster_capable());
@@ -125,6 +133,12 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
         Family::Subwarp | Family::Warp => {
             let lanes = if family == Family::Warp { 32 } else { 4 << u32::from(launch.block_keys > 128) };
             holds(covers && u64::from(shape.blocks * (shape.threads / lanes)) >= demand.num_segments);
+        }
+        Family::Block if sorts_segments => {
+            let word = word_bytes(demand.key_width);
+            holds(covers && has_groups && params.listed == launch.block_keys);
+            holds(params.listed <= shape.threads * SortMemory::items_per_thread(word));
+            holds(shape.shared_bytes == SortMemory::of(word, 0, params.listed).end);
         }
         Family::Block | Family::BlockOfMoreThreads => {
             holds(covers && has_groups && shape.shared_bytes <= 96 << 10)

@@ -41,7 +41,7 @@ fn no_keys_are_a_cliff<K: TestKey + DeviceRepr>(narrow: fn(f32) -> K, len: usize
         ("one key", &|_, _| 1.0),
         ("whole numbers", &|_, z| z.round()),
         ("a hundred levels", &|_, z| (16.0 * z).round() / 17.0),
-        ("a ReLU", &|_, z| (z - 2.0).max(0.0)),
+        ("a ReLU", &|_, z| if z > 2.0 { z - 2.0 } else { 0.0 }),
         ("probabilities", &|_, z| (3.0 * z - 4.5).exp() / len as f32),
         ("a sorted row", &|i, _| ascending[i]),
         ("close keys and one outlier", &|i, z| if i == len / 3 { 1e30 } else { 1.0 + z / 64.0 }),
