@@ -28,6 +28,11 @@ pub(in crate::plan) struct Guessed {
     pub partition_kilo_key: u64,
     /// 1,024 items that it writes.
     pub partition_kilo_item: u64,
+    /// A multiprocessor's time for 1,024 keys of up to 32 bits, if it selects by sorting. This and the next
+    /// are from a model of the H200.
+    pub sorted_kilo_key: u64,
+    /// What 1,024 selected items add to that.
+    pub sorted_kilo_item: u64,
     /// A form with options beside the plain kernel, as in the mean on an H200.
     pub options_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
@@ -84,6 +89,8 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     partition_wave: 20_000,
     partition_kilo_key: 410,
     partition_kilo_item: 190,
+    sorted_kilo_key: 440,
+    sorted_kilo_item: 540,
     options_percent: 140,
     behind_warps_percent: 50,
     general_launch: 596,

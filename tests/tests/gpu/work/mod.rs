@@ -12,6 +12,7 @@ mod partition;
 mod paths;
 mod prefill;
 mod short_rows;
+mod sorts;
 
 pub(crate) use counts::counting;
 
@@ -40,6 +41,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
     add!(short_rows::the_network_selects_for_other_jobs, "8");
     add!(partition::much_of_a_row_has_no_cliffs, "1");
+    add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");
