@@ -10,9 +10,9 @@ use crate::arch::{block, warp};
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::{strided, warps};
 
-/// Each round takes at least seven bits off the range of a bucket with 512 items or more, and an item has up
-/// to 96. So larger buckets are left only if items are equal, because keys have changed while they were
-/// selected. The smaller ones are ranked as they are.
+/// A round usually takes seven bits or more off the range of a bucket with 512 items or more, and an item has
+/// up to 96. The limit also ends the rounds if items are equal, because keys have changed while they were
+/// selected. Whatever buckets are left are ranked as they are, which costs only time.
 const MOST_ROUNDS: u32 = 14;
 
 impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {

@@ -8,7 +8,8 @@ use cluster_topk_tests::generators::{rng, standard_normal};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
 
-/// The instructions with which `kernel` and the selection before it sort the `k` largest keys.
+/// The instructions with which `kernel` and the selection before it sort the `k` largest keys. A `*` in its
+/// name stands for the bits of a key.
 fn instructions<K: TestKey + DeviceRepr>(keys: &[K], k: usize, kernel: &str) -> f64 {
     let stream = &stream();
     let family = if keys.len() > 16_384 { Family::ClusterRadix } else { Family::Block };
@@ -19,7 +20,7 @@ fn instructions<K: TestKey + DeviceRepr>(keys: &[K], k: usize, kernel: &str) -> 
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
     let request = max_indices(&on_device, k, &mut best).workspace(&mut workspace);
     let work = counted(stream, &on_device, || request.run(&env).unwrap());
-    assert!(work.steps.last().is_some_and(|last| last.starts_with(kernel)), "{work:?}");
+    assert_eq!(work.steps.last(), Some(&kernel.replace('*', &K::BITS.to_string())), "{work:?}");
 
     let mut expected = Vec::from_iter(0..keys.len() as u32);
     expected.sort_by(|&one, &other| keys[other as usize].key_cmp(keys[one as usize]));
@@ -54,9 +55,12 @@ fn no_keys_are_a_cliff<K: TestKey + DeviceRepr>(narrow: fn(f32) -> K, len: usize
 }
 
 pub(super) fn no_keys_are_a_cliff_for_a_sort() {
-    for (len, k, kernel) in
-        [(6000, 6000, "sort_block"), (8192, 1024, "sort_block"), (20_000, 17_000, "sort_grid")]
-    {
+    for (len, k, kernel) in [
+        (6000, 6000, "sort_block_*_segment"),
+        (8192, 1024, "sort_block_*_segment"),
+        (20_000, 6000, "sort_block_*"),
+        (20_000, 17_000, "sort_grid_*"),
+    ] {
         no_keys_are_a_cliff(|key| key, len, k, kernel);
         no_keys_are_a_cliff(bf16::from_f32, len, k, kernel);
     }
