@@ -40,6 +40,7 @@ pub(super) fn calls_of(module: &str) -> Result<Calls, String> {
     let without_bits = module.trim_end_matches(|letter: char| letter.is_ascii_digit());
     Ok(match without_bits.trim_end_matches('_') {
         "serving" | "serving_ascending" | "serving_cluster" | "serving_cluster_ascending" => Calls::Serving,
+        "serving_divided" | "serving_divided_ascending" => Calls::Serving,
         "prefill" => Calls::Prefill,
         "subwarp" | "warp" | "warp_options" | "block" => Calls::ShortRows,
         "sampled_cluster" | "sampled_cooperative" | "sampled_cooperative_options" => Calls::LongRows,

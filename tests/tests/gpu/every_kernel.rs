@@ -3,7 +3,7 @@
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
-use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, reached};
+use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided, reached};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
@@ -80,7 +80,14 @@ fn of<K: TestKey>(device: &Device) {
             select::<K>(&forced, (1, row), k, Requirement::DEFAULT);
         }
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Ascending) {
-            select::<K>(&forced, (1, row), k, Requirement::of(Pair::Smaller, Order::SortedByIndex));
+            let ascending = Requirement::of(Pair::Smaller, Order::SortedByIndex);
+            select::<K>(&forced, (1, row), k, ascending);
+            if matches!(family, Family::Serving(_)) {
+                // Only a row that no block holds can be split.
+                let dividing = forced.with(forced.gpu().clone().with_variant(divided(family)));
+                select::<K>(&dividing, (1, 30_000), k, SERVED);
+                select::<K>(&dividing, (1, 30_000), k, ascending);
+            }
         }
     }
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });

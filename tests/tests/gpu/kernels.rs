@@ -10,6 +10,7 @@ use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
 use cluster_topk_abi::params::FastRows;
 use cluster_topk_abi::plan::{Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant};
 use cluster_topk_abi::selector::Backend;
+use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Int, Mask, Number, Order, Part};
@@ -215,12 +216,14 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
             ];
             if width == 1 {
                 let dividing = |count| with_multiprocessors(count).with_variant(divided(launch.family));
-                calls.extend([
-                    call(with_multiprocessors(2), 100, 40_000, Kind::Ragged),
+                let entry = divided_entry(launch.kernel);
+                let divided_calls = [
                     call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
                     call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
                     call(dividing(1), 12, 40_000, Kind::Ragged),
-                ]);
+                ];
+                calls.push(call(with_multiprocessors(2), 100, 40_000, Kind::Ragged));
+                calls.extend(divided_calls.map(|call| Call { entry, ..call }));
                 if form != KernelForm::Ascending {
                     // With a selected key for each thread, a short row has another end.
                     let mut many_items = call(gpu.clone(), 2, in_registers, Kind::Indexer);
@@ -234,6 +237,12 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
         (_, KernelForm::Plain) => vec![call(gpu, 1, row, Kind::Plain)],
         _ => vec![call(gpu, 1, row, Kind::Options)],
     }
+}
+
+/// The kernel that replaces a serving kernel of single blocks in a divided launch.
+fn divided_entry(of_blocks: KernelName) -> &'static str {
+    let entry = of_blocks.entry.replace("serving", "serving_divided");
+    KERNELS.iter().find(|kernel| kernel.entry == entry).expect("each has one").entry
 }
 
 /// A row of more bytes than the ring of cluster radix holds at once.

@@ -4,6 +4,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
+use super::kernels::divided;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_device::KERNELS;
@@ -49,7 +50,7 @@ fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
 
 fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str> {
     let mut launched = BTreeSet::new();
-    for (number, (family, lengths)) in (0..).zip([
+    let families = [
         (Family::Warp, 40..=256),
         (Family::Warp, 600..=1024),
         (Family::Serving(T256), 1100..=9000),
@@ -59,8 +60,13 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         (Family::ServingCluster(T512), 9000..=20_000),
         (Family::ServingCluster(T1024), 16_500..=20_000),
         (Family::SampledCooperative, 16_500..=20_000),
-    ]) {
-        let gpu = device.runner.gpu().clone().with_variant(family);
+    ];
+    let forced = |family| device.runner.gpu().clone().with_variant(family);
+    let usual = families.map(|(family, lengths)| (forced(family), family, lengths));
+    let dividing = [T256, T512, T1024]
+        .map(Family::Serving)
+        .map(|family| (forced(family).with_variant(divided(family)), family, 25_000..=28_000));
+    for (number, (gpu, family, lengths)) in (0..).zip(usual.into_iter().chain(dividing)) {
         // Only of rows does the planner know how long they are at most.
         let all = (number * 1000..)
             .map(|seed| case::<K>(seed, lengths.clone(), 1))

@@ -62,7 +62,7 @@ fn long_rows_of_servers(device: &'static Device) -> Outcome {
     ];
     let expected = [
         "serving_cluster_ascending_32_t256",
-        "serving_ascending_32_t1024",
+        "serving_divided_ascending_32_t1024",
         "serving_cluster_ascending_32_t512",
         "serving_cluster_32_t512",
         "serving_cluster_16_t1024",

@@ -15,7 +15,7 @@ use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, block, warp};
 use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
-use cluster_topk_abi::params::{Assignment, ServingParams, ServingPlan};
+use cluster_topk_abi::params::{ServingParams, ServingPlan};
 use cluster_topk_abi::policy::ServingMemory;
 
 /// Ends a list of rows that is not full.
@@ -159,7 +159,7 @@ impl JobCounts {
 /// A block's look at the lengths. Each thread takes adjacent rows. Warps without any only pass the barriers,
 /// and leave the schedulers to the others.
 #[derive(Clone, Copy)]
-struct Survey<'p, const THREADS: u32> {
+struct Survey<'p, const THREADS: u32, const IS_DIVIDED: bool> {
     params: &'p ServingParams,
     /// The rows that the block looks at, and how many of them each thread does.
     first: u32,
@@ -169,7 +169,7 @@ struct Survey<'p, const THREADS: u32> {
     blocks_of_unit: f32,
 }
 
-impl<'p, const THREADS: u32> Survey<'p, THREADS> {
+impl<'p, const THREADS: u32, const IS_DIVIDED: bool> Survey<'p, THREADS, IS_DIVIDED> {
     /// The fewest units for each block of a split row.
     const LEAST_SHARE: u32 = ServingPlan::LEAST_KEYS_OF_THREAD * THREADS / UNIT;
 
@@ -177,7 +177,7 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
     #[inline(always)]
     fn of(params: &'p ServingParams) -> Self {
         let (at_once, rows) = (params.plan.rows_at_once, params.call.num_segments);
-        if params.plan.assignment == Assignment::Divided {
+        if IS_DIVIDED {
             return Self { params, first: 0, end: rows, of_thread: at_once, blocks_of_unit: 0.0 };
         }
         let first = thread::block_index() * at_once;
@@ -209,7 +209,7 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
 
     #[inline(always)]
     fn is_long(&self, len: u32) -> bool {
-        len > self.params.plan.alone_len && len / UNIT >= 2 * Self::LEAST_SHARE
+        IS_DIVIDED && len > self.params.plan.alone_len && len / UNIT >= 2 * Self::LEAST_SHARE
     }
 
     /// Loads the extents of this thread's rows, and stores the totals of its warp's.
@@ -245,7 +245,7 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
     #[inline(always)]
     unsafe fn count_jobs(&mut self, memory: &mut SurveyMemory) -> JobCounts {
         let params = self.params;
-        if params.plan.assignment == Assignment::Divided {
+        if IS_DIVIDED {
             let of_warps = memory.totals.get();
             let Vec16([units, long_units, short_rows, _]) =
                 if self.has_rows(lane()) { of_warps.load16(4 * lane()) } else { Vec16([0; 4]) };
@@ -305,7 +305,7 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
                 reader =
                     Reader { rank: thread::block_index().wrapping_sub(before.parts()), size: jobs.parts() };
                 if reader.rank < reader.size { 0 } else { END }
-            } else if self.params.plan.assignment == Assignment::Divided {
+            } else if IS_DIVIDED {
                 turn_of(before.whole_rows(), all.parts())
             } else {
                 before.whole_rows()
@@ -315,12 +315,14 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
             }
             // Only if lengths change do two threads claim the first job.
             if nth == 0 && own.claims.get_mut().fetch_add(0, 1) == 0 {
-                // Both numbers grow from one split row to the next.
-                let slab = row.min(before.parts() / 2).min((thread::blocks() / 2).saturating_sub(1));
-                let first_part = before.parts().min(thread::blocks().saturating_sub(reader.size));
-                let plan = &self.params.plan;
-                split.slab.get_mut().store(0, slab);
-                split.first_entry.get_mut().store(0, slab * plan.slab + first_part * plan.slab_of_part);
+                if IS_DIVIDED {
+                    // Both numbers grow from one split row to the next.
+                    let slab = row.min(before.parts() / 2).min((thread::blocks() / 2).saturating_sub(1));
+                    let first_part = before.parts().min(thread::blocks().saturating_sub(reader.size));
+                    let plan = &self.params.plan;
+                    split.slab.get_mut().store(0, slab);
+                    split.first_entry.get_mut().store(0, slab * plan.slab + first_part * plan.slab_of_part);
+                }
                 own.begin(Job { row, extent, reader }, 0);
             }
             before.0 += jobs.0;
@@ -334,12 +336,12 @@ impl<'p, const THREADS: u32> Survey<'p, THREADS> {
 ///
 /// All threads of the block call it together.
 #[inline(always)]
-pub(super) unsafe fn list_jobs<const THREADS: u32>(
+pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     params: &ServingParams,
     jobs: &mut Jobs,
     split: &mut SplitNotes,
 ) -> bool {
-    let mut survey = Survey::<THREADS>::of(params);
+    let mut survey = Survey::<THREADS, IS_DIVIDED>::of(params);
     let memory = &mut SurveyMemory::new(params.plan.memory.slots, survey.end - survey.first);
     let has_rows = survey.has_rows(thread_index() / WARP);
     if thread_index() >= THREADS - WARP {
@@ -349,7 +351,7 @@ pub(super) unsafe fn list_jobs<const THREADS: u32>(
         if lane() == 0 {
             jobs.claims.get_mut().store(0, 0);
         }
-        if params.plan.assignment == Assignment::Divided {
+        if IS_DIVIDED {
             split::choose_tallies(params, split);
         }
     }

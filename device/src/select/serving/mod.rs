@@ -3,17 +3,8 @@
 //! instructions of one block, so this kernel has few of these.
 //!
 //! A block takes its [jobs](assign) one after the other. It tries the [`fast`] path for each, and leaves to
-//! the [`general`] one what that does not decide. The [`Outcome`] of a job only moves forwards:
-//!
-//! ```text
-//! outcome              what follows                  and then
-//! OPEN                 the fast path                 any below
-//! GATHERED             the leader sorts              DONE
-//! LEFT                 the general path              DONE, or trouble in a split row
-//! PART_IN_TROUBLE      its rescue of that part       DONE, or in the last block as for the slab
-//! SLAB_IN_TROUBLE      its rescue of the slab        DONE, or LEFT_TO_THIS_BLOCK, as at once if not split
-//! LEFT_TO_THIS_BLOCK   the general path, alone       DONE
-//! ```
+//! the [`general`] one what that does not decide. A launch in which several blocks without a cluster may
+//! share a row has a kernel of its own: [`divided`].
 //!
 //! The other modules here are shared by the paths. [`memory`] says who owns which part of shared memory.
 //!
@@ -34,6 +25,7 @@
 
 mod assign;
 mod counts;
+pub mod divided;
 mod extent;
 mod fast;
 mod general;
@@ -59,6 +51,7 @@ use memory::{BlockMemory, Jobs};
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
 
 /// How far a job has come. It is a word, since the compiler would test an `enum` with more instructions.
+/// A [`divided`] launch has three more.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Outcome(u32);
 
@@ -67,23 +60,10 @@ impl Outcome {
     const DONE: Self = Self(0);
     /// The job is left to the general path.
     const LEFT: Self = Self(1);
-    /// Likewise, but if the row is split, its other blocks are done.
-    const LEFT_TO_THIS_BLOCK: Self = Self(2);
     /// The fast path is still to try it.
-    const OPEN: Self = Self(3);
+    const OPEN: Self = Self(2);
     /// The block has all items of the row, and sorts them.
-    const GATHERED: Self = Self(4);
-    /// The block cannot hand over its candidates of a split row: see
-    /// [`trouble`](split::trouble).
-    const PART_IN_TROUBLE: Self = Self(5);
-    /// It cannot select from the candidates of all. Unless the row is split,
-    /// that is [`LEFT_TO_THIS_BLOCK`](Self::LEFT_TO_THIS_BLOCK).
-    const SLAB_IN_TROUBLE: Self = Self(6);
-
-    #[inline(always)]
-    fn is_trouble(self) -> bool {
-        self.0 >= Self::PART_IN_TROUBLE.0
-    }
+    const GATHERED: Self = Self(3);
 }
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
@@ -92,7 +72,7 @@ impl Outcome {
 ///
 /// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with
 /// the shared memory of [`ServingMemory`](cluster_topk_abi::policy::ServingMemory). `params` describes live
-/// device memory.
+/// device memory. The launch is not divided.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
     let memory = &mut BlockMemory::new();
@@ -103,29 +83,31 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
     // Each step reads the parameter and the job anew, so that it takes no registers from the others.
     let is_assigned = || !IN_CLUSTER && parameter.get().fast.has.contains(FastFlags::ASSIGNED);
     let job = |jobs: &Jobs, extent| {
-        if is_assigned() { jobs.present.load() } else { Job::own::<THREADS, IN_CLUSTER>(extent) }
+        if is_assigned() {
+            // The compiler then knows that the row is not split.
+            Job { reader: Reader::ALONE, ..jobs.present.load() }
+        } else {
+            Job::own::<THREADS, IN_CLUSTER>(extent)
+        }
     };
-    if is_assigned() && !assign::list_jobs::<THREADS>(&parameter.get(), &mut memory.jobs, &mut memory.split) {
+    if is_assigned()
+        && !assign::list_jobs::<THREADS, false>(&parameter.get(), &mut memory.jobs, &mut memory.split)
+    {
         return;
     }
     loop {
         if outcome == Outcome::OPEN {
-            outcome =
-                fast::select::<K, THREADS, IN_CLUSTER>(parameter, job(&memory.jobs, own_extent), memory);
+            outcome = fast::select::<K, THREADS, IN_CLUSTER, false>(
+                parameter,
+                job(&memory.jobs, own_extent),
+                memory,
+            );
         }
         if !IS_ASCENDING && outcome == Outcome::GATHERED {
             fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort, &mut memory.exchange);
         } else if outcome != Outcome::DONE {
-            if !IN_CLUSTER && outcome.is_trouble() && thread_index() == 0 {
-                fast::note_trouble::<K, THREADS>(parameter, memory);
-            }
-            while outcome != Outcome::DONE {
-                let mut job = job(&memory.jobs, Extent::UNKNOWN);
-                if !IN_CLUSTER && outcome == Outcome::LEFT_TO_THIS_BLOCK {
-                    job.reader = Reader::ALONE;
-                }
-                outcome = general::select::<K, THREADS, IN_CLUSTER>(parameter, job, outcome, memory);
-            }
+            let job = job(&memory.jobs, Extent::UNKNOWN);
+            general::select::<K, THREADS, IN_CLUSTER, false>(parameter, job, Outcome::LEFT, memory);
         }
         if !is_assigned() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
             return;

@@ -9,7 +9,9 @@ mod sort;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Assignment;
-use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Family, KernelName, Launch, Planner};
+use cluster_topk_abi::plan::{
+    Choice, Demand, DeviceLimits, Family, Form, KernelName, Launch, Planner, RowLengths, Variant,
+};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
 use cluster_topk_device::{KERNELS, Kernel};
 use std::collections::BTreeSet;
@@ -63,9 +65,14 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                     };
                     let forced =
                         Family::ALL.iter().map(|&family| Planner { forced: Some(family), ..planner });
-                    for Choice { launch, sort, demand, .. } in
-                        forced.chain([planner]).map(|planner| choice(&planner, &demand))
-                    {
+                    let choices = forced.chain([planner]).map(|planner| choice(&planner, &demand));
+                    // A family that is forced does not divide.
+                    let divided = Family::ALL
+                        .iter()
+                        .flat_map(|&family| Variant::of(family))
+                        .filter(|variant| variant.form == Form::Divided)
+                        .filter_map(|variant| planner.offer(variant, &demand, RowLengths::MayBeShort));
+                    for Choice { launch, sort, demand, .. } in choices.chain(divided) {
                         check(&planner, &demand, &launch);
                         used.extend(
                             sort.map(|sort| sort.kernel.entry).into_iter().chain([launch.kernel.entry]),
@@ -157,6 +164,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             let rings = [0, plan.capacity].map(|half| plan.memory.slots + 4 * (half + plan.candidates()));
             holds(rings.iter().all(|ring| ring.is_multiple_of(128)));
             holds(kernel.is_ascending == demand.by_index);
+            holds(kernel.module.contains("divided") == (plan.assignment == Assignment::Divided));
         }
         Family::Prefill(_) => {
             let memory = launch.prefill.unwrap();

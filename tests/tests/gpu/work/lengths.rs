@@ -29,7 +29,8 @@ pub(super) fn multiprocessors_read_alike() {
         let request = max_indices(segments, 2048, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
-        let (kernel, blocks) = if is_pinned { ("serving_32_t1024", 132) } else { ("serving_32_t512", 264) };
+        let (kernel, blocks) =
+            if is_pinned { ("serving_divided_32_t1024", 132) } else { ("serving_divided_32_t512", 264) };
         // Up to half of the blocks are kept for the short rows, which have few keys.
         let most_halves = if rows == 1 { 3 } else { 4 };
         assert!(2 * work.most_read <= most_halves * work.read / blocks, "{rows} x {pitch}: {work:?}");
@@ -52,7 +53,7 @@ pub(super) fn counters_spare_the_fill() {
         let request = max_indices(Segments::rows(&keys, 2, len), 512, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
-        assert!(work.steps == ["serving_32_t1024"] && (work.path[0] == 14 || nth > 0), "{work:?}");
+        assert!(work.steps == ["serving_divided_32_t1024"] && (work.path[0] == 14 || nth > 0), "{work:?}");
         let mut found = stream.clone_dtoh(&out).unwrap();
         found.chunks_mut(512).chain(expected.chunks_mut(512)).for_each(<[u32]>::sort_unstable);
         assert_eq!(found, expected);

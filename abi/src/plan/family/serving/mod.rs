@@ -77,7 +77,7 @@ pub(super) fn launch(
         return None;
     }
 
-    let kernel = kernel(demand, size, width);
+    let kernel = kernel(demand, size, variant);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let estimate = Estimate { shape, plan: &plan, demand, limits };
     let times = estimate.times();
@@ -100,7 +100,7 @@ pub(super) fn launch(
     Some(launch)
 }
 
-const fn kernel(demand: &Demand, size: BlockSize, width: u32) -> KernelName {
+const fn kernel(demand: &Demand, size: BlockSize, variant: Variant) -> KernelName {
     macro_rules! of_size {
         ($family:literal) => {
             match size {
@@ -110,11 +110,13 @@ const fn kernel(demand: &Demand, size: BlockSize, width: u32) -> KernelName {
             }
         };
     }
-    match (width, demand.by_index) {
-        (1, false) => of_size!("serving"),
-        (1, true) => of_size!("serving_ascending"),
-        (_, false) => of_size!("serving_cluster"),
-        (_, true) => of_size!("serving_cluster_ascending"),
+    match (variant.form, variant.width, demand.by_index) {
+        (Form::Divided, _, false) => of_size!("serving_divided"),
+        (Form::Divided, _, true) => of_size!("serving_divided_ascending"),
+        (_, 1, false) => of_size!("serving"),
+        (_, 1, true) => of_size!("serving_ascending"),
+        (_, _, false) => of_size!("serving_cluster"),
+        (_, _, true) => of_size!("serving_cluster_ascending"),
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
 /// All threads of the job's cluster call it together, and nobody still uses the shared memory of an earlier
 /// job. The parameter describes live device memory.
 #[inline(always)]
-pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
     memory: &mut BlockMemory,
@@ -105,11 +105,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if !row.set_extent(extent) {
         Outcome::LEFT
     } else if !short::holds(&row) {
-        long::select(row, job.reader, memory)
-    } else if !IN_CLUSTER && job.reader.rank > 0 {
+        long::select::<K, THREADS, IN_CLUSTER, IS_DIVIDED>(row, job.reader, memory)
+    } else if IS_DIVIDED && job.reader.rank > 0 {
         // Of the blocks of a split row, the first takes one that it can hold.
         Outcome::DONE
     } else {
-        short::select(row, 4, memory)
+        let outcome = short::select(row, 4, memory);
+        if IS_DIVIDED && outcome == Outcome::LEFT { Outcome::LEFT_TO_THIS_BLOCK } else { outcome }
     }
 }

@@ -48,6 +48,7 @@ use bound::Trust;
 use candidates::Verdict;
 use cluster_topk_abi::params::ServingParams;
 use core::marker::PhantomData;
+use core::ops::ControlFlow;
 use fill::Slots;
 use list::Listed;
 use memory::Memory;
@@ -55,14 +56,15 @@ pub(super) use memory::Place;
 use place::Method;
 use search::Splitter;
 
-/// Selects from the row of a job that has this `outcome` so far, and returns the next.
+/// Selects from the row of a job that has this `outcome` so far, and returns the next. That is
+/// [`DONE`](Outcome::DONE) unless the row is split.
 ///
 /// # Safety
 ///
 /// All threads of the job's cluster call it together, in a launch of the serving kernel. No other block
 /// still reads this one's shared memory, and no copy to it is under way.
 #[inline(always)]
-pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     parameter: Parameter<ServingParams>,
     job: Job,
     outcome: Outcome,
@@ -77,6 +79,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if method == Method::NOTHING {
         return Outcome::DONE;
     }
+    // The compiler then knows that the row is not split.
+    let reader = if IN_CLUSTER || IS_DIVIDED { reader } else { Reader::ALONE };
     let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader, place);
     let memory = &mut Memory::new::<THREADS>(&row.params.plan);
     // One warp does, while the others begin to load keys.
@@ -90,7 +94,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         _ => row.select_streamed(memory, exchange, split),
     };
     if !listed.has_work() {
-        if IN_CLUSTER {
+        if !IS_DIVIDED {
             return Outcome::DONE;
         }
         // The next call overwrites the row's place.
@@ -179,8 +183,8 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
             if is_split {
                 let next =
                     self.afresh().hand_over(split, &memory.bound, &mut memory.slots, &mut memory.counts);
-                if next != Outcome::LEFT_TO_THIS_BLOCK {
-                    return Listed::nothing(next);
+                if let ControlFlow::Break(outcome) = next {
+                    return Listed::nothing(outcome);
                 }
             }
             // The other blocks may have left, so a further attempt is this one's alone.

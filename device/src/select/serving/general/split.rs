@@ -12,12 +12,13 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
 use core::array::from_fn;
+use core::ops::ControlFlow;
 
 /// The entries that a thread loads at a time.
 const AT_ONCE: usize = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
-    /// Hands over this block's candidates. The row is left to the last block if that has then kept and
+    /// Hands over this block's candidates. Only the last block continues, and only if it has then kept and
     /// counted those of all, as if it had filtered alone.
     ///
     /// # Safety
@@ -30,7 +31,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         bound: &Bound,
         region: &mut Region<u32>,
         counts: &mut Counts,
-    ) -> Outcome {
+    ) -> ControlFlow<Outcome> {
         let (plan, parts) = (&self.params.plan, self.split.size);
         block::sync();
         let kept = counts.kept.get().load(0);
@@ -40,18 +41,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
             let entry = |at| ordered_entry(slots.load(at), slots.load(plan.capacity + at));
             let all = hand_over::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
             if all == NOT_LAST {
-                return Outcome::DONE;
+                return ControlFlow::Break(Outcome::DONE);
             }
             if all <= plan.slab {
                 self.afresh().take_over(all, notes, &bound.buckets, region, &mut counts.histogram);
-                return Outcome::LEFT_TO_THIS_BLOCK;
+                return ControlFlow::Continue(());
             }
             trouble = Outcome::SLAB_IN_TROUBLE;
         }
         if thread_index() == 0 {
             notes.trouble.store(self.afresh().trouble(bound));
         }
-        trouble
+        ControlFlow::Break(trouble)
     }
 
     /// Copies the `all` candidates of the slab to the slots, and counts them.

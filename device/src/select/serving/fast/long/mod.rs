@@ -64,7 +64,7 @@ struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 ///
 /// As for [`super::select`].
 #[inline(always)]
-pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     row: Row<'_, K, THREADS, IN_CLUSTER>,
     reader: Reader,
     of_block: &mut BlockMemory,
@@ -106,10 +106,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     if verdict != Verdict::DECIDED {
         return match verdict {
-            _ if IN_CLUSTER => Outcome::LEFT_TO_THIS_BLOCK,
+            _ if !IS_DIVIDED => Outcome::LEFT,
             Verdict::HANDED_OVER => Outcome::DONE,
             Verdict::IN_TROUBLE => Outcome::PART_IN_TROUBLE,
-            _ => Outcome::SLAB_IN_TROUBLE,
+            // The last block reads as one that is alone, so only the job still tells that the row is split.
+            _ if of_block.jobs.present.load().reader.size > 1 => Outcome::SLAB_IN_TROUBLE,
+            _ => Outcome::LEFT,
         };
     }
     if IS_ASCENDING {

@@ -103,7 +103,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         };
     }
     if !holds(&row) {
-        return Outcome::LEFT_TO_THIS_BLOCK;
+        return Outcome::LEFT;
     }
     // Keys that are sorted, or that may be absent, must be looked at even if there is no choice.
     let looks_at_all = rows.has.intersects(FastFlags::SORTED.union(FastFlags::SKIPS_WORST));
@@ -126,7 +126,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if !splitter.can_be_ranked() {
         // The general path clears what other blocks may still be reading.
         group.sync();
-        return Outcome::LEFT_TO_THIS_BLOCK;
+        return Outcome::LEFT;
     }
     // The end for any order spares barriers, but its loop goes round once for each key of a warp's busiest
     // lane. Without a cluster that costs more as soon as the threads select a key each. Only the copy of
