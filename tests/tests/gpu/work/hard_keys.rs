@@ -1,5 +1,6 @@
 //! Keys that mislead a sample, beside normal ones.
 
+use self::Kind::{Coarse, Other, Pattern, Plateau};
 use super::call::Call;
 use super::counts::stream;
 use super::indexer::Indexer;
@@ -9,7 +10,103 @@ use cluster_topk::requirement::OutputOrdering::{SortedByIndex, StableSorted};
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 use cluster_topk_abi::scrambled;
+use half::bf16;
 use std::cell::Cell;
+
+/// What a key is made of.
+#[derive(Clone, Copy)]
+struct At {
+    index: usize,
+    len: usize,
+    /// A standard normal number, and the sum of those so far.
+    z: f32,
+    sum: f32,
+    /// A standard normal number that 256 adjacent keys share.
+    level: f32,
+}
+
+impl At {
+    /// From 0 to 1.
+    fn place(self) -> f32 {
+        self.index as f32 / self.len as f32
+    }
+
+    fn raised(self, by: f32, is_raised: bool) -> f32 {
+        if is_raised { self.z + by } else { self.z }
+    }
+
+    const fn masked_unless(self, is_allowed: bool) -> f32 {
+        if is_allowed { self.z } else { f32::NEG_INFINITY }
+    }
+}
+
+type Key = fn(At) -> f32;
+
+/// The key of each index and standard normal number, in rows of `len` keys.
+fn row_of(key: Key, len: usize) -> impl Fn(usize, f32) -> f32 {
+    let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
+    move |index, z| {
+        sum.set(sum.get() + z);
+        if index % 256 == 0 {
+            level.set(z);
+        }
+        key(At { index, len, z, sum: sum.get(), level: level.get() })
+    }
+}
+
+/// Which bound of [`no_keys_are_slow`] holds for a distribution.
+#[derive(Clone, Copy)]
+enum Kind {
+    Pattern,
+    Plateau,
+    Coarse,
+    /// That test leaves it out.
+    Other,
+}
+
+/// The launches of [`no_keys_are_a_cliff`], in the order of their bounds.
+#[derive(Clone, Copy)]
+enum Launch {
+    Block,
+    ClusterWithShortRow,
+    ClusterWithLongRow,
+    Divided,
+}
+
+/// Each distribution, with the most instructions of the busiest block in each [`Launch`], as a multiple of
+/// those for normal keys.
+#[rustfmt::skip]
+const HARD_KEYS: &[(&str, Kind, [f64; 4], Key)] = &[
+    ("probabilities", Other, [1.2, 1.5, 1.2, 1.6], |at| (3.0 * at.z - 4.5).exp() / at.len as f32),
+    ("one +∞", Other, [1.4, 1.7, 1.4, 1.4], |at| if at.index == at.len / 3 { f32::INFINITY } else { at.z }),
+    ("one NaN", Other, [2.5, 4.0, 2.7, 2.6], |at| if at.index == at.len / 3 { f32::NAN } else { at.z }),
+    ("NaNs", Other, [2.5, 4.0, 2.5, 2.8], |at| if at.index % 4099 == 1000 { f32::NAN } else { at.z }),
+    ("any bits but the sign", Other, [1.1, 2.2, 1.3, 1.5], |at| f32::from_bits(scrambled(at.z.to_bits() ^ at.index as u32) >> 1)),
+    ("peaked logits", Other, [1.1, 1.1, 1.0, 1.1], |at| at.z * at.z),
+    ("close keys", Other, [1.1, 1.1, 1.1, 1.1], |at| 1.0 + at.z / 1024.0),
+    ("coarse scores", Coarse, [1.6, 2.1, 1.7, 1.6], |at| bf16::from_f32(at.z + 40.0).to_f32()),
+    ("whole numbers", Other, [1.7, 1.9, 1.9, 1.8], |at| at.z.round()),
+    ("four keys", Other, [1.0, 1.6, 1.1, 1.3], |at| (at.z.to_bits() >> 3 & 3) as f32),
+    ("one key", Plateau, [1.0, 1.6, 1.0, 1.3], |_| 1.0),
+    ("a ReLU", Plateau, [1.1, 1.8, 1.3, 1.2], |at| if at.z > 3.0 { at.z - 3.0 } else { 0.0 }),
+    ("a mask", Other, [1.1, 1.8, 1.3, 1.3], |at| at.masked_unless(at.z > 3.0)),
+    ("padding", Other, [1.1, 1.8, 1.2, 1.4], |at| at.masked_unless(at.index < at.len / 1024)),
+    ("padding behind 1,000 keys", Plateau, [1.2, 1.9, 1.3, 1.5], |at| at.masked_unless(at.index < 1000)),
+    ("ascending keys", Other, [1.0, 1.1, 1.1, 1.4], |at| at.place()),
+    ("descending keys", Other, [1.1, 1.6, 1.4, 1.6], |at| -at.place()),
+    ("a running sum", Pattern, [1.0, 1.2, 1.0, 1.4], |at| at.sum),
+    ("runs with a common level", Other, [1.0, 1.1, 1.1, 1.4], |at| at.level + 0.1 * at.z),
+    ("a ramp", Other, [1.0, 1.2, 1.1, 1.4], |at| at.z + 8.0 * at.place()),
+    ("a steep ramp", Pattern, [1.0, 1.2, 1.1, 1.4], |at| at.z + 20.0 * at.place()),
+    ("a window", Other, [1.0, 1.1, 1.0, 1.4], |at| at.raised(6.0, 16 * at.index / at.len == 8)),
+    ("a narrow window", Pattern, [1.1, 1.2, 1.2, 1.5], |at| at.raised(8.0, at.index.abs_diff(at.len / 3) < 1500)),
+    ("a period of 64", Pattern, [1.4, 1.2, 1.5, 1.2], |at| at.raised(10.0, at.index % 64 == 37)),
+    ("a period of 100", Pattern, [1.1, 1.1, 1.1, 1.1], |at| at.raised(10.0, at.index % 100 == 37)),
+    ("a period of 520", Pattern, [1.4, 1.1, 1.5, 1.4], |at| at.raised(10.0, at.index % 520 < 8)),
+    ("a period of 1,024", Pattern, [1.3, 1.1, 1.2, 1.4], |at| at.raised(6.0, at.index % 1024 >= 1000)),
+    ("the front of 4,096", Pattern, [1.2, 1.1, 1.3, 1.3], |at| at.raised(6.0, at.index % 4096 < 32)),
+    ("the end of 4,096", Pattern, [1.0, 1.1, 1.1, 1.4], |at| at.raised(6.0, at.index % 4096 >= 4000)),
+];
 
 /// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would
 /// have there.
@@ -32,37 +129,16 @@ pub(super) fn no_keys_are_slow() {
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {
-        let (len, mut sum) = (call.pitch, 0.0);
-        type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
-        let all: [(&str, Keys<'_>); 13] = [
-            ("a running sum", &mut |_, z| {
-                sum += z;
-                sum
-            }),
-            ("a period of 64", &mut |i, z| if i % 64 == 37 { z + 10.0 } else { z }),
-            ("a period of 520", &mut |i, z| if i % 520 < 8 { z + 10.0 } else { z }),
-            ("a period of 1,024", &mut |i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
-            ("the front of 4,096", &mut |i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
-            ("the end of 4,096", &mut |i, z| if i % 4096 >= 4000 { z + 6.0 } else { z }),
-            ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
-            ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
-            ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
-            ("one key", &mut |_, _| 1.0),
-            ("zeros", &mut |_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
-            ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
-            ("coarse scores", &mut |_, z| half::bf16::from_f32(z + 40.0).to_f32()),
-        ];
         let normal = call.of_normal_keys(stream);
         let on_general_path = normal.stages.contains("long").then(|| general(call).of_normal_keys(stream));
-        for (nth, (name, key)) in all.into_iter().enumerate() {
-            let (work, most) = (
-                call.work(stream, key),
-                match nth {
-                    0..9 => most,
-                    9..12 => most_on_plateaus,
-                    _ => 2.0,
-                },
-            );
+        for &(name, kind, _, key) in HARD_KEYS {
+            let most = match kind {
+                Pattern => most,
+                Plateau => most_on_plateaus,
+                Coarse => 2.0,
+                Other => continue,
+            };
+            let work = call.work(stream, row_of(key, call.pitch));
             // Keys that leave a long row to the general path are measured by that path.
             let has_left = work.stages.contains("general");
             let normal = on_general_path.as_ref().filter(|_| has_left).unwrap_or(&normal);
@@ -72,55 +148,17 @@ pub(super) fn no_keys_are_slow() {
 }
 
 /// Bounds the instructions of the busiest block against those for normal keys, whichever path the keys take.
-/// The scores that models often have get the tightest bound, and a few NaNs `most_with_nans`.
-fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, most_with_nans: f64) {
-    let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
-    let place = |index: usize| index as f32 / len as f32;
-    type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
-    let common: [(&str, Keys<'_>); 7] = [
-        ("probabilities", &|_, z| (3.0 * z - 4.5).exp() / len as f32),
-        ("one +∞", &|i, z| if i == len / 3 { f32::INFINITY } else { z }),
-        ("a ReLU", &|_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
-        ("a mask", &|_, z| if z > 3.0 { z } else { f32::NEG_INFINITY }),
-        ("padding", &|i, z| if i < len / 1024 { z } else { f32::NEG_INFINITY }),
-        ("one key", &|_, _| 1.0),
-        ("whole numbers", &|_, z| z.round()),
-    ];
-    let with_nans: [(&str, Keys<'_>); 2] = [
-        ("one NaN", &|i, z| if i == len / 3 { f32::NAN } else { z }),
-        ("NaNs", &|i, z| if i % 4099 == 1000 { f32::NAN } else { z }),
-    ];
-    let others: [(&str, Keys<'_>); 14] = [
-        ("ascending keys", &|i, _| place(i)),
-        ("descending keys", &|i, _| -place(i)),
-        ("a running sum", &|_, z| sum.replace(sum.get() + z)),
-        ("any bits but the sign", &|i, z| f32::from_bits(scrambled(z.to_bits() ^ i as u32) >> 1)),
-        ("four keys", &|_, z| (z.to_bits() >> 3 & 3) as f32),
-        ("close keys", &|_, z| 1.0 + z / 1024.0),
-        ("runs with a common level", &|i, z| {
-            level.set(if i % 256 == 0 { z } else { level.get() });
-            level.get() + 0.1 * z
-        }),
-        ("a period of 64", &|i, z| if i % 64 == 37 { z + 10.0 } else { z }),
-        ("a period of 520", &|i, z| if i % 520 < 8 { z + 10.0 } else { z }),
-        ("a period of 1,024", &|i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
-        ("a period of 4,096", &|i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
-        ("a ramp", &|i, z| z + 8.0 * place(i)),
-        ("a window", &|i, z| if 16 * i / len == 8 { z + 6.0 } else { z }),
-        ("peaked logits", &|_, z| z * z),
-    ];
+fn no_keys_are_a_cliff(launch: Launch, forced: Variant, len: usize) {
     let mut cliffs = Vec::new();
     for ordering in [StableSorted, SortedByIndex] {
         let lengths = [len];
-        let call = Indexer { forced: Some(forced), ordering, ..Indexer::of(&lengths, len, k) };
+        let call = Indexer { forced: Some(forced), ordering, ..Indexer::of(&lengths, len, 1024) };
         let normal = call.work(|_, z| z);
-        for (all, most) in [(&common[..], 1.9), (&others, 2.2), (&with_nans, most_with_nans)] {
-            for (name, key) in all {
-                let work = call.work(key);
-                let factor = work.busiest / normal.busiest;
-                if factor > most {
-                    cliffs.push(format!("{name}, {ordering:?}: {factor:.2}, by {:?}", work.stages));
-                }
+        for &(name, _, bounds, key) in HARD_KEYS {
+            let work = call.work(row_of(key, len));
+            let factor = work.busiest / normal.busiest;
+            if factor > bounds[launch as usize] {
+                cliffs.push(format!("{name}, {ordering:?}: {factor:.2}, by {:?}", work.stages));
             }
         }
     }
@@ -128,21 +166,32 @@ fn no_keys_are_a_cliff(forced: Variant, len: usize, k: usize, most_with_nans: f6
 }
 
 pub(super) fn no_keys_are_a_cliff_for_a_block() {
-    no_keys_are_a_cliff(Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16, 1024, 3.0);
+    no_keys_are_a_cliff(Launch::Block, Variant::of(Family::Serving(T512)).next().unwrap(), 1 << 16);
 }
 
 /// Its registers hold the shorter row.
 pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
     let forced = Variant::of(Family::ServingCluster(T512)).next().unwrap();
-    // A NaN sends all keys of a short row through the general path, too.
-    for (len, most_with_nans) in [(1 << 14, 4.0), (1 << 17, 3.0)] {
-        no_keys_are_a_cliff(forced, len, 1024, most_with_nans);
-    }
+    no_keys_are_a_cliff(Launch::ClusterWithShortRow, forced, 1 << 14);
+    no_keys_are_a_cliff(Launch::ClusterWithLongRow, forced, 1 << 17);
 }
 
 /// The row has 32 blocks, so that it shows if it is left to one of them.
 pub(super) fn no_keys_are_a_cliff_for_a_divided_launch() {
-    no_keys_are_a_cliff(divided(Family::Serving(T1024)), 1 << 20, 1024, 3.0);
+    no_keys_are_a_cliff(Launch::Divided, divided(Family::Serving(T1024)), 1 << 20);
+}
+
+/// A single key takes few instructions but a request of its own to the cache, so the other tests do not show
+/// what such a sample costs.
+pub(super) fn a_sample_of_single_keys_is_sparse() {
+    const LEN: usize = 1 << 20;
+    let call = Indexer { forced: Some(divided(Family::Serving(T1024))), ..Indexer::of(&[LEN], LEN, 1024) };
+    let normal = call.work(|_, z| z);
+    let sorted = call.work(|index, _| -(index as f32));
+    assert!(sorted.stages.contains("recount") && !sorted.stages.contains("general"), "{sorted:?}");
+    // The first sample has eight keys for each thread, and the second four.
+    let single_keys = (sorted.most_read - normal.most_read) / size_of::<f32>();
+    assert!(single_keys <= 4 * 1024, "{single_keys}: {sorted:?}, {normal:?}");
 }
 
 pub(super) fn rows_in_trouble_are_rescued() {

@@ -33,6 +33,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(hard_keys::no_keys_are_a_cliff_for_a_block, "8");
     add!(hard_keys::no_keys_are_a_cliff_for_a_cluster, "8");
     add!(hard_keys::no_keys_are_a_cliff_for_a_divided_launch, "32");
+    add!(hard_keys::a_sample_of_single_keys_is_sparse, "32");
     add!(hard_keys::rows_in_trouble_are_rescued, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");

@@ -56,11 +56,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         exchange: &mut Exchange,
     ) {
         let mut recounts = 0;
+        let mut step = self.step();
         loop {
             let sampled = bound.sampled.load();
             let (filter, bucket) = sampled.filter(safe_rank(sampled.mean), &bound.histogram);
             let has_ended = sampled.top.is_nan()
-                || self.is_crowded(bucket, self.step())
+                || self.is_crowded(bucket, step)
                     && self.take_plateau(columns, (filter, bucket), bound, obstacles, exchange)
                 || recounts == RECOUNTS;
             if has_ended {
@@ -68,7 +69,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
             begin_stage!("recount");
             let range = if self.is_split() && recounts == 0 {
-                columns = self.single_keys();
+                step = self.step_of_single_keys();
+                columns = self.single_keys(step);
                 self.range(columns, exchange)
             } else {
                 around_bound(sampled, &bound.histogram)
@@ -79,7 +81,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             // Opaque, so that the loop is not unrolled.
             recounts = opaque(recounts + 1);
             let too_far = if recounts == RECOUNTS { u32::MAX } else { STEEP };
-            self.count_sample(columns, range, [self.step(), too_far], bound, obstacles);
+            self.count_sample(columns, range, [step, too_far], bound, obstacles);
             block::sync();
             if bound.filter.load().is_open {
                 return;
@@ -87,14 +89,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// The columns of a sample that has one key of each step.
+    /// The greatest step whose candidates are expected to take at most half of their room.
+    ///
+    /// Each single key is a request of its own to the cache, and all blocks ask for the same ones. With the
+    /// first sample's step, that takes longer than to read a row of millions of keys.
     #[inline(always)]
-    fn single_keys(&self) -> Columns {
-        let (step, len) = (self.step(), self.row.len);
+    fn step_of_single_keys(&self) -> u32 {
+        let rows = &self.row.rows;
+        let room = self.row.parameter.get().plan.slab.min(rows.long.room * self.reader.size);
+        // A safe rank leaves k + 4 √(k × step) + 5 × step keys, which is at most 3 × k + 7 × step.
+        let sparsest = (room / 2).saturating_sub(3 * rows.k) / 7;
+        sparsest.min(self.row.len / (4 * THREADS)).max(self.step())
+    }
+
+    /// The columns of a sample that has one key of each `step`. The keys of a column lie far apart, so that
+    /// the best keys of a sorted row do not hide each other.
+    #[inline(always)]
+    fn single_keys(&self, step: u32) -> Columns {
+        let len = self.row.len;
         let mut columns = [f32::NEG_INFINITY; 2];
-        for first in strided(4 * thread_index() * step, len, 4 * THREADS * step) {
+        for first in strided(thread_index() * step, len, 4 * THREADS * step) {
             let indices: [u32; 4] = from_fn(|nth| {
-                let start = first + nth as u32 * step;
+                let start = first + nth as u32 * THREADS * step;
                 start + drawn(scrambled(start), step)
             });
             let keys = self.row.load_signed(indices.map(|index| index.min(len - 1)));
