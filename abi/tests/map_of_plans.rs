@@ -1,5 +1,7 @@
 //! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test
-//! --test map_of_plans` writes the file.
+//! --test map_of_plans` writes the file. The test also checks the shared memory of each serving plan.
+
+mod serving_memory;
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -22,6 +24,13 @@ const FEW: Shapes =
 /// the workspace.
 fn launch(planner: &Planner, demand: &Demand) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
+    serving_memory::check(&choice.launch, demand);
+    if choice.launch.serving.is_some() && demand.has_options && !demand.sorts {
+        // The map has no lines for the ascending form.
+        let ascending = Demand { by_index: true, ..*demand };
+        let choice = planner.choose(&ascending, BackendOverride::Automatic, u64::MAX).unwrap();
+        serving_memory::check(&choice.launch, &ascending);
+    }
     let Launch { kernel, shape, .. } = choice.launch;
     let widest = planner.capability.limits().unwrap().max_cluster_width;
     assert!(shape.cluster_width <= widest);

@@ -13,9 +13,9 @@ use crate::arch::float::{multiply_add, reciprocal};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, block, warp};
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::{strided, warp_inclusive_sum};
-use cluster_topk_abi::params::{ServingParams, ServingPlan};
+use cluster_topk_abi::params::{ServingParams, ServingPlan, Span};
 use cluster_topk_abi::policy::ServingMemory;
 
 /// Ends a list of rows that is not full.
@@ -64,7 +64,7 @@ impl Noted for Job {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let Vec16([row, start, len, both]) = words.load16(0);
         Self { row, extent: Extent { start, len }, reader: Reader { rank: both >> 16, size: both & 0xffff } }
     }
@@ -342,7 +342,7 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     split: &mut SplitNotes,
 ) -> bool {
     let mut survey = Survey::<THREADS, IS_DIVIDED>::of(params);
-    let memory = &mut SurveyMemory::new(params.plan.memory.slots, survey.end - survey.first);
+    let memory = &mut SurveyMemory::new(Span::of_extents(&params.plan, survey.end - survey.first));
     let has_rows = survey.has_rows(thread_index() / WARP);
     if thread_index() >= THREADS - WARP {
         let list = jobs.rows.get_mut();

@@ -2,15 +2,15 @@
 
 use super::lane;
 use crate::arch::compare::push_sign;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{opaque, warp};
+use crate::primitives::region::ReadOnly;
 use crate::primitives::{Bucket, strided, warp_exclusive_sum, warp_inclusive_sum};
 
 /// The sum of the 32 counts of part `lane`, among 32 such parts. It loads so many vectors `at_once`, a
 /// constant: 2, 4 or all 8. More are quicker, and take four registers each.
 #[inline(always)]
-pub(super) fn sum_of_part(counts: Shared<u32>, lane: u32, at_once: u32) -> u32 {
+pub(super) fn sum_of_part(counts: ReadOnly<u32>, lane: u32, at_once: u32) -> u32 {
     // Each lane begins with other banks.
     let four = |nth: u32| counts.load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
     if at_once == 8 {
@@ -40,7 +40,7 @@ pub(super) unsafe fn among_lanes(count: u32, rank: u32) -> Bucket {
 ///
 /// All 32 lanes call it together.
 #[inline(always)]
-pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
+pub(super) unsafe fn bucket_of<const N: u32>(counts: ReadOnly<u32>, rank: u32) -> Bucket {
     if N == 1 {
         return among_lanes(counts.load(lane()), rank);
     }

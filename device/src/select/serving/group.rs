@@ -6,10 +6,9 @@ use super::memory::{ClusterSums, Exchange};
 use super::{lane, thread_index};
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, Vec16, block, opaque, thread, warp};
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::strided;
 use cluster_topk_abi::policy::ServingMemory;
 
@@ -150,7 +149,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// The call lies between two of its barriers.
     #[inline(always)]
-    pub(super) unsafe fn load_of_lane(self, array: Shared<u32>, at: u32) -> u32 {
+    pub(super) unsafe fn load_of_lane(self, array: ReadOnly<u32>, at: u32) -> u32 {
         #[cfg(feature = "cluster")]
         if IN_CLUSTER {
             return array.at(lane() & (self.size - 1)).load(at);
@@ -164,7 +163,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// The group has such a block, and the call lies between two of its barriers.
     #[inline(always)]
-    pub(super) unsafe fn load16(array: Shared<u32>, rank: u32, at: u32) -> Vec16 {
+    pub(super) unsafe fn load16(array: ReadOnly<u32>, rank: u32, at: u32) -> Vec16 {
         #[cfg(feature = "cluster")]
         if IN_CLUSTER {
             return array.at(rank).load16(at);
@@ -240,7 +239,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// All lanes of a warp call it together, between two barriers of the group.
     #[inline(always)]
-    pub(super) unsafe fn kept(self, counter: Shared<u32>, memory: &Exchange) -> Kept {
+    pub(super) unsafe fn kept(self, counter: ReadOnly<u32>, memory: &Exchange) -> Kept {
         let [least, greatest, admits_all, _] = self.recorded(lane() & (self.size - 1), memory);
         let kept = Kept {
             range: [least, greatest],
@@ -268,7 +267,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// The call lies between two barriers of the group.
     #[inline(always)]
-    pub(super) unsafe fn sum_of_lane(self, counts: Shared<u32>) -> Sum {
+    pub(super) unsafe fn sum_of_lane(self, counts: ReadOnly<u32>) -> Sum {
         #[cfg(feature = "cluster")]
         if self.has_peers() {
             return if self.size <= 4 {
@@ -287,7 +286,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     /// As above.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    unsafe fn sum_of_members<const N: usize>(self, counts: Shared<u32>) -> Sum {
+    unsafe fn sum_of_members<const N: usize>(self, counts: ReadOnly<u32>) -> Sum {
         let count = counts.slice(lane(), 1);
         let each: [u32; N] = core::array::from_fn(|rank| count.at(rank as u32 & (self.size - 1)).load(0));
         let below = |end: u32| (0..N).map(|rank| if (rank as u32) < end { each[rank] } else { 0 }).sum();
@@ -301,7 +300,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     /// All threads of the block call it together, between two barriers of the group. There are as many sums
     /// as counts.
     #[inline(always)]
-    pub(super) unsafe fn add_up(self, counts: Shared<u32>, sums: &mut ClusterSums) -> Shared<u32> {
+    pub(super) unsafe fn add_up(self, counts: ReadOnly<u32>, sums: &mut ClusterSums) -> ReadOnly<u32> {
         if !self.has_peers() {
             return counts;
         }
@@ -324,6 +323,6 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
             }
         }
         block::sync();
-        all
+        ReadOnly::of(all)
     }
 }

@@ -16,7 +16,8 @@
 //! earlier, or that another path reads, belongs to [`BlockMemory`].
 //!
 //! An [`Area`] hands out regions that lie apart. Each layout is also evaluated as a constant, so one that
-//! does not fit its area does not compile. [`ServingMemory`] has the parts whose size depends on the call.
+//! does not fit its area does not compile. The regions that depend on the call are made of [`Span`]s,
+//! which the test `map_of_plans` checks.
 
 use super::assign::Job;
 use super::fast::SortNotes;
@@ -26,8 +27,9 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, Vec16};
 use crate::output::team::Team;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::strided;
+use cluster_topk_abi::params::Span;
 use cluster_topk_abi::policy::ServingMemory;
 use core::marker::PhantomData;
 
@@ -88,11 +90,21 @@ impl Area {
     }
 }
 
+/// The region of a span.
+///
+/// # Safety
+///
+/// In a launch of the serving kernel that the span is of, and while no region that overlays it is used.
+#[inline(always)]
+pub(super) const unsafe fn region<T: Scalar>(span: Span<T>) -> Region<T> {
+    Region::new(span.offset, span.len)
+}
+
 /// A value that one thread leaves in shared memory for the others, or for a later step.
 pub(super) trait Noted {
     const WORDS: u32;
     fn store(self, words: Shared<u32>);
-    fn load(words: Shared<u32>) -> Self;
+    fn load(words: ReadOnly<u32>) -> Self;
 }
 
 /// The region of such a value. A barrier lies between a store and the loads of other threads.
@@ -114,7 +126,7 @@ impl<T: Noted> Note<T> {
 
     /// Its words, for a peer to read.
     #[inline(always)]
-    pub(super) fn words(&self) -> Shared<u32> {
+    pub(super) fn words(&self) -> ReadOnly<u32> {
         self.words.get()
     }
 }
@@ -234,17 +246,17 @@ pub(super) struct SurveyMemory {
     pub(super) extents: Region<u64>,
 }
 
-// SAFETY: no region is used.
-const _: SurveyMemory = unsafe { SurveyMemory::new(0, 0) };
+// SAFETY: a span may be all zeros, and no region is used.
+const _: SurveyMemory = unsafe { SurveyMemory::new(core::mem::zeroed()) };
 
 impl SurveyMemory {
     /// # Safety
     ///
-    /// No job has begun. The plan has made the `slots` at least as many as the `rows`.
+    /// No job has begun, and the `extents` are those of this launch.
     #[inline(always)]
-    pub(super) const unsafe fn new(slots: u32, rows: u32) -> Self {
+    pub(super) const unsafe fn new(extents: Span<u64>) -> Self {
         let mut area = Area::OF_PATH;
-        Self { totals: area.take(4 * WARP), jobs: area.take(WARP), extents: Region::new(slots, rows) }
+        Self { totals: area.take(4 * WARP), jobs: area.take(WARP), extents: region(extents) }
     }
 }
 

@@ -2,9 +2,9 @@
 //! and behind it a preference.
 
 use super::{lane, thread_index};
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, warp};
+use crate::primitives::region::ReadOnly;
 use crate::primitives::strided;
 use core::ops::Range;
 
@@ -37,7 +37,7 @@ pub(super) struct Ranked {
 /// All threads of the block call it together. The places are those of items, and no more than the threads.
 #[inline(always)]
 pub(super) unsafe fn each_rank<const THREADS: u32>(
-    items: Shared<u64>,
+    items: ReadOnly<u64>,
     places: Range<u32>,
     mut each: impl FnMut(Ranked),
 ) {
@@ -71,7 +71,7 @@ pub(super) unsafe fn each_rank<const THREADS: u32>(
 /// As for [`each_rank`].
 #[inline(always)]
 pub(super) unsafe fn each_winner<const THREADS: u32>(
-    items: Shared<u64>,
+    items: ReadOnly<u64>,
     count: u32,
     wanted: u32,
     mut each: impl FnMut(Ranked),

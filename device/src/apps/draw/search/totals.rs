@@ -4,7 +4,7 @@
 use crate::apps::draw::THREADS;
 use crate::arch::shared::Shared;
 use crate::primitives::afresh;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use cluster_topk_abi::params::{DrawRule, Mass, SearchMemory};
 
 /// Whether this is the block's *accountant*: the thread that keeps the [`Totals`] and computes the limits.
@@ -58,7 +58,7 @@ impl Totals {
 }
 
 #[inline(always)]
-pub(super) fn load_mass(from: Shared<u64>, at: u32) -> Mass {
+pub(super) fn load_mass(from: ReadOnly<u64>, at: u32) -> Mass {
     Mass([from.load(at), from.load(at + 1)])
 }
 

@@ -5,10 +5,9 @@ use super::row::NotedRow;
 use super::sample_sort::STEP;
 use super::sorted::Gathering;
 use crate::primitives::region::Region;
-use crate::select::serving::memory::{Area, Note};
+use crate::select::serving::memory::{Area, Note, region};
 use crate::stages::sort::{ITEMS, SortBuffer};
-use cluster_topk_abi::params::FastRows;
-use cluster_topk_abi::policy::ServingMemory;
+use cluster_topk_abi::params::{FastRows, Span};
 
 /// The arguments of the sort. A kernel has several copies of the paths and one of the sort, and no registers
 /// to pass them in.
@@ -26,17 +25,6 @@ impl SortNotes {
     pub(in crate::select::serving) const unsafe fn new(area: &mut Area) -> Self {
         Self { row: area.note(), gathering: area.note() }
     }
-}
-
-/// The list of a call that sorts: first the splitter's items, and then the better ones. Both paths and the
-/// sort have it in this place.
-///
-/// # Safety
-///
-/// A layout calls it once, and uses the region only if the call sorts.
-#[inline(always)]
-pub(super) const unsafe fn gathered_items(list: u32, k: u32) -> Region<u64> {
-    Region::new(list, k + ServingMemory::BEYOND_SELECTED)
 }
 
 pub(super) struct SortMemory {
@@ -76,7 +64,7 @@ impl SortMemory {
     #[inline(always)]
     pub(super) unsafe fn new(rows: &FastRows) -> Self {
         Self {
-            items: gathered_items(rows.list, rows.k),
+            items: region(Span::of_gathered_items(rows)),
             slots: rows.slots,
             by_sample: SampleSortMemory::new(),
         }

@@ -5,7 +5,7 @@
 use super::row::Row;
 use crate::arch::{Vec16, warp};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::select::serving::group::Group;
 use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::FastFlags;
@@ -59,7 +59,7 @@ impl Share {
             }
             group.sync();
             let Vec16([better, ties, has_worst, _]) = if lane() < group.size {
-                Group::<THREADS, IN_CLUSTER>::load16(record, lane(), 0)
+                Group::<THREADS, IN_CLUSTER>::load16(ReadOnly::of(record), lane(), 0)
             } else {
                 Vec16([0; 4])
             };

@@ -12,6 +12,7 @@ use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::numbers::Numbers;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::ReadOnly;
 use crate::primitives::ties::Preference;
 use crate::primitives::vectors::{bits_of, by_position, head_of, key_of_number, number_of};
 use cluster_topk_abi::key_order::{KeyMasks, KeyType};
@@ -55,7 +56,7 @@ impl Noted for NotedRow {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         Self(words.load16(0).0)
     }
 }

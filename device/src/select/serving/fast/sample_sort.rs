@@ -13,7 +13,7 @@ use crate::arch::thread::WARP;
 use crate::arch::{begin_stage, block, warp};
 use crate::primitives::bucket_sort::Fallback;
 use crate::primitives::items::Items;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::strided;
 use crate::stages::sort::ITEMS;
 use cluster_topk_abi::scrambled;
@@ -30,7 +30,7 @@ pub(super) const PADDING: u32 = 3;
 ///
 /// All lanes of a warp call it together. There is an item.
 #[inline(always)]
-pub(super) unsafe fn has_many_ties(items: Shared<u64>) -> bool {
+pub(super) unsafe fn has_many_ties(items: ReadOnly<u64>) -> bool {
     // An odd distance spreads the lanes over the banks.
     let at = (lane() * ((items.len() / WARP) | 1)).min(items.len() - 1);
     let value = items.cast::<u32>().load(2 * at + 1);
@@ -134,7 +134,7 @@ unsafe fn sort<const THREADS: u32>(
 
 /// How many of the sorted `bounds` are less than each item. The searches go side by side.
 #[inline(always)]
-fn count_below(items: [u64; ITEMS], bounds: Shared<u64>) -> [u32; ITEMS] {
+fn count_below(items: [u64; ITEMS], bounds: ReadOnly<u64>) -> [u32; ITEMS] {
     let mut below = [0; ITEMS];
     let mut distance = 1u32.wrapping_shl(highest_bit(bounds.len()));
     while distance > 0 {

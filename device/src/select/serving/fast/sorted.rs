@@ -20,7 +20,7 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::strided;
 use crate::stages::sort::ITEMS;
 use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
@@ -59,7 +59,7 @@ impl Noted for Gathering {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let Vec16([better, count, wanted, _]) = words.load16(0);
         Self { better, count, wanted }
     }
@@ -186,7 +186,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let most = (THREADS * ITEMS as u32).min(memory.items.get().len() - sample_sort::PADDING);
     if !is_one_order | (unsorted.len() > most) {
         let mut winner = (u32::MAX, 0);
-        each_winner::<THREADS>(unsorted, count, wanted, |item| {
+        each_winner::<THREADS>(ReadOnly::of(unsorted), count, wanted, |item| {
             winner = (item.rank, item_of(item.value, row.preference().index_of(item.preference)));
         });
         block::sync();
@@ -201,7 +201,7 @@ unsafe fn write_by_buckets<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let lacking = if row.has_halves() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
     let buffer = memory.buffer::<THREADS>(unsorted.len());
-    let has_many_ties = sample_sort::has_many_ties(unsorted);
+    let has_many_ties = sample_sort::has_many_ties(ReadOnly::of(unsorted));
     let by_sample = SampleSort {
         most_values: if has_many_ties { FEW_VALUES } else { WIDE_RANGE >> lacking },
         has_enough_items: unsorted.len() > COMPARED,

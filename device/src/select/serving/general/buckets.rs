@@ -4,6 +4,7 @@ use super::super::memory::Noted;
 use super::fill::EMPTY;
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
+use crate::primitives::region::ReadOnly;
 use cluster_topk_abi::params::WordOrder;
 use core::hint::select_unpredictable;
 
@@ -93,7 +94,7 @@ impl Noted for Buckets {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let Vec16([least, span, gap_end, gap]) = words.load16(0);
         Self { least, span, gap_end, gap, shift: words.load(4) % 32 }
     }

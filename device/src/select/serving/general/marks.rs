@@ -7,6 +7,7 @@ use crate::arch::compare::{push_at_most, push_not_less};
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::ReadOnly;
 use crate::primitives::strided;
 use crate::primitives::vectors::{key_of_vector, key_of_word};
 use cluster_topk_abi::params::WordOrder;
@@ -52,7 +53,7 @@ impl KeyTest {
     }
 
     #[inline(always)]
-    pub(super) fn load(words: Shared<u32>, at: u32) -> Self {
+    pub(super) fn load(words: ReadOnly<u32>, at: u32) -> Self {
         let Vec16([kind, factor, addend, limit]) = words.load16(at);
         Self { kind, factor, addend, limit }
     }

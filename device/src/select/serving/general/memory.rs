@@ -1,13 +1,13 @@
 //! The layout of shared memory on the general path. See [that of the block](super::super::memory).
 
-use super::super::memory::{Area, ClusterSums, Note, clear};
+use super::super::memory::{Area, ClusterSums, Note, clear, region};
 use super::super::split::CandidateCounts;
 use super::buckets::Buckets;
 use super::{best, bound, place, thread_index};
 use crate::arch::thread::WARP;
 use crate::primitives::region::Region;
 use crate::stages::sort::{ITEMS, SortBuffer};
-use cluster_topk_abi::params::ServingPlan;
+use cluster_topk_abi::params::{GeneralSpans, ServingPlan};
 use cluster_topk_abi::policy::ServingMemory;
 
 /// The words that say [where a row lies](place).
@@ -98,8 +98,8 @@ pub(super) struct Bound {
 /// The memory in which the items are put in order.
 pub(super) struct Ordering(pub(super) Region<u32>);
 
-// SAFETY: no region is used.
-const _: Memory = unsafe { Memory::at(ServingMemory { list: 0, slots: 0, bytes: 0 }, 0, 0, 1024) };
+// SAFETY: a span may be all zeros, and no region is used.
+const _: Memory = unsafe { Memory::at(core::mem::zeroed(), 1024) };
 
 impl Memory {
     /// # Safety
@@ -107,25 +107,25 @@ impl Memory {
     /// The block is on this path.
     #[inline(always)]
     pub(super) unsafe fn new<const THREADS: u32>(plan: &ServingPlan) -> Self {
-        Self::at(plan.memory, plan.buckets, plan.capacity, THREADS)
+        Self::at(GeneralSpans::of(plan), THREADS)
     }
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the plan's numbers.
+    /// As for [`new`](Self::new), with the plan's spans.
     #[inline(always)]
-    const unsafe fn at(parts: ServingMemory, buckets: u32, capacity: u32, threads: u32) -> Self {
+    const unsafe fn at(spans: GeneralSpans, threads: u32) -> Self {
         let mut area = Area::OF_PATH;
         Self {
             counts: Counts {
-                histogram: Region::new(ServingMemory::HISTOGRAM, buckets),
+                histogram: region(spans.histogram),
                 coarse: area.take_last(WARP),
                 kept: area.take_last(1),
                 listed: area.take_last(1),
                 sent: area.take_last(1),
                 pairs: area.take_last(1),
                 ignored: area.take_last(1),
-                all: area.with_histogram(buckets),
+                all: area.with_histogram(spans.histogram.len),
             },
             sums: Sums {
                 coarse: ClusterSums::new(&mut area, WARP),
@@ -142,11 +142,11 @@ impl Memory {
             first_pass: area.take(12),
             destination: area.take(8),
             undecided: area.take(ServingMemory::ranked(threads)),
-            list: Region::new(parts.list, (parts.slots - parts.list) / 4),
-            slots: Region::new(parts.slots, 2 * capacity),
-            ordering: Ordering(Region::new(parts.slots, (parts.bytes - parts.slots) / 4)),
+            list: region(spans.list),
+            slots: region(spans.slots),
+            ordering: Ordering(region(spans.ordering)),
             rescue: Rescue {
-                items: Region::new(parts.slots, capacity),
+                items: region(spans.rescued),
                 count: area.take(1),
                 len: area.take(1),
                 histogram: Region::new(ServingMemory::HISTOGRAM, best::DIGITS),

@@ -6,9 +6,9 @@ use super::super::group::Group;
 use super::fill::Vectors;
 use super::{Place, Row};
 use crate::arch::Vec16;
-use crate::arch::shared::Shared;
 use crate::primitives::options::{Mask, table_row};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::ReadOnly;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::{Flags, ServingParams};
 use cluster_topk_abi::sanitize::SegmentRange;
@@ -111,7 +111,7 @@ impl Place {
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     #[inline(always)]
-    fn words(&self) -> Shared<u32> {
+    fn words(&self) -> ReadOnly<u32> {
         self.place.0.get()
     }
 

@@ -12,11 +12,10 @@ use super::buckets::{Buckets, among_ties};
 use super::fill::{EMPTY, Slots};
 use super::memory::{Counts, Memory, Sums};
 use super::{Row, lane, thread_index};
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::ties::Preference;
 use crate::primitives::{Bucket, strided};
 use cluster_topk_abi::policy::ServingMemory;
@@ -52,13 +51,13 @@ impl Splitter {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
     /// Calls `each` with the place and the values of this thread's slots, four at a time.
     #[inline(always)]
-    fn each_four(&self, slots: Slots, values: Shared<u32>, mut each: impl FnMut(u32, [u32; 4])) {
+    fn each_four(&self, slots: Slots, values: ReadOnly<u32>, mut each: impl FnMut(u32, [u32; 4])) {
         strided(4 * thread_index(), slots.count, 4 * THREADS).for_each(|at| each(at, values.load16(at).0));
     }
 
     /// The preferences of the four slots from `at` on.
     #[inline(always)]
-    fn preferences(&self, slots: Slots, values: Shared<u32>, at: u32, preference: Preference) -> [u32; 4] {
+    fn preferences(&self, slots: Slots, values: ReadOnly<u32>, at: u32, preference: Preference) -> [u32; 4] {
         if slots.are_adjacent {
             preference.of_four(slots.first.wrapping_add(at))
         } else {
@@ -175,7 +174,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         let lane = lane();
         let parts = self.params.plan.buckets / ServingMemory::FINE;
         let mut level =
-            |counts: Shared<u32>, sums: &mut ClusterSums, find: &dyn Fn(Shared<u32>, u32) -> Bucket| {
+            |counts: ReadOnly<u32>, sums: &mut ClusterSums, find: &dyn Fn(ReadOnly<u32>, u32) -> Bucket| {
                 let bucket = find(self.group.add_up(counts, sums), splitter.rank);
                 if self.group.has_peers() {
                     let ahead = sums.ahead.get();
@@ -246,15 +245,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
         let values = values.get_mut();
         *splitter =
             Splitter { least: 1, greatest: self.window().len(), is_tied: true, tied: key, ..*splitter };
-        self.each_four(slots, values, |at, keys| {
-            let preferences = self.preferences(slots, values, at, preference);
+        self.each_four(slots, ReadOnly::of(values), |at, keys| {
+            let preferences = self.preferences(slots, ReadOnly::of(values), at, preference);
             values.store16(at, Vec16(from_fn(|nth| among_ties(key, keys[nth], preferences[nth]))));
         });
     }
 
     /// The extremes of this thread's slots that lie within the splitter.
     #[inline(always)]
-    fn extremes_within(&self, slots: Slots, splitter: &Splitter, values: Shared<u32>) -> Extremes {
+    fn extremes_within(&self, slots: Slots, splitter: &Splitter, values: ReadOnly<u32>) -> Extremes {
         let Splitter { least, greatest, .. } = *splitter;
         // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its
         // width.
@@ -286,6 +285,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
 
 /// Part `nth` of the histogram.
 #[inline(always)]
-fn part_of(histogram: &Region<u32>, nth: u32) -> Shared<u32> {
+fn part_of(histogram: &Region<u32>, nth: u32) -> ReadOnly<u32> {
     histogram.get().slice(nth * ServingMemory::FINE, ServingMemory::FINE)
 }

@@ -7,14 +7,13 @@ use super::list::Listed;
 use super::memory::{Memory, Ordering};
 use super::{IS_ASCENDING, Row, lane, thread_index};
 use crate::arch::global::Global;
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block};
 use crate::output::index_map::{NarrowMap, SegmentMap};
 use crate::output::row::{self, Part};
 use crate::primitives::bucket_sort::Network;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, ValueKind};
 use core::array::from_fn;
@@ -181,7 +180,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
 
     /// The index in the window of item `at` of the list.
     #[inline(always)]
-    fn listed_index(&self, at: u32, list: Shared<u32>) -> u32 {
+    fn listed_index(&self, at: u32, list: ReadOnly<u32>) -> u32 {
         let preference = self.preference();
         preference.index_of(list.load(at).min(preference.greatest()))
     }
@@ -209,7 +208,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     unsafe fn sort(&self, all: u32, list: &mut Region<u32>, ordering: &mut Ordering) {
         let list = list.get_mut();
         let preference = self.preference();
-        let index = |at| self.listed_index(at, list);
+        let index = |at| self.listed_index(at, ReadOnly::of(list));
         let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
         if self.is_ordered() && all > 1 {
             let buffer = ordering.sort_buffer::<THREADS>(all);

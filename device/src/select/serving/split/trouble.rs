@@ -4,6 +4,7 @@
 use super::super::memory::Noted;
 use crate::arch::Vec16;
 use crate::arch::shared::Shared;
+use crate::primitives::region::ReadOnly;
 use crate::stages::cutoff::Cutoff;
 
 /// How far from the preferred end of a row its ties are looked for, for each thread of a block.
@@ -42,7 +43,7 @@ impl Noted for Trouble {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let Vec16([ordered, preference, is_above_plateau, _]) = words.load16(0);
         let Vec16([first, end, shift, period]) = words.load16(4);
         Self {

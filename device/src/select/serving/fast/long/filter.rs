@@ -3,6 +3,7 @@
 use super::super::buckets;
 use crate::arch::Vec16;
 use crate::arch::shared::Shared;
+use crate::primitives::region::ReadOnly;
 use crate::select::serving::memory::Noted;
 
 pub(super) const BUCKETS: u32 = 256;
@@ -66,7 +67,7 @@ impl Noted for Filter {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let Vec16([minus_bound, scale, offset, state]) = words.load16(0);
         let buckets = Buckets::of_words([scale, offset]);
         Self {

@@ -11,17 +11,16 @@
 //!
 //! The bitmap is written while the candidates are read, so a block has one only if these keep to their room.
 
-use super::super::memory::gathered_items;
 use super::filter::{BUCKETS, Filter};
 use super::sample::Sampled;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, opaque, warp};
 use crate::primitives::region::Region;
 use crate::primitives::warp_inclusive_sum;
-use crate::select::serving::memory::{Area, ClusterSums, Note};
+use crate::select::serving::memory::{Area, ClusterSums, Note, region};
 use crate::select::serving::split::CandidateCounts;
 use crate::select::serving::{lane, thread_index};
-use cluster_topk_abi::params::{FastRows, ServingParams, ServingPlan};
+use cluster_topk_abi::params::{FastRows, LongSpans, ServingParams};
 use cluster_topk_abi::policy::ServingMemory;
 use core::hint::select_unpredictable;
 
@@ -88,40 +87,23 @@ pub(super) struct Slots {
     pub(super) ordering: Region<u32>,
 }
 
-// SAFETY: no region is used.
-const _: Memory = unsafe {
-    let slots = Slots {
-        candidates: Region::new(0, 0),
-        rings: Region::new(0, 0),
-        bitmap: Region::new(0, 0),
-        before_word: Region::new(0, 0),
-        ordering: Region::new(0, 0),
-    };
-    Memory::with(slots, 0, 0)
-};
+// SAFETY: a span may be all zeros, and no region is used.
+const _: Memory = unsafe { Memory::at(core::mem::zeroed()) };
 
 impl Memory {
     /// # Safety
     ///
     /// The block is on this path.
     #[inline(always)]
-    pub(super) unsafe fn new(ServingParams { fast: rows, plan, .. }: &ServingParams) -> Self {
-        let behind_room = rows.slots + 8 * rows.long.room;
-        let slots = Slots {
-            candidates: Region::new(rows.slots, plan.capacity),
-            rings: Region::new(behind_room, rows.long.readers * (ServingPlan::RING_BYTES / 4)),
-            bitmap: Region::new(behind_room, rows.long.bitmap_keys / 32),
-            before_word: Region::new(rows.slots, rows.long.bitmap_keys / 32),
-            ordering: Region::new(rows.slots, (plan.memory.bytes - rows.slots) / 4),
-        };
-        Self::with(slots, rows.list, rows.k)
+    pub(super) unsafe fn new(params: &ServingParams) -> Self {
+        Self::at(LongSpans::of(&params.fast, &params.plan))
     }
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the call's numbers.
+    /// As for [`new`](Self::new), with the call's spans.
     #[inline(always)]
-    const unsafe fn with(slots: Slots, list: u32, k: u32) -> Self {
+    const unsafe fn at(spans: LongSpans) -> Self {
         const fn histogram(nth: u32) -> Region<u32> {
             assert!((nth + 1) * BUCKETS <= FastRows::BUCKETS, "a plan may have no more buckets");
             // SAFETY: every plan has these buckets, and each number is asked for once.
@@ -147,9 +129,15 @@ impl Memory {
             verdict: area.take(8),
             plateau: area.take(4),
             undecided: area.take(FastRows::RANKED),
-            list: Region::new(list, k),
-            gathered: gathered_items(list, k),
-            slots,
+            list: region(spans.list),
+            gathered: region(spans.gathered),
+            slots: Slots {
+                candidates: region(spans.candidates),
+                rings: region(spans.rings),
+                bitmap: region(spans.bitmap),
+                before_word: region(spans.before_word),
+                ordering: region(spans.ordering),
+            },
         }
     }
 

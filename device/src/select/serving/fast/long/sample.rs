@@ -15,7 +15,7 @@ use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, block, opaque};
 use crate::primitives::Bucket;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::vectors::key_of_vector;
 use crate::select::serving::counts::bucket_of;
 use crate::select::serving::group::Group;
@@ -66,7 +66,7 @@ impl Noted for Sampled {
     }
 
     #[inline(always)]
-    fn load(words: Shared<u32>) -> Self {
+    fn load(words: ReadOnly<u32>) -> Self {
         let [least, top, mean, plateau] = words.load16(0).0.map(f32::from_bits);
         Self { least, top, mean, plateau }
     }

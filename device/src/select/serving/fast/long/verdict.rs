@@ -5,11 +5,11 @@ use super::LongRow;
 use super::filter::{BUCKETS, Filter};
 use super::memory::{Bound, Counts, Memory};
 use super::sample::{Sampled, safe_rank};
-use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::Bucket;
 use crate::primitives::ordered_key::Key;
+use crate::primitives::region::ReadOnly;
 use crate::select::serving::counts::bucket_of;
 use crate::select::serving::memory::ClusterSums;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
@@ -157,7 +157,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All lanes of a warp call it together, behind [`add_up`](Self::add_up).
     #[inline(always)]
-    unsafe fn ahead(bucket: u32, counts: Shared<u32>) -> [u32; 2] {
+    unsafe fn ahead(bucket: u32, counts: ReadOnly<u32>) -> [u32; 2] {
         let first = lane() * (BUCKETS / WARP);
         let fours = [0, 4].map(|at| counts.load16(first + at).0);
         let before = bucket.saturating_sub(first) as usize;

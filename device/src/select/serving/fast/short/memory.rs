@@ -1,13 +1,12 @@
 //! The layout of shared memory on the path for short rows. See [that of the
 //! block](crate::select::serving::memory).
 
-use super::super::memory::gathered_items;
 use super::splitter::BUCKETS;
 use crate::arch::block;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::region::Region;
-use crate::select::serving::memory::{Area, ClusterSums, clear};
-use cluster_topk_abi::params::FastRows;
+use crate::select::serving::memory::{Area, ClusterSums, clear, region};
+use cluster_topk_abi::params::{FastRows, ShortSpans};
 use cluster_topk_abi::policy::ServingMemory;
 
 pub(super) struct Memory {
@@ -56,8 +55,8 @@ pub(super) struct Search {
     pub(super) splitter: Region<u32>,
 }
 
-// SAFETY: no region is used.
-const _: Memory = unsafe { Memory::at(0, 0, 0, 0) };
+// SAFETY: a span may be all zeros, and no region is used.
+const _: Memory = unsafe { Memory::at(core::mem::zeroed()) };
 
 impl Memory {
     /// # Safety
@@ -65,14 +64,14 @@ impl Memory {
     /// The block is on this path.
     #[inline(always)]
     pub(super) unsafe fn new<const THREADS: u32>(rows: &FastRows) -> Self {
-        Self::at(rows.list, rows.slots, rows.k, THREADS)
+        Self::at(ShortSpans::of(rows, THREADS))
     }
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the call's numbers.
+    /// As for [`new`](Self::new), with the call's spans.
     #[inline(always)]
-    const unsafe fn at(list: u32, slots: u32, k: u32, threads: u32) -> Self {
+    const unsafe fn at(spans: ShortSpans) -> Self {
         let mut area = Area::OF_PATH;
         Self {
             counts: Counts {
@@ -95,9 +94,9 @@ impl Memory {
             has_won: area.take(FastRows::RANKED),
             of_warps: area.take(WARP),
             of_warps_with_ties: area.take(WARP),
-            list: Region::new(list, k),
-            gathered: gathered_items(list, k),
-            entries: Region::new(slots, threads),
+            list: region(spans.list),
+            gathered: region(spans.gathered),
+            entries: region(spans.entries),
         }
     }
 }

@@ -1,10 +1,9 @@
 //! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
 
 use super::memory::Search;
-use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, begin_stage, block, warp};
-use crate::primitives::region::Region;
+use crate::primitives::region::{ReadOnly, Region};
 use crate::primitives::warp_inclusive_sum;
 use crate::select::serving::counts::sum_of_part;
 use crate::select::serving::group::Group;
@@ -66,7 +65,7 @@ impl Splitter {
         }
         let mut rank = k;
         let mut better_ahead = 0;
-        let mut narrow = |sums: Shared<u32>, ahead: &Region<u32>| {
+        let mut narrow = |sums: ReadOnly<u32>, ahead: &Region<u32>| {
             let count = sums.load(lane);
             let ahead = if group.has_peers() { ahead.get().load(lane) } else { 0 };
             let is_before = warp_inclusive_sum(count) < rank;
@@ -75,7 +74,7 @@ impl Splitter {
             (warp::ballot(warp::ALL, is_before).count_ones(), count, ahead)
         };
         // Four warps add up the counts of a cluster.
-        let sums = group.add_up(coarse, &mut memory.coarse_sums);
+        let sums = group.add_up(ReadOnly::of(coarse), &mut memory.coarse_sums);
         let helpers = if group.has_peers() { 4 * WARP } else { WARP };
         let part = if thread::index() < helpers { narrow(sums, &memory.coarse_sums.ahead).0 } else { 0 };
         let sums = group.add_up(histogram.get().slice(WARP * part, WARP), &mut memory.fine_sums);
