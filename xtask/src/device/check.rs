@@ -1,9 +1,9 @@
 //! `device check`: prints what every kernel uses, and fails with its faults.
 
-use super::cubins::{Folder, IN_WHEELS};
+use super::cubins::{Folder, IN_GIT, IN_WHEELS};
 use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
-use super::faults::{convergence_fault, text_faults, usage_faults};
+use super::faults::{convergence_fault, text_faults, usage_fault};
 use super::job::{Extent, Job};
 use super::kernel_text::PORTABLE;
 use super::manifest::Manifest;
@@ -143,7 +143,7 @@ fn recorded_modules() -> Result<Option<Manifest>> {
     Ok(Some(manifest))
 }
 
-/// A record with a report for each job. Adds a fault for each that the file has otherwise.
+/// A record with a report for each job. Adds a fault for each that the file has otherwise, or should have.
 fn completed_record(arguments: &Check, jobs: &[Job<'_>], faults: &mut Vec<String>) -> Result<Record> {
     let recorded = match record::read() {
         Err(_) if arguments.bless && arguments.reassemble => Record::new(),
@@ -164,12 +164,17 @@ fn completed_record(arguments: &Check, jobs: &[Job<'_>], faults: &mut Vec<String
     let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.assembly).collect();
     record.retain(|assembly, _| wanted.contains(assembly) || !arguments.covers(&assembly.module));
     save(&record)?;
-    for Job { module, assembly, .. } in jobs {
+    for job @ Job { module, assembly, .. } in jobs {
         let report = &record[assembly];
         let entries: BTreeSet<_> = form::entries(module).collect();
         let differs = !arguments.bless && recorded.get(assembly).is_some_and(|recorded| recorded != report);
         if differs || !report.kernels.keys().eq(&entries) {
             faults.push(format!("{assembly}: the record is wrong; `--reassemble --bless` renews it"));
+        }
+        // Only its diff shows a change of the spills.
+        let is_in_git = job.ships() && IN_GIT.contains(&assembly.arch.as_str());
+        if is_in_git && !arguments.bless && !recorded.contains_key(assembly) {
+            faults.push(format!("{assembly}: the record lacks it; `--bless` adds it"));
         }
     }
     Ok(record)
@@ -184,7 +189,7 @@ fn judge(job: &Job<'_>, report: &Report, found: &Expected) -> Vec<String> {
         if !job.ships() {
             continue;
         }
-        faults.extend(usage_faults(name, arch, *usage));
+        faults.extend(usage_fault(name, arch, *usage));
         let of_ptx =
             found.get(&job.module.target).and_then(|kernels| kernels.get(name.trim_end_matches(PORTABLE)));
         let (block, cluster) = of_ptx.map(sites::barriers).unwrap_or_default();

@@ -21,7 +21,7 @@ impl Assembler {
     pub(crate) const V13_0: Self = Self { package: "nvidia-cuda-nvcc", version: "13.0.88" };
     pub(crate) const V13_5: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
 
-    /// The one that makes the cubins for `arch`. The limits on spills are for it, and the library's
+    /// The one that makes the cubins for `arch`. The bound on spills is for it, and the library's
     /// `driver/machine.rs` says which drivers load its output.
     pub(crate) fn shipped_for(arch: &str) -> Self {
         match arch {

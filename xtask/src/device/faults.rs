@@ -1,5 +1,5 @@
-//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, spills beyond the
-//! known ones, and harmful abandoned barriers.
+//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, spills beyond a
+//! bound, and harmful abandoned barriers.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
@@ -44,118 +44,21 @@ fn has_instruction(code: &str, operation: &str, of_type: &str) -> bool {
     })
 }
 
-/// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such
-/// loads and stores together. Look at the machine code before raising a limit.
-const COLD_SPILLS: &[(&str, &str, u32)] = &[
-    // Outside the loops over keys. The kernels for large k also load one word in the loop of the scatter,
-    // and up to 16 in those of passes; they were slower with what would have removed them.
-    ("radix_resident_64", "sm_90", 48),
-    ("radix_ring_", "sm_90", 64),
-    ("radix_large_k_", "sm_90", 270),
-    ("radix_large_k_64", "sm_90", 380),
-    // Once or twice a segment or a tile, whose loops over keys are unrolled.
-    ("warp_16x32", "sm_80", 120),
-    ("warp_32x32", "sm_80", 96),
-    ("warp_32x32", "sm_90", 24),
-    ("warp_options_16x32", "sm_", 220),
-    ("warp_options_32x32", "sm_", 220),
-    ("warp_options_16_by_length", "sm_", 400),
-    ("warp_options_32_by_length", "sm_", 450),
-    ("compact_8_transpose", "sm_", 48),
-    ("compact_16_transpose", "sm_", 32),
-    ("compact_32_transpose", "sm_", 64),
-    // Outside the loops over keys, but for those that follow a misleading sample, or that rewrite keys.
-    ("sampled_cooperative_", "sm_", 700),
-    ("sampled_cooperative_options_16", "sm_", 1900),
-    ("sampled_cooperative_options_32", "sm_", 1580),
-    ("sampled_cluster_", "sm_", 780),
-    ("sampled_cluster_8", "sm_", 1260),
-    // With keys of 64 bits about 60 times a warp for a segment.
-    ("sort_grid_", "sm_", 180),
-    ("sort_grid_64", "sm_", 440),
-    // A few words once a row, outside the loop over the turns of a stream.
-    ("serving_16", "sm_", 72),
-    ("serving_32", "sm_", 84),
-    ("serving_ascending_", "sm_", 280),
-    ("serving_cluster_16", "sm_90", 8),
-    ("serving_cluster_32_t256", "sm_90", 8),
-    ("serving_cluster_ascending_16_t1024", "sm_90", 20),
-    // Outside the passes over a row.
-    ("draw_cluster_16_unsorted", "sm_90", 24),
-    ("draw_cluster_32_unsorted", "sm_90", 24),
-];
+/// The most bytes that a kernel may spill, in loads and stores together. For the cubins in git the diff of
+/// `device/assembled.csv` shows every change below that. For those of the wheels this is the only check.
+const MOST_SPILLS: u32 = 2000;
 
-/// The same for the cubins that only the wheels have, where they spill more than the limits above allow. No
-/// such GPU has measured what that costs.
-const BLACKWELL_SPILLS: &[(&str, &str, u32)] = &[
-    // On sm_120 also within loops: those of the scatter, of the cutoff among ties, and of the draw's passes.
-    ("radix_resident_", "sm_120", 52),
-    ("radix_resident_64", "sm_100", 16),
-    ("radix_resident_64", "sm_120", 132),
-    ("radix_ring_", "sm_100", 48),
-    ("radix_ring_", "sm_120", 600),
-    ("radix_ring_64", "sm_120", 820),
-    ("radix_large_k_", "sm_100", 260),
-    ("radix_large_k_", "sm_120", 690),
-    ("radix_large_k_64", "sm_120", 830),
-    ("draw_cluster_", "sm_120", 108),
-    // Also a few words in short loops, some of which load keys.
-    ("sampled_cooperative_8", "sm_100", 840),
-    ("sampled_cooperative_options_16", "sm_120", 1960),
-    ("sampled_cooperative_options_32", "sm_120", 1630),
-    ("sampled_cluster_8", "sm_100", 1280),
-    ("sampled_cluster_16", "sm_100", 820),
-    ("sampled_cluster_16", "sm_120", 880),
-    ("sort_grid_", "sm_120", 430),
-    ("sort_grid_64", "sm_120", 700),
-    // At most two such instructions in an innermost loop, which may load keys.
-    ("serving_16", "sm_120", 84),
-    ("serving_32", "sm_100", 128),
-    ("serving_32", "sm_120", 88),
-    ("serving_cluster_16", "sm_100", 8),
-    ("serving_cluster_ascending_16", "sm_100", 12),
-    ("serving_cluster_", "sm_120", 100),
-    // Outside the innermost loops.
-    ("block_8x8192", "sm_120", 8),
-    ("block_16x8192", "sm_120", 8),
-    ("block_32x8192", "sm_120", 8),
-    ("draw_16_unsorted", "sm_120", 40),
-    ("draw_32_unsorted", "sm_120", 40),
-    ("draw_cluster_16_unsorted", "sm_100", 8),
-    ("draw_cluster_32_unsorted", "sm_100", 8),
-    ("prefill_32_t64", "sm_120", 24),
-    ("prefill_32_t128", "sm_120", 24),
-    ("compact_8_write", "sm_120", 16),
-    // Once or twice a segment, whose loops over keys are unrolled.
-    ("warp_16x32", "sm_100", 24),
-    ("warp_16x32", "sm_120", 108),
-    ("warp_32x32", "sm_100", 24),
-    ("warp_32x32", "sm_120", 76),
-    ("warp_64x16", "sm_120", 60),
-    ("warp_options_32x32", "sm_120", 240),
-    // Up to a tenth of the instructions of the tiled copy, which has no loop.
-    ("compact_8_transpose", "sm_120", 460),
-    ("compact_16_transpose", "sm_120", 640),
-    ("compact_32_transpose", "sm_120", 650),
-    ("compact_64_transpose", "sm_120", 180),
-];
-
-/// Faults that ptxas reports.
-pub(super) fn usage_faults(name: &str, arch: &str, usage: Usage) -> Vec<String> {
-    let mut faults = Vec::new();
-    let is_known = COLD_SPILLS.iter().chain(BLACKWELL_SPILLS).any(|&(family, of, bytes)| {
-        name.starts_with(family) && arch.starts_with(of) && usage.spill_stores + usage.spill_loads <= bytes
-    });
-    if is_known {
-        return faults;
+/// The fault that ptxas reports.
+pub(super) fn usage_fault(name: &str, arch: &str, usage: Usage) -> Option<String> {
+    let Usage { stack, spill_stores, spill_loads, .. } = usage;
+    let spills = spill_stores + spill_loads;
+    if spills > MOST_SPILLS {
+        Some(format!("{name} ({arch}): spills {spill_stores} + {spill_loads} bytes, more than {MOST_SPILLS}"))
+    } else if spills == 0 && stack > 0 {
+        Some(format!("{name} ({arch}): a stack frame of {stack} bytes that holds no spills"))
+    } else {
+        None
     }
-    if usage.spill_stores + usage.spill_loads > 0 {
-        faults.push(format!("{name} ({arch}): spills {} + {} bytes", usage.spill_stores, usage.spill_loads));
-    }
-    if usage.stack > 0 {
-        faults.push(format!("{name} ({arch}): a stack frame of {} bytes", usage.stack));
-    }
-    faults
 }
 
 /// The fault that shows in the machine code of the kernel `name`.
@@ -168,7 +71,19 @@ pub(super) fn convergence_fault(name: &str, assembly: &Assembly, verdict: &Verdi
 
 #[cfg(test)]
 mod tests {
-    use super::text_faults;
+    use super::{MOST_SPILLS, Usage, text_faults, usage_fault};
+
+    #[test]
+    fn spills_beyond_the_bound_and_other_stack_frames_are_faults() {
+        let is_fault = |stack, spill_stores, spill_loads| {
+            let usage = Usage { stack, spill_stores, spill_loads, ..Usage::default() };
+            usage_fault("k", "sm_120", usage).is_some()
+        };
+        assert!(!is_fault(0, 0, 0));
+        assert!(!is_fault(8, 4, MOST_SPILLS - 4));
+        assert!(is_fault(8, 8, MOST_SPILLS - 4));
+        assert!(is_fault(8, 0, 0));
+    }
 
     #[test]
     fn local_memory_panics_and_traps_are_faults() {

@@ -55,7 +55,7 @@ impl<'a> Job<'a> {
         cases.map(|(assembler, arch)| Self::of(module, stored, assembler, arch)).collect()
     }
 
-    /// Whether its cubin ships. The limits on spills apply to these.
+    /// Whether its cubin ships. The bound on spills applies to these.
     pub(super) fn ships(&self) -> bool {
         self.assembler == Assembler::shipped_for(&self.assembly.arch)
     }
