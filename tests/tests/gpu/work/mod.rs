@@ -36,6 +36,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(hard_keys::no_keys_are_a_cliff_for_a_block, "8");
     add!(hard_keys::no_keys_are_a_cliff_for_a_cluster, "8");
     add!(hard_keys::no_keys_are_a_cliff_for_a_divided_launch, "32");
+    add!(hard_keys::a_sample_of_single_keys_is_sparse, "32");
     add!(hard_keys::rows_in_trouble_are_rescued, "1");
     add!(short_rows::no_keys_are_a_cliff_for_the_network, "1");
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
