@@ -134,6 +134,17 @@ def _refuse_given_results(outputs: dict[str, Any]) -> None:
             raise TypeError(f"{name} is given, but a call with a DTensor writes to no array: use the result")
 
 
+def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
+    """Options with which every device selects the same elements. Wrong ones stay, for the local call to refuse."""
+    options = dict(options)
+    if str(options.get("determinism")) in ("run_to_run", "not_guaranteed"):
+        options["determinism"] = "gpu_to_gpu"
+    # Without a rule for ties, only GPUs of one architecture agree.
+    if str(options.get("tie_break")) == "unspecified":
+        options["tie_break"] = "prefer_smaller_index"
+    return options
+
+
 def select(
     function: Callable[..., Any],
     x: Any,
@@ -153,7 +164,7 @@ def select(
     options = {name: _own_option(rows, name, options, next_n) for name in options}
     # Ranks with the same rows must get the same results.
     if any(each.is_replicate() and x.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.of_items)):
-        sorted, options = repeating(rows.keys, k, sorted, options)
+        sorted, options = repeating(rows.keys, k, sorted, _alike_on_all_devices(options))
     results = function(rows.keys, k, dim, largest, sorted, **outputs, **options)
     return [
         None if part is None else rows.joined(part, has_items=RESULTS[place] in _OF_ITEMS)

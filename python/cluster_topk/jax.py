@@ -133,13 +133,27 @@ class _Workspaces(NamedTuple):
     per_device: int
 
 
-def _workspaces(dtype: str, rows: int, length: int, k: int, devices: int = 1) -> _Workspaces:
-    """Workspaces that suffice on every GPU, however XLA divides the rows among the `devices`.
+def _shares(leading: Sequence[int], devices: int) -> set[int]:
+    """The numbers of rows that a device can get. XLA pads each of the leading dimensions to a multiple of its parts."""
+    # Each pair has the rows of a device in the dimensions so far, and the devices that are left to divide the others.
+    divisions = {(1, devices)}
+    for size in leading:
+        divisions = {
+            (rows * -(-size // parts), left // parts)
+            for rows, left in divisions
+            for parts in range(1, left + 1)
+            if left % parts == 0
+        }
+    return {rows for rows, _ in divisions}
+
+
+def _workspaces(dtype: str, leading: Sequence[int], length: int, k: int, devices: int = 1) -> _Workspaces:
+    """Workspaces that suffice on every GPU, however XLA divides the `leading` dimensions among the `devices`.
 
     Few rows can need as much as many. Bytes for each row alone would then have a device with all rows reserve that
     many times over. Bytes for each device alone would waste as much on a device with few rows if the need does grow.
     """
-    shares = {-(-rows // parts) for parts in range(1, devices + 1) if devices % parts == 0}
+    rows, shares = math.prod(leading), _shares(leading, devices)
     needs = {share: _native.xla_workspace_bytes(dtype, share, length, k) for share in shares}
 
     def completed(per_row: int) -> _Workspaces:
@@ -197,7 +211,7 @@ def _lower_to_custom_call(platform: str, context: Any, operand: Any, *, k: int, 
     *leading, length = shape
     results = list(context.avals_out)
     if platform == "cuda":
-        per_row, per_device = _workspaces(dtype.name, math.prod(leading), length, k, _dividing_devices(context))
+        per_row, per_device = _workspaces(dtype.name, leading, length, k, _dividing_devices(context))
         # XLA divides the leading dimensions of all results as it does those of the operand. It rounds up, so a 1 stays.
         if per_row:
             results.append(results[1].update(shape=(*leading, per_row), dtype=jax.numpy.dtype("uint8")))

@@ -17,6 +17,7 @@ from oracle import assert_same, expected, keys
 from process import run
 from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
 
+from cluster_topk import _native
 from cluster_topk.jax import _workspaces
 
 pytestmark = pytest.mark.only("emulated")
@@ -46,7 +47,7 @@ def wanted_of(x, k):
 def problem(shape=(2, 3, 100), dtype="float32", k=5):
     """The buffers on the current device, as `top_k` asks XLA for them, and what the first two results must become."""
     x = keys(shape, dtype)
-    return buffers(x, k, *_workspaces(x.dtype.name, shape[0] * shape[1], shape[2], k)), wanted_of(x, k)
+    return buffers(x, k, *_workspaces(x.dtype.name, shape[:2], shape[2], k)), wanted_of(x, k)
 
 
 def is_untouched(arrays):
@@ -254,22 +255,34 @@ def needs_on(gpu, calls):
 
 @pytest.mark.parametrize("gpu", GPUS, ids=lambda gpu: " ".join(gpu.values()))
 def test_the_workspace_suffices_for_what_the_planner_likes_best(gpu):
-    assert [call for call, need in needs_on(gpu, CALLS).items() if need > usable(workspaces_of(*call), call[1])] == []
+    for (dtype, rows, length, k), need in needs_on(gpu, CALLS).items():
+        assert need <= usable(workspaces_of(dtype, (rows,), length, k), rows), (dtype, rows, length, k)
 
 
 def test_the_workspace_suffices_however_the_rows_are_divided_among_devices():
     cases = [("float32", 2**19, 50), ("int32", 3_000_000, 2048), ("float64", 20_000, 9000)]
     calls = [(dtype, 300 // parts, length, k) for dtype, length, k in cases for parts in (1, 2, 3, 6)]
     for (dtype, share, length, k), need in needs_on({"EMULATED_GPU": "H200"}, calls).items():
-        assert need <= usable(workspaces_of(dtype, 300, length, k, devices=6), share)
+        assert need <= usable(workspaces_of(dtype, (300,), length, k, devices=6), share)
 
 
+def test_the_workspace_suffices_if_xla_pads_a_dimension():
+    """Eight devices divide 3 x 100 rows as 8 x 1, 4 x 2, 2 x 4 or 1 x 8, or fewer of them do."""
+    shares = 1 * 100, 1 * 50, 2 * 25, 3 * 13, 2 * 100, 2 * 50, 3 * 25, 3 * 50, 3 * 100
+    cases = [("float32", 131_072, 2048), ("float64", 20_000, 9000)]
+    calls = [(dtype, share, length, k) for dtype, length, k in cases for share in shares]
+    for (dtype, share, length, k), need in needs_on({"EMULATED_GPU": "H200"}, calls).items():
+        on_any_gpu = _native.xla_workspace_bytes(dtype, share, length, k)
+        assert need <= on_any_gpu <= usable(workspaces_of(dtype, (3, 100), length, k, devices=8), share)
+
+
+@pytest.mark.parametrize("leading", [(4096,), (8, 512), (3, 1365)], ids=str)
 @pytest.mark.parametrize("devices", [2, 8, 64])
 @pytest.mark.parametrize(("dtype", "length", "k"), [("float32", 131_072, 2048), ("float64", 20_000, 9000)])
-def test_no_device_reserves_much_more_than_its_own_rows_need(dtype, length, k, devices):
+def test_no_device_reserves_much_more_than_its_own_rows_need(dtype, length, k, devices, leading):
     """Whether it has all rows or its share. The second call needs more for each further row, the first does not."""
-    per_row, per_device = workspaces_of(dtype, 4096, length, k, devices)
-    alone = usable(workspaces_of(dtype, 4096, length, k), 4096)
+    per_row, per_device = workspaces_of(dtype, leading, length, k, devices)
+    alone = usable(workspaces_of(dtype, (4096,), length, k), 4096)
     assert 4096 * per_row + per_device <= 2 * alone
     assert 4096 // devices * per_row + per_device <= 2 * alone / devices + (100 << 20)
 
@@ -285,7 +298,7 @@ xla, rows, length, k = Xla(os.environ["XLA"]), 129, 17_000, 4200
 sizes = [(length, "uint8"), (k, "uint8"), (k, "int32")]
 with emulated.stream():
     arrays = [emulated.empty((1, rows, last), dtype) for last, dtype in sizes]
-    arrays.append(emulated.empty((1, 1, _workspaces("uint8", rows, length, k).per_device), "uint8"))
+    arrays.append(emulated.empty((1, 1, _workspaces("uint8", [rows], length, k).per_device), "uint8"))
     assert xla.call(INITIALIZE, arrays) is None
     with emulated.graph():
         print(xla.call(EXECUTE, arrays))

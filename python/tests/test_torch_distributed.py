@@ -11,7 +11,7 @@ from torch import distributed
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import DTensor, Replicate, Shard
 
-from cluster_topk import filter_logits, route, sparsify, topk
+from cluster_topk import _native, filter_logits, route, sparsify, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -60,6 +60,21 @@ def test_torch_refuses_the_other_functions(kind, first_of_two_ranks):
     for function in (sparsify, filter_logits):
         with pytest.raises(NotImplementedError, match="sharding strategy"):
             function(x, 2)
+
+
+@pytest.mark.parametrize("determinism", ["run_to_run", "not_guaranteed", "gpu_to_gpu"])
+def test_only_replicas_get_the_contract_that_holds_across_devices(kind, first_of_two_ranks, monkeypatch, determinism):
+    native_topk, contracts = _native.topk, []
+
+    def recording(framework, arguments, out):
+        contracts.append((arguments[-1]["determinism"], arguments[-1]["tie_break"]))
+        return native_topk(framework, arguments, out)
+
+    monkeypatch.setattr(_native, "topk", recording)
+    for placement in (Replicate(), Shard(0)):
+        x = DTensor.from_local(distinct(kind, 2, 8), first_of_two_ranks, [placement])
+        topk(x, 2, determinism=determinism, tie_break="unspecified")
+    assert contracts == [("gpu_to_gpu", "prefer_smaller_index"), (determinism, "unspecified")]
 
 
 @pytest.mark.only("torch-cuda")

@@ -1,6 +1,8 @@
 """The operator `lean`, by which Inductor's code makes its calls. No program here needs a kernel of Inductor's own."""
 
+import sys
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -8,10 +10,12 @@ from process import run
 from test_torch import assert_equal, distinct
 from torch._functorch.aot_autograd import aot_function
 from torch._inductor.compile_fx import compile_fx, compile_fx_inner
+from torch._inductor.virtualized import V
 from torch.autograd import forward_ad
 
 import cluster_topk.ops  # noqa: F401
 from cluster_topk import filter_logits, route, sample, select, sparsify, topk
+from cluster_topk._operators import lean
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -109,6 +113,32 @@ def test_the_cpp_wrapper(kind, little_cpp):
         assert_equal(program(*arguments), with_and_without_operands(*arguments))
     names = OPERATORS if "2.6" <= torch.__version__ < "2.16" else ["lean"]
     assert operators_called_by(lambda: program(*arguments)) == {f"cluster_topk::{name}" for name in names}
+
+
+@pytest.fixture
+def is_lowered_on_torch_2_11(kind, monkeypatch):
+    """Tells whether Inductor would now get `lean` for a call."""
+    monkeypatch.setattr(lean, "is_before", lambda module, version: version > (2, 11))
+    return lambda: lean._lowered("topk", distinct(kind, 3, 8), 2) is not NotImplemented
+
+
+@pytest.mark.parametrize("setting", ["cpp_wrapper", "triton.store_cubin"])
+def test_only_the_cpp_wrapper_of_a_middle_version_keeps_the_operator(is_lowered_on_torch_2_11, setting):
+    assert is_lowered_on_torch_2_11()
+    with torch._inductor.config.patch({setting: True}):
+        assert not is_lowered_on_torch_2_11()
+        with V.set_aot_compilation(True):
+            assert is_lowered_on_torch_2_11()
+
+
+@pytest.mark.parametrize("missing", ["a module", "a setting"])
+def test_a_middle_version_without_a_private_name_keeps_the_operator(is_lowered_on_torch_2_11, monkeypatch, missing):
+    assert is_lowered_on_torch_2_11()
+    if missing == "a module":
+        monkeypatch.setitem(sys.modules, "torch._inductor.virtualized", None)
+    else:
+        monkeypatch.setattr(torch._inductor, "config", SimpleNamespace(cpp_wrapper=False))
+    assert not is_lowered_on_torch_2_11()
 
 
 @pytest.mark.only("torch")

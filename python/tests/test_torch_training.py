@@ -51,6 +51,7 @@ SELECTIONS = {
     "lengths of columns": (lambda x: topk(x, 2, 0, lengths=[1] + [3] * 7, fill_value=0), short_first_column),
     "uint32": (lambda x: topk(x, 2, lengths=LENGTHS, fill_value=0, index_dtype=torch.uint32), short_rows),
     "fill_index": (lambda x: topk(x, 2, lengths=LENGTHS, fill_value=0, fill_index=1), short_rows),
+    "page_table": (lambda x: topk(x, 2, page_table=[[5, 5]] * 3, page_size=4), lambda x: x.topk(2).values),
     "ragged": (lambda x: topk(x.view(-1), 2, begins=[0, 8, 16], ends=[0, 9, 24], fill_value=0), short_rows),
     "select": (lambda x: select(x, 2, indices=False, tie_counts=True), lambda x: x.topk(2).values),
     "k above the length": (
@@ -155,9 +156,13 @@ def test_one_pass_of_a_checkpoint_may_take_the_operator(kind, name, in_mode):
     assert_close(x.grad, gradient(kind, theirs(x), x))
 
 
+def saving_only(operator):
+    return partial(create_selective_checkpoint_contexts, [getattr(torch.ops.cluster_topk, operator).default])
+
+
 SAVED_BY = {
-    "topk": ["topk", "one row", "first dimension", "int32", "lengths"],
-    "select": ["select", "ragged", "uint32", "fill_index"],
+    "topk": SELECTIONS,
+    "select": SELECTIONS,
     "sparsify": ["sparsify"],
     "filter_logits": ["filter_logits"],
     "topk_packed": ["topk_packed"],
@@ -172,10 +177,42 @@ def test_a_selective_checkpoint_saves_the_choice(kind, operator, name):
     (ours, theirs), x = CALLS[name], trained(kind)
     # The second pass has other logits.
     signs = iter([1.0, -1.0])
-    saving = partial(create_selective_checkpoint_contexts, [getattr(torch.ops.cluster_topk, operator).default])
-    result = checkpoint(lambda x: ours(x * next(signs))[0], x, use_reentrant=False, context_fn=saving)
+    result = checkpoint(lambda x: ours(x * next(signs))[0], x, use_reentrant=False, context_fn=saving_only(operator))
     assert_equal([gradient(kind, result, x) != 0], [gradient(kind, theirs(x), x) != 0])
     assert next(signs, None) is None
+
+
+@pytest.mark.parametrize("operator", ["topk", "select"])
+@pytest.mark.parametrize("name", SELECTIONS)
+def test_a_selective_checkpoint_changes_no_result(kind, operator, name):
+    (ours, _), x = SELECTIONS[name], trained(kind)
+    results = checkpoint(ours, x, use_reentrant=False, context_fn=saving_only(operator))
+    assert_close(list(results), list(ours(x)), rtol=0, atol=0)
+
+
+@pytest.mark.parametrize("operator", ["topk", "select"])
+@pytest.mark.parametrize(
+    ("keys", "k"), [(2.0, 1), ([1.0, 2.0], 0), ([-0.0, torch.nan, -torch.inf, 0.0], 4)], ids=["0-d", "none", "special"]
+)
+def test_a_selective_checkpoint_keeps_unusual_results(kind, operator, keys, k):
+    x = kind.put(keys, "float32").requires_grad_()
+    results = checkpoint(topk, x, k, use_reentrant=False, context_fn=saving_only(operator))
+    assert repr(kind.lists(results)) == repr(kind.lists(topk(x, k)))
+
+
+@pytest.mark.parametrize("operator", ["topk", "select"])
+def test_a_compiled_selective_checkpoint_does_not_select_again(kind, operator):
+    x, policy = trained(kind), saving_only(operator)
+
+    def call(x):
+        return checkpoint(lambda x: topk(x * 2, 2, fill_index=0).values, x, use_reentrant=False, context_fn=policy)
+
+    torch._dynamo.reset()
+    result = torch.compile(call, fullgraph=True, backend="aot_eager")(x)
+    with torch.autograd.profiler.profile() as profile:
+        found = gradient(kind, result, x)
+    assert "cluster_topk::select" not in {event.name for event in profile.function_events}
+    assert_close(found, gradient(kind, (x * 2).topk(2).values, x))
 
 
 def in_inference_mode(call, x):

@@ -100,11 +100,15 @@ def _wrapper_cannot_call_lean() -> bool:
     """
     if is_before(torch, (2, 6)) or not is_before(torch, (2, 16)):
         return False
-    from torch._inductor import config
-    from torch._inductor.virtualized import V
+    try:
+        from torch._inductor import config
+        from torch._inductor.virtualized import V
 
-    # Older versions have reset `cpp_wrapper` by now, but have set `store_cubin` for it.
-    return bool(config.cpp_wrapper or config.triton.store_cubin) and V.aot_compilation is not True
+        # Older versions have reset `cpp_wrapper` by now, but have set `store_cubin` for it.
+        return bool(config.cpp_wrapper or config.triton.store_cubin) and V.aot_compilation is not True
+    except (ImportError, AttributeError):
+        # These names are private. Every wrapper can call the operator itself.
+        return True
 
 
 def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:

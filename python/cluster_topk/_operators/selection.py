@@ -13,7 +13,7 @@ from torch import Tensor
 from .._direction import remember
 from .._eager.derivatives import expect_no_tangent
 from .._eager.operands import expect_k, from_front, is_pair_of_tensors, length_along, varies, written
-from .._eager.selected_values import indices_are_places, select_with_gradient
+from .._eager.selected_values import select_with_gradient
 from .._eager.selection import (
     DEFAULT_RESULTS,
     NEWER_SELECT_KEYWORDS,
@@ -35,6 +35,7 @@ from .._eager.selection import (
     wanted_of,
 )
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .checkpoints import saved_by_either_operator
 from .definition import define
 from .gradients import below_autograd
 from .lean import register_lean
@@ -116,22 +117,15 @@ def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **keywords:
     return results, out_dims
 
 
-def _topk_as_select(plain_topk: Any, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
-    """Serves a call of `select` that has only the options and the results of `topk`."""
-    options = {name: value for name, value in keywords.items() if name in TOPK_ARRAYS or name in TOPK_KEYWORDS}
-    results = plain_topk(x, *arguments, **options)
-    return *results, *[None] * (len(RESULTS) - len(results))
+def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
+    return select_with_gradient(partial(saved_by_either_operator, plain), *arguments, **keywords)
 
 
 def _topk_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
-    call = call_of(*arguments, **keywords)
-    if call.x.dim() and indices_are_places(call.options):
-        # The policy of a selective checkpoint sees this call, and saves the choice only of an operator that it names.
-        plain_select = partial(_topk_as_select, plain)
-    else:
-        # Only `select` can tell where the values came from if a page table or a fill index hides that.
-        plain_select = partial(below_autograd, torch.ops.cluster_topk.select.default)
-    return select_with_gradient(plain_select, *arguments, **keywords, as_topk=True)[:2]
+    # Only `select` can tell where the values came from if a page table or a fill index hides that. It serves the other
+    # calls, too, since the policies of users' selective checkpoints name it.
+    plain_select = partial(below_autograd, torch.ops.cluster_topk.select.default)
+    return _select_with_gradient(plain_select, *arguments, **keywords, as_topk=True)[:2]
 
 
 define(
@@ -140,7 +134,7 @@ define(
     schema=_SELECT_SCHEMA,
     fake=_fake_select,
     batched=partial(_batched, "select"),
-    differentiable=select_with_gradient,
+    differentiable=_select_with_gradient,
 )
 define(
     "topk",

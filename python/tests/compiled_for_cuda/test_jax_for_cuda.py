@@ -110,6 +110,16 @@ def test_eight_gpus_reserve_at_most_twice_the_workspace_of_one(axis_type):
         assert not re.search(COLLECTIVES, text)
 
 
+@pytest.mark.parametrize(("dtype", "length", "k"), [("float32", 131_072, 2048), ("int32", 20_000, 9000)])
+def test_a_padded_dimension_gets_its_workspace(dtype, length, k):
+    x = keys(h200s(8), (3, 100, length))
+    uneven = partial(jax.lax.with_sharding_constraint, shardings=NamedSharding(x.sharding.mesh, P("v")))
+    text = compiled(lambda x: uneven(top_k(uneven(x.astype(dtype)), k)), x)
+    (sizes,) = workspaces(text)
+    assert f"32[1,100,{k}]" in text
+    assert max(sizes) >= _native.xla_workspace_bytes(dtype, 100, length, k)
+
+
 def test_of_two_workspaces_only_one_is_divided(monkeypatch):
     """For a need that grows with the rows, but only from 250 on."""
     monkeypatch.setattr(_native, "xla_workspace_bytes", lambda dtype, rows, length, k: 1000 * max(rows, 250))
