@@ -110,9 +110,6 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let places = held + lists.places() as usize;
         let all = goal.queries.saturating_mul(places);
         let (keys, ids, lengths) = (scratch.take(all), scratch.take(all), scratch.take::<u32>(goal.queries));
-        let teams = JoinTeams::of(goal.queries as u32, places as u32, gpu.multiprocessors());
-        let spans = if teams.spans > 1 { goal.queries * teams.spans as usize } else { 0 };
-        let span_lengths = scratch.take::<u32>(spans).address;
         let rows = Segments::rows(
             keys.view(),
             goal.queries,
@@ -120,14 +117,28 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         );
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
         let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
-        // The selections use the rest of the workspace one after the other.
-        let mut of_first = *scratch;
+        // The selections and the copy between them use the rest of the workspace one after the other.
+        let (mut of_first, mut of_copy) = (*scratch, *scratch);
         let first = first.map(|first| of_first.serve(gpu, first, &spec)).transpose()?;
+        let (teams, span_lengths) = self.teams(places as u32, &mut of_copy);
         let last = scratch.serve(gpu, last, &spec)?;
-        scratch.used = scratch.used.max(of_first.used);
+        scratch.used = scratch.used.max(of_first.used).max(of_copy.used);
         let rows =
             JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address, span_lengths };
         Ok(Steps { marks, first, lists, rows, teams, last })
+    }
+
+    /// The teams that copy so many `places` of each query, and the address for the lengths of their spans.
+    /// Without room for these, one team copies a whole query.
+    fn teams(self, places: u32, scratch: &mut Scratch) -> (JoinTeams, u64) {
+        let queries = self.goal.queries;
+        let teams = JoinTeams::of(queries as u32, places, self.gpu.multiprocessors());
+        let spans = queries * teams.spans as usize;
+        if teams.spans > 1 && scratch.has_room_for::<u32>(spans) {
+            (teams, scratch.take::<u32>(spans).address)
+        } else {
+            (JoinTeams { spans: 1, span_places: places, ..teams }, 0)
+        }
     }
 
     fn outline(self) -> Result<Outline<'i, K>, Error> {

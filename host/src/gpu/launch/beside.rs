@@ -297,6 +297,12 @@ impl Scratch {
         Part { address, count, elements: PhantomData }
     }
 
+    /// Whether the workspace holds a further part of `count` elements. So it does where it is only measured.
+    pub(crate) fn has_room_for<T>(mut self, count: usize) -> bool {
+        self.take::<T>(count);
+        self.given.is_none_or(|given| self.used <= given)
+    }
+
     /// A selection with the part that it needs as its own workspace. It takes slower kernels if only these
     /// fit what is left, so it must be the last part.
     pub(crate) fn serve<'i, 'o, K: Key>(

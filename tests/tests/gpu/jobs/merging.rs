@@ -6,6 +6,7 @@ use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::{Direction, Error, Gpu, Key, Mask, MaskBits};
+use cluster_topk_abi::policy::Workspace;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::merging;
 use rand::RngExt;
@@ -19,6 +20,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::merges_of_several_spans", |device| merge_several_spans(device.runner.gpu()));
     tests.add("small::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
     tests.add("small::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
+    tests.add("small::merges_without_room_for_spans", |device| without_room_for_spans(device.runner.gpu()));
 }
 
 pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {
@@ -228,4 +230,50 @@ fn merges_in_a_graph(gpu: &Gpu) {
         graph.launch().unwrap();
         assert_eq!(download(gpu, &best), expected);
     }
+}
+
+/// A program may have fixed the size of its workspace when no query was divided into spans.
+fn without_room_for_spans(gpu: &Gpu) {
+    const K: usize = 1100;
+    let env = env(gpu);
+    let room_of = |parts: &[usize], asked: Result<usize, Error>| {
+        let bytes = parts.iter().map(|bytes| bytes.next_multiple_of(Workspace::ALIGN as usize)).sum();
+        assert!(asked.unwrap() > bytes, "the query is not divided");
+        workspace(gpu, Ok(bytes))
+    };
+    // The keys, the ids and the length of a row of two lists.
+    let joined = [2 * K * 4, 2 * K * 8, 4];
+    // The even numbers, then the odd ones. Each is its own id.
+    let numbers = Vec::from_iter((0..2).flat_map(|first| (first..2 * K as u32).step_by(2)));
+    let ids = Vec::from_iter(numbers.iter().copied().map(i64::from));
+    let expected = (Vec::from_iter(0..K as u32), Vec::from_iter(0..K as i64));
+
+    let (keys, all_ids) = (upload(gpu, &numbers), upload(gpu, &ids));
+    let mut best = (upload(gpu, &[7; K]), upload(gpu, &[7; K]));
+    let lists = Lists::new(&keys, &all_ids, [2, 1, K]);
+    let merging = merge(Direction::Smallest, lists, K, &mut best.0, &mut best.1);
+    let mut room = room_of(&joined, merging.workspace_bytes(&env));
+    let merging = merging.workspace(&mut room);
+    merging.prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
+    let graph = captured(gpu, || unsafe { merging.capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), expected);
+
+    // The even numbers are held, and the odd ones are a chunk whose ids begin at `2 * K`.
+    let mut best = (upload(gpu, &numbers[..K]), upload(gpu, &ids[..K]));
+    let chunk = upload(gpu, &numbers[K..]);
+    let mut accumulator =
+        Accumulator::new(Direction::Smallest, [1, K], &mut best.0, &mut best.1).resume(2 * K as u64);
+    let adding = accumulator.add(Segments::rows(&chunk, 1, K));
+    // The keys and the columns that are selected from the chunk come first.
+    let mut room = room_of(&[&[K * 4, K * 4][..], &joined].concat(), adding.workspace_bytes(&env));
+    let adding = adding.workspace(&mut room);
+    adding.prepare(&env).unwrap();
+    // SAFETY: as above.
+    let graph = captured(gpu, || unsafe { adding.capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    let ids = expected.1.iter().map(|&key| if key % 2 == 0 { key } else { 2 * K as i64 + key / 2 });
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (expected.0, ids.collect()));
 }
