@@ -13,6 +13,7 @@ use cluster_topk::gpu::{BooleanRows, DeviceMemory};
 use cluster_topk::memory::{HostMemory, Input, Output};
 use cluster_topk::{Error, KeyType};
 use fearless_simd::{Level, Simd, SimdBase, SimdMask, dispatch, u8x32};
+use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 
 /// The words for booleans, which are given as `bytes`.
@@ -38,7 +39,8 @@ fn pack<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     }
 }
 
-/// The same on a GPU, in one launch. None in a capture that comes before the kernel is loaded.
+/// The same on a GPU, in one launch. None where the kernel cannot run: on a GPU, driver or stream that no
+/// engine serves, and in a capture that comes before it is loaded.
 #[pyfunction]
 pub(crate) fn pack_mask_on_gpu<'py>(
     adapter: &Object<'py>,
@@ -46,7 +48,13 @@ pub(crate) fn pack_mask_on_gpu<'py>(
 ) -> PyResult<Option<Object<'py>>> {
     without_panic(|| {
         let (framework, mut array) = Framework::of(adapter, "allowed", bytes, &[KeyType::U8])?;
-        let Engine::Gpu(gpu) = Engine::of(&framework)? else { panic!("allowed is not on a GPU") };
+        let gpu = match Engine::of(&framework) {
+            Ok(Engine::Gpu(gpu)) => gpu,
+            Ok(Engine::Cpu(_)) => panic!("allowed is not on a GPU"),
+            // A selection would report the cause. A mask can be made without an engine.
+            Err(error) if error.is_instance_of::<PyException>(framework.py()) => return Ok(None),
+            Err(interruption) => return Err(interruption),
+        };
         if rows_of(&array).is_none() {
             array = framework.copy(&array)?.array;
         }
@@ -66,7 +74,12 @@ pub(crate) fn pack_mask_on_gpu<'py>(
         };
         match framework.py().detach(|| keeping_context(launch)) {
             Ok(()) => Ok(Some(words.array.object)),
-            Err(Error::NotPrepared) => Ok(None),
+            Err(
+                Error::NotPrepared
+                | Error::PerThreadStream { .. }
+                | Error::Jit { .. }
+                | Error::FaultyCompiler { .. },
+            ) => Ok(None),
             Err(error) => Err(raised(error)),
         }
     })

@@ -82,6 +82,7 @@ cuda = SimpleNamespace(
     get_current_stream=lambda device: SimpleNamespace(ptr=state.stream, is_capturing=lambda: state.steps is not None),
     get_allocator=lambda: state.allocator or Memory,
     using_allocator=using_allocator,
+    runtime=SimpleNamespace(is_hip=False),
 )
 
 

@@ -227,6 +227,27 @@ for _ in ("cold", "warm"):
     assert run(program) == "[5] [5]\n" * 2
 
 
+@in_another_process
+@pytest.mark.parametrize(
+    ("variables", "setup"),
+    [
+        pytest.param({"EMULATED_CAPABILITY": "75"}, "", id="old GPU"),
+        pytest.param({}, "emulated.made('cuCtxCreate_v4', 0, 0, 0)", id="other context"),
+        pytest.param({}, "emulated.state.stream = 2", id="per-thread stream"),
+        pytest.param({}, "emulated.cuda.runtime.is_hip, _native.pack_mask_on_gpu = True, None", id="ROCm"),
+    ],
+)
+def test_masks_are_made_where_no_engine_runs(kind, variables, setup):
+    program = f"""
+import emulated, numpy
+from cluster_topk import _native, pack_mask, token_mask
+allowed, tokens = emulated.asarray(numpy.array([True, False, True])), emulated.asarray(numpy.array([1, 3]))
+{setup}
+print(pack_mask(allowed).get().tolist(), token_mask(tokens, 5, allowed=True).get().tolist())
+"""
+    assert run(program, **variables) == "[5] [10]\n"
+
+
 def test_a_capture_does_not_wait_for_a_look_at_words(kind):
     x, given = kind.put([[1, 3, 2]] * 2, "float32"), kind.put([5, 0, 0], "int32")
     topk(x, 1, mask=given)

@@ -6,10 +6,11 @@ from contextlib import contextmanager
 
 import pytest
 import torch
+from process import run
 from test_torch import assert_equal, distinct
 from torch.utils.checkpoint import checkpoint
 
-from cluster_topk import plan, select, topk, topk_packed
+from cluster_topk import _native, pack_mask, plan, select, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch-cuda")
 # Either order of NaNs; the whole GPU for a row; a sort in the workspace.
@@ -69,6 +70,80 @@ def test_compile_into_graphs(kind):
     for factor in (1, -1, 2, -2):  # warm-up, capture, replays
         x = distinct(kind, 4, 30_000) * factor
         assert_equal(compiled(x), torch.topk(x + 1, 10))
+
+
+def masked_topk(x, k, allowed, dim=-1):
+    return torch.topk(x.masked_fill(~allowed, -torch.inf), k, dim)
+
+
+def test_booleans_are_packed_on_the_current_stream(kind):
+    x, stream = distinct(kind, 3, 100), torch.cuda.Stream()
+    later = x % 3 == 0
+    allowed = ~later
+    torch.cuda.synchronize()
+    with torch.cuda.stream(stream):
+        # To load a kernel or to fill the allocator's cache may wait.
+        torch.cuda._sleep(1)
+        topk(x, 5, mask=allowed)
+        torch.cuda._sleep(2_000_000_000)  # cycles
+        allowed.copy_(later)
+        results = topk(x, 5, mask=allowed)
+        assert not stream.query()
+        assert_equal(results, masked_topk(x, 5, later))
+
+
+@pytest.mark.parametrize("dim", [0, 1])
+def test_booleans_in_a_graph(kind, dim):
+    x, graph = distinct(kind, 40, 70), torch.cuda.CUDAGraph()
+    allowed = x % 2 == 0
+    assert_equal(topk(x, 5, dim, mask=allowed), masked_topk(x, 5, allowed, dim))
+    with torch.cuda.graph(graph):
+        results = topk(x, 5, dim, mask=allowed)
+    for _ in range(2):
+        allowed.logical_not_()
+        graph.replay()
+        assert_equal(results, masked_topk(x, 5, allowed, dim))
+
+
+COLD_CAPTURE = """
+import os, torch
+from cluster_topk import pack_mask
+from cluster_topk._frameworks.torch import Torch
+
+allowed, packed, calls = torch.tensor([True, False, True] + [False] * 29, device="cuda"), Torch.packed, []
+if "EMULATED_CUDA" in os.environ:
+    from emulated_cuda import kernels_on_cpu
+
+    kernels_on_cpu.install()
+    # No graph can hold a kernel of torch there, so their result is made beforehand.
+    known = packed(Torch(), allowed.view(1, 32))
+    packed = lambda *_: known
+Torch.packed = lambda *arguments: calls.append(1) or packed(*arguments)
+for _ in ("cold", "warm"):
+    graph = torch.cuda.CUDAGraph()
+    with torch.cuda.graph(graph):
+        words = pack_mask(allowed)
+    graph.replay()
+    print(words.tolist(), pack_mask(allowed).tolist(), len(calls))
+"""
+
+
+def test_only_a_capture_without_a_warm_up_has_torch_pack_booleans(kind):
+    assert run(COLD_CAPTURE) == "[5] [5] 1\n" * 2
+
+
+def test_booleans_in_a_compiled_function(kind):
+    x = distinct(kind, 3, 100)
+    allowed = x % 2 == 0
+    compiled = torch.compile(lambda x, allowed: topk(x, 5, mask=allowed), fullgraph=True, backend="eager")
+    assert_equal(compiled(x, allowed), masked_topk(x, 5, allowed))
+
+
+def test_a_build_for_rocm_packs_booleans_itself(kind, monkeypatch):
+    allowed = torch.tensor([True, False, True], device=kind.device)
+    monkeypatch.setattr(torch.version, "hip", "6.4")
+    monkeypatch.delattr(_native, "pack_mask_on_gpu")
+    assert pack_mask(allowed).tolist() == [5]
 
 
 def test_the_workspace_is_torchs(kind):

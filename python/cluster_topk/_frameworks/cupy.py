@@ -46,7 +46,7 @@ class CuPy(NumPy):
         return len(parts) <= 8 or not self.is_capturing(parts[0])
 
     def is_plain_on_gpu(self, x: Any) -> bool:
-        return True
+        return not self.module.cuda.runtime.is_hip
 
     def packed(self, bits: Any) -> Any:
         flat = bits.reshape((-1, 32))

@@ -219,7 +219,10 @@ class Torch(Framework):
         return not _is_compiling() and x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
 
     def is_plain_on_gpu(self, x: Tensor) -> bool:
-        return not _is_compiling() and x.is_cuda and x.layout == torch.strided and self.way(x, None) == "direct"
+        # A build for ROCm also calls its tensors CUDA's.
+        if _is_compiling() or torch.version.hip is not None:
+            return False
+        return x.is_cuda and x.layout == torch.strided and self.way(x, None) == "direct"
 
     mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else increment_version)
 

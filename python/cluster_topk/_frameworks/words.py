@@ -19,7 +19,7 @@ def words(framework: Framework, allowed: Any) -> Any:
         return _native.pack_mask(framework, allowed.view(framework.module.uint8))
     if framework.is_plain_on_gpu(allowed):
         packed = _native.pack_mask_on_gpu(framework, allowed.view(framework.module.uint8))
-        # A capture cannot load the kernel. Without a warm-up it gets the framework's own, as a trace does.
+        # Where the kernel cannot run, as in a capture without a warm-up, the framework's own functions do.
         if packed is not None:
             return packed
     *rows, length = allowed.shape
