@@ -28,13 +28,17 @@ pub(crate) fn of_shape(gpu: &Gpu, seed: u64, shape: [usize; 3]) {
     run_case(gpu, &Case::<f64>::along_axis(4 * seed + 3, shape));
 }
 
+/// The planner copies short segments only if they are many, or if a family is named.
+fn as_planned_and_copied(gpu: &Gpu, seed: u64, shape: [usize; 3]) {
+    of_shape(gpu, seed, shape);
+    of_shape(&gpu.clone().with_variant(Family::Warp), seed, shape);
+}
+
 /// Square tiles, flat ones and tall ones, which end within the array in both directions; and tiles that span
 /// several indices of the first axis.
 fn at_the_edges(gpu: &Gpu) {
     let shapes = [[1, 131, 67], [1, 19, 131], [1, 515, 9], [2, 1030, 3], [9, 128, 5], [3, 1, 87], [2, 0, 3]];
-    // Short segments are copied only if they are many, or if a family is named.
-    let copying = gpu.clone().with_variant(Family::Warp);
-    (1000..).zip(shapes).for_each(|(seed, shape)| of_shape(&copying, seed, shape));
+    (1000..).zip(shapes).for_each(|(seed, shape)| as_planned_and_copied(gpu, seed, shape));
 }
 
 /// Few short segments: from 256 in a block to one, of which the last block has fewer.
@@ -93,7 +97,7 @@ pub(crate) fn in_one_launch(gpu: &Gpu) {
 fn of_any_size(gpu: &Gpu, seeds: Range<u64>, most: usize) {
     for seed in seeds {
         let rng = &mut rng(seed);
-        of_shape(
+        as_planned_and_copied(
             gpu,
             seed,
             [1 + log_uniform(rng, 2), log_uniform(rng, 8 * most), 2 + log_uniform(rng, most)],
