@@ -103,8 +103,11 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and
     /// they need no workspace. The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an
-    /// axis other than the last, unless its segments are few and short. Keys of 8 bits need none for
-    /// `by_magnitude` and `SortedByIndex` alone in rows of up to 256 keys, if the host knows length and `k`.
+    /// axis other than the last. Keys of 8 bits need none for `by_magnitude` and `SortedByIndex` alone in
+    /// rows of up to 256 keys, if the host knows length and `k`.
+    ///
+    /// A few segments of up to 512 keys along an axis need none, unless the call has a mask, `always_first`,
+    /// `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.
     ///
     /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the
     /// lengths, the key type, the requirement, and the engine's tuning table. No kernel is loaded for the

@@ -84,9 +84,9 @@ def topk(
         x: An array of torch, NumPy or CuPy, of integers of 8 to 64 bits, float16, bfloat16, float32 or float64. It may
             be any view. Along the last dimension it is read in place if its rows are evenly spaced and no stride is
             negative; `plan` says if it is copied. Along another dimension a GPU first copies the keys to rows, unless
-            they are rows in memory, as in a transposed view. All other arrays are of its kind and on its device, or
-            are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a sharded
-            `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
+            they are very few, or rows in memory, as in a transposed view. All other arrays are of its kind and on its
+            device, or are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a
+            sharded `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
         k: The length of the results along `dim`; at most that of `x`.
         dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
         largest: Whether the largest elements are selected, or the smallest.
