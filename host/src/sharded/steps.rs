@@ -81,7 +81,7 @@ pub(super) fn load<K: Key>(
     candidates: &Candidates,
     specs: &Specs,
     scratch: usize,
-    prepare: fn(&Gpu, &Call<'_, '_, K, DeviceMemory>, &Spec) -> Result<(), Error>,
+    prepare: impl Fn(&Gpu, &Call<'_, '_, K, DeviceMemory>, &Spec) -> Result<(), Error>,
 ) -> Result<(), Error> {
     plan(call, candidates, specs, scratch, |call, spec| prepare(gpu, call, spec))?;
     candidates.samples().map_or(Ok(()), |_| gpu.prepare_candidates::<K>())

@@ -16,7 +16,7 @@ const LENGTHS: [usize; 18] = [1, 2, 3, 4, 5, 8, 13, 16, 17, 32, 33, 63, 64, 100,
 
 pub(crate) fn add(tests: &mut Tests) {
     for group in ["small", "sanitized"] {
-        tests.add(&format!("{group}::rows_sorted_whole"), |device| {
+        tests.add(format!("{group}::rows_sorted_whole"), |device| {
             every_length::<f32>(device, 0..6);
             every_length::<i32>(device, 6..9);
             every_length::<bf16>(device, 9..12);
