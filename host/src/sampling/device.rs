@@ -121,7 +121,9 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     /// [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
-        let Some(search) = self.search(gpu, shape)? else { return self.outline(gpu, shape)?.plan(gpu) };
+        let Some(search) = self.chosen_search(gpu, shape)? else {
+            return self.outline(gpu, shape)?.plan(gpu);
+        };
         let mut of_gpu = search.describe(gpu);
         of_gpu.further_kernels.extend(self.log_softmax(gpu, shape).map(|sum| sum.kernel.entry));
         of_gpu.workspace_bytes = UNUSED_WORKSPACE_BYTES as u64;
@@ -133,7 +135,7 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     /// and what their selection needs. A call that sorts nothing runs without a workspace, and answers 1.
     pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
-        match self.search(gpu, shape)? {
+        match self.preferred_search(gpu, shape)? {
             Some(_) => Ok(UNUSED_WORKSPACE_BYTES),
             None => Ok(self.outline(gpu, shape)?.workspace_bytes),
         }
@@ -142,9 +144,13 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     /// [`Job::prepare`](crate::Job::prepare).
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
-        match self.search(gpu, shape)? {
-            Some(search) => search.prepare(gpu)?,
-            None => self.outline(gpu, shape)?.prepare(gpu)?,
+        let sorts = self.preferred_search(gpu, shape)?.is_none();
+        if sorts {
+            self.outline(gpu, shape)?.prepare(gpu)?;
+        }
+        // The workspace, which may be too small for the sort, can be given later.
+        if !sorts || self.can_spare_workspace(shape) {
+            self.search(gpu)?.prepare(gpu)?;
         }
         self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
     }
@@ -173,13 +179,33 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         self.wants_log_softmax().then(|| gpu.summation(kernels, [rows, length]))
     }
 
-    /// The search of whole rows, unless the candidates are sorted. It checks what their selection would.
-    fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
+    /// The search of whole rows, unless a call with enough workspace sorts its candidates.
+    fn preferred_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
         let prefers_search = self.rule.needs_vocabulary() || is_faster_unsorted(shape);
-        if shape.is_sorted && (self.survivors.is_some() || !prefers_search) {
-            return Ok(None);
+        let sorts = shape.is_sorted && (self.survivors.is_some() || !prefers_search);
+        (!sorts).then(|| self.search(gpu)).transpose()
+    }
+
+    /// Whether teams would draw from these rows with a larger `k`. A program that sizes its workspace once,
+    /// for its largest `k`, may then have none to speak of.
+    const fn can_spare_workspace(&self, shape: Shape) -> bool {
+        self.survivors.is_none() && shape.length <= MOST_SORTED
+    }
+
+    /// The search that the call runs with the workspace that it was given, unless it sorts.
+    fn chosen_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
+        match (self.preferred_search(gpu, shape)?, &self.workspace) {
+            (None, Some(workspace)) if self.can_spare_workspace(shape) => {
+                let required = self.outline(gpu, shape)?.workspace_bytes;
+                (DeviceMemory::view_mut_len(workspace) < required).then(|| self.search(gpu)).transpose()
+            }
+            (preferred, _) => Ok(preferred),
         }
+    }
+
+    /// The search of whole rows. It checks what a selection of the candidates would.
+    fn search(&self, gpu: &Gpu) -> Result<Search, Error> {
         let dimensions = Rows::Apart(self.candidates.logits).dimensions()?;
         mask_covers(self.candidates.mask, dimensions)?;
         let width = K::TYPE.width();
@@ -188,7 +214,7 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
             for_blocks: kernel_for!(width, "draw", "_unsorted"),
             for_clusters: kernel_for!(width, "draw_cluster", "_unsorted"),
         };
-        Ok(Some(gpu.search(kernels, dimensions)))
+        Ok(gpu.search(kernels, dimensions))
     }
 
     /// # Safety
@@ -201,7 +227,7 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         }
         let whole_rows = self.candidates.logits.lower();
         let log_softmax = self.log_softmax(gpu, shape);
-        let search = self.search(gpu, shape)?;
+        let search = self.chosen_search(gpu, shape)?;
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
         [search, log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;

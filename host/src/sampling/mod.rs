@@ -35,8 +35,10 @@
 //!
 //! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
 //! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. A GPU
-//! does that with any `k` if top-p is a share of the vocabulary, and below 1 or in a buffer, and also for
-//! short rows. It needs a [`workspace`](Sampling::workspace) to sort, and ignores it otherwise.
+//! does that with any `k` if top-p is a share of the vocabulary, and below 1 or in a buffer, or if a row has
+//! at most 64 logits. It also does so for rows of up to 4,096 logits if they are at most 8 times as long as
+//! the bound of `k`, or if the [`workspace`](Sampling::workspace) that it is given is too small for the sort.
+//! It needs a workspace to sort, and ignores it otherwise.
 
 #[cfg(feature = "gpu")]
 mod device;

@@ -1,5 +1,5 @@
-//! Whole vocabularies, and what commit 96f12ca1 has drawn from them and left of them. Users rely on a seed to
-//! give the same token in every version, so `tests/stored-draws.txt` is never renewed.
+//! Whole vocabularies, and what earlier commits have drawn from them and left of them. Users rely on a seed
+//! to give the same token in every version, so no line of `tests/stored-draws.txt` is ever renewed.
 //!
 //! The rows are made by integer arithmetic of their own: no version of a library changes them.
 
@@ -11,6 +11,9 @@ const STORED: &str = include_str!("../../stored-draws.txt");
 
 /// A length that the emulated driver serves quickly, and that of Qwen's vocabulary.
 pub const LENGTHS: [usize; 2] = [20_011, 151_936];
+
+/// Lengths that a GPU gives to teams of threads. The `k` of a rule shrinks with them.
+pub const TEAM_LENGTHS: [usize; 2] = [62, 1024];
 
 /// The `k`, temperature, min-p and top-p of each stored row of a kind.
 pub const RULES: [(i32, f32, f32, f32); 8] = [
@@ -88,7 +91,7 @@ impl Kind {
 pub struct Batch<'r> {
     /// Their logits.
     pub kind: Kind,
-    /// One of [`LENGTHS`].
+    /// One of [`LENGTHS`] or [`TEAM_LENGTHS`].
     pub length: usize,
     /// For each row its number in [`RULES`].
     pub rules: &'r [usize],
@@ -97,6 +100,11 @@ pub struct Batch<'r> {
 impl Batch<'_> {
     fn seed(self, rule: usize) -> u64 {
         mixed((self.length << 16 | (self.kind as usize) << 8 | rule) as u64)
+    }
+
+    /// In a short row `k` leaves the share that it leaves of the first of [`LENGTHS`].
+    fn scaled(self, k: i32) -> i32 {
+        usize::try_from(k).map_or(k, |k| k.min((k * self.length).div_ceil(LENGTHS[0])) as i32)
     }
 
     /// The arguments of the calls.
@@ -116,7 +124,7 @@ impl Batch<'_> {
             logits,
             allowed: kind.allowed().map(|_| allowed),
             max_k: length,
-            ks: of_rows().map(|(k, ..)| k).collect(),
+            ks: of_rows().map(|(k, ..)| self.scaled(k)).collect(),
             temperatures: of_rows().map(|(_, temperature, ..)| temperature).collect(),
             min_ps: of_rows().map(|(.., min_p, _)| min_p).collect(),
             top_ps: of_rows().map(|(.., top_p)| top_p).collect(),

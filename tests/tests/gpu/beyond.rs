@@ -136,12 +136,15 @@ fn many_clusters(device: &'static Device) -> Outcome {
         sample_all(Segments::rows(&periodic, ROWS, LONG).pitch(2), draw, out).temperature(0.0).run(&env)
     });
 
+    // Teams filter these rows. The filter of clusters has no test with so many: no switch gives it short
+    // rows, and outputs cannot overlap, so rows that are too long for teams would take 275 GB even as
+    // `f16`.
     let mut filtered = stream.clone_htod(&vec![1.0f32; (ROWS + 1) * LEN]).expect("the GPU has room");
     filter_logits(rows(), 1, &mut filtered).run(&env).expect("it is served");
     let found = stream.clone_dtoh(&filtered).expect("the GPU failed");
     let expected = logits.iter().map(|&logit| if logit == 0.0 { logit } else { f32::NEG_INFINITY });
     let wrong = expected.chain([1.0; LEN]).zip(found).position(|(expected, found)| expected != found);
-    assert_eq!(wrong.map(|at| at / LEN), None, "the filter");
+    assert_eq!(wrong.map(|at| at / LEN), None, "the filter of teams");
     Ok(())
 }
 

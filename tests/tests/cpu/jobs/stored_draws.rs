@@ -1,12 +1,12 @@
 //! A seed gives the token that it has always given, and a filter the same row.
 
-use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
+use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES, TEAM_LENGTHS};
 use cluster_topk_tests::with_logit_type;
 
 #[test]
 fn draws_and_filters_give_the_stored_results() {
     let rules = Vec::from_iter(0..RULES.len());
-    for length in LENGTHS {
+    for length in LENGTHS.into_iter().chain(TEAM_LENGTHS) {
         for kind in Kind::ALL {
             let batch = Batch { kind, length, rules: &rules };
             let case = batch.case();

@@ -12,11 +12,18 @@ use cluster_topk_tests::sampling;
 use half::{bf16, f16};
 use std::ops::Range;
 
+/// Of rows for a team, and of rows that are too long for one.
+const LENGTHS: [usize; 2] = [2, 8200];
+
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::filters", |device| filters(device.runner.gpu()));
-    tests.add("small::many_filters", |device| random_filters(device.runner.gpu(), 3..20));
-    tests.add("small::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
-    tests.add("small::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
+    tests.add("small::many_filters", |device| random_filters(device.runner.gpu(), 3..21));
+    tests.add("small::filters_with_a_row_map", |device| {
+        LENGTHS.into_iter().for_each(|length| filters_with_a_row_map(device.runner.gpu(), length));
+    });
+    tests.add("small::filters_in_a_graph", |device| {
+        LENGTHS.into_iter().for_each(|length| filters_in_a_graph(device.runner.gpu(), length));
+    });
 }
 
 pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
@@ -29,9 +36,18 @@ pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usi
 }
 
 fn random_filters(gpu: &Gpu, seeds: Range<u64>) {
-    // A `k` that the threads' best logits bound, and others; one tile, and several.
-    let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
-    seeds.for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
+    // A `k` that the threads' best logits bound, and others; one tile, and several. Teams take the rows of up
+    // to 4,096 logits.
+    let shapes = [
+        (4, 40, 40),
+        (4, 1500, 50),
+        (3, 9000, 1023),
+        (3, 5000, 5000),
+        (2, 5, 0),
+        (4, 4200, 50),
+        (2, 4200, 0),
+    ];
+    seeds.for_each(|seed| filter(gpu, seed, shapes[seed as usize % shapes.len()]));
 }
 
 fn filters(gpu: &Gpu) {
@@ -98,31 +114,50 @@ pub(super) fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
     sampling::bits_of(&download(gpu, if is_in_place { &logits } else { &copy }))
 }
 
+/// Rows of `length` logits that begin and end with those of a pair, and have `between` elsewhere.
+fn stretched(pairs: &[f32], length: usize, between: f32) -> Vec<f32> {
+    let mut rows = vec![between; pairs.len() / 2 * length];
+    for (row, pair) in rows.chunks_mut(length).zip(pairs.chunks(2)) {
+        (row[0], row[length - 1]) = (pair[0], pair[1]);
+    }
+    rows
+}
+
 /// A row beyond the mask counts as its last. If it has none, no token is left.
-fn filters_with_a_row_map(gpu: &Gpu) {
-    let gone = f32::NEG_INFINITY;
-    let logits = upload(gpu, &[1.0f32, 2.0]);
-    let words = upload(gpu, &[0b10u32, 0b01]);
+fn filters_with_a_row_map(gpu: &Gpu, length: usize) {
+    let (gone, pitch) = (f32::NEG_INFINITY, length.div_ceil(32));
+    let logits = upload(gpu, &stretched(&[1.0, 2.0], length, 0.0));
+    // The first row allows the last token, and the second row the first.
+    let mut words = vec![0u32; 2 * pitch];
+    (words[pitch - 1], words[pitch]) = (1 << ((length - 1) % 32), 1);
+    let words = upload(gpu, &words);
     let map = upload(gpu, &[-1, 0, 9]);
-    let mut out = upload(gpu, &[7.0; 6]);
+    let mut out = upload(gpu, &vec![7.0; 3 * length]);
     for (count, expected) in [(2, [1.0, 2.0, gone, 2.0, 1.0, gone]), (0, [1.0, 2.0, gone, gone, gone, gone])]
     {
-        let words = words.slice(..count);
-        let rows = Segments::rows(&logits, 3, 2).pitch(0);
-        filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 1).row_map(&map)).run(&env(gpu)).unwrap();
-        assert_eq!(download(gpu, &out), expected);
+        let words = words.slice(..count * pitch);
+        let rows = Segments::rows(&logits, 3, length).pitch(0);
+        filter_logits(rows, 2, &mut out)
+            .mask(Mask::rows(&words, pitch).row_map(&map))
+            .run(&env(gpu))
+            .unwrap();
+        assert_eq!(download(gpu, &out), stretched(&expected, length, gone));
     }
-    let rows = Segments::rows(&logits, 3, 2).pitch(0);
-    let refused = filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 2)).run(&env(gpu));
+    let rows = Segments::rows(&logits, 3, length).pitch(0);
+    let refused = filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 2 * pitch)).run(&env(gpu));
     assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. })));
 }
 
 /// With starts and a stride, too.
-fn filters_in_a_graph(gpu: &Gpu) {
-    let (env, gone) = (env(gpu), f32::NEG_INFINITY);
-    let logits = upload(gpu, &[9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /*  */ 3.0, 9.0, 3.0, 9.0, 9.0]);
-    let (starts, mut k, mut out) = (upload(gpu, &[1, 0]), upload(gpu, &[0]), upload(gpu, &[7.0; 4]));
-    let rows = Segments::rows(&logits, 2, 2).pitch(6).starts(&starts).element_stride(2);
+fn filters_in_a_graph(gpu: &Gpu, length: usize) {
+    let (env, gone, pitch) = (env(gpu), f32::NEG_INFINITY, 2 * length + 2);
+    let mut scattered = vec![9.0f32; 2 * pitch - 1];
+    for (at, logit) in stretched(&[1.0, 2.0, 3.0, 3.0], length, 0.0).into_iter().enumerate() {
+        scattered[[2, pitch][at / length] + 2 * (at % length)] = logit;
+    }
+    let (logits, mut out) = (upload(gpu, &scattered), upload(gpu, &vec![7.0; 2 * length]));
+    let (starts, mut k) = (upload(gpu, &[1, 0]), upload(gpu, &[0]));
+    let rows = Segments::rows(&logits, 2, length).pitch(pitch).starts(&starts).element_stride(2);
     let filtering = filter_logits(rows, Deferred::new(&k).bounds(0..=2), &mut out);
     filtering.prepare(&env).unwrap();
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
@@ -131,6 +166,6 @@ fn filters_in_a_graph(gpu: &Gpu) {
     for (now, expected) in [(1, [gone, 2.0, 3.0, gone]), (0, [gone; 4]), (-1, [1.0, 2.0, 3.0, 3.0])] {
         gpu.stream().memcpy_htod(&[now], &mut k).unwrap();
         graph.launch().unwrap();
-        assert_eq!(download(gpu, &out), expected);
+        assert_eq!(download(gpu, &out), stretched(&expected, length, gone));
     }
 }

@@ -220,12 +220,13 @@ fn with_wrong_numbers(gpu: &Gpu, length: usize) {
     );
 }
 
+/// The rows are so long that a workspace that is too small is refused.
 fn draws_in_a_graph(gpu: &Gpu) {
-    let (env, host) = (env(gpu), Vec::from_iter((0..600).map(|at| (at % 7) as f32 / 4.0)));
+    let (env, host) = (env(gpu), Vec::from_iter((0..8400).map(|at| (at % 7) as f32 / 4.0)));
     let (logits, mut position, mut tokens) = (upload(gpu, &host), upload(gpu, &[0u64]), upload(gpu, &[9; 2]));
     macro_rules! sampling {
         ($logits:expr, $position:expr, $tokens:expr) => {
-            sample(Segments::rows($logits, 2, 300), 20, Draw { seed: 3, position: $position }, $tokens)
+            sample(Segments::rows($logits, 2, 4200), 20, Draw { seed: 3, position: $position }, $tokens)
                 .temperature(0.7)
                 .top_p(0.9)
                 .min_p(0.1)

@@ -3,17 +3,19 @@
 
 use super::filtering::{check_filter, filtered, with_gaps};
 use super::sampling::{all_filters, drawn};
-use super::whole_rows::{check_case, noise};
-use super::{captured, download, env, upload};
+use super::whole_rows::{CALLS, check_case, check_stored, noise};
+use super::{captured, download, env, upload, workspace};
+use crate::device::Device;
 use crate::harness::Tests;
 use crate::hostile::are_changing;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, sample, sample_all};
-use cluster_topk::{Gpu, Logit};
+use cluster_topk::{BufferName, Error, Gpu, Logit};
 use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use cluster_topk_tests::sampling::Case;
+use cluster_topk_tests::stored_draws::{Batch, Kind, RULES, TEAM_LENGTHS};
 use half::{bf16, f16};
 
 pub(super) fn add(tests: &mut Tests) {
@@ -21,6 +23,11 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::short_rows_with_hard_logits", |device| hard_logits(device.runner.gpu()));
     tests.add("small::short_rows_close_to_a_limit", |device| close_to_a_limit(device.runner.gpu()));
     tests.add("small::short_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
+    tests.add("small::short_rows_give_stored_results", |device| stored_results(device.runner.gpu()));
+    // A process of its own has loaded no kernel.
+    tests.add_on_emulated("gpus::short_rows_with_a_small_workspace", &[("EMULATED_GPU", "H200")], || {
+        with_the_workspace_of_a_larger_k(Device::get().unwrap().runner.gpu());
+    });
 }
 
 /// An engine for which a few rows are many, so that they get the smallest teams.
@@ -85,6 +92,17 @@ fn every_team(gpu: &Gpu) {
     // Few rows get larger teams.
     for (seed, length) in (20..).zip([1, 3, 18, 130, 700]) {
         check(gpu, &Case::random(seed, 3, length, length), bf16::from_f32, seed % 2 == 0);
+    }
+}
+
+/// All that is stored for such rows, with large teams and with small ones in turn.
+fn stored_results(gpu: &Gpu) {
+    let (engines, rules) = ([gpu.clone(), crowded(gpu)], Vec::from_iter(0..RULES.len()));
+    for length in TEAM_LENGTHS {
+        for (engine, kind) in engines.iter().cycle().zip(Kind::ALL) {
+            assert_eq!(launch_of(engine, rules.len(), length).0, "draw_32_short");
+            check_stored(engine, Batch { kind, length, rules: &rules }, &CALLS);
+        }
     }
 }
 
@@ -164,6 +182,49 @@ fn without_a_workspace(gpu: &Gpu) {
     // Rows without logits have no token.
     sample_all(Segments::rows(&logits, 2, 0), draw, &mut tokens).run(&env).unwrap();
     assert_eq!(download(gpu, &tokens), [-1; 2]);
+}
+
+/// A program sizes its workspace once, for its largest `k`. That one needs no sort, but a smaller one prefers
+/// it.
+fn with_the_workspace_of_a_larger_k(gpu: &Gpu) {
+    let (env, host) = (env(gpu), Vec::from_iter((0..2 * 1024).map(noise)));
+    let (logits, mut tokens) = (upload(gpu, &host), upload(gpu, &[-7; 2]));
+    macro_rules! sampling {
+        ($logits:expr, $k:expr, $tokens:expr) => {
+            sample(Segments::rows($logits, 2, 1024), $k, Draw { seed: 3, position: 0 }, $tokens)
+        };
+        ($k:expr) => {
+            sampling!(&logits, $k, &mut tokens)
+        };
+    }
+    let on_cpu = |k: usize| {
+        let mut expected = [0; 2];
+        sampling!(&host, k, &mut expected).run(&Env::cpu()).unwrap();
+        expected
+    };
+    let mut small = workspace(gpu, sampling!(128).workspace_bytes(&env));
+    let mut enough = workspace(gpu, sampling!(50).workspace_bytes(&env));
+    assert!(small.len() < enough.len());
+    for (workspace, is_searched) in [(&mut small, true), (&mut enough, false)] {
+        let plan = sampling!(50).workspace(workspace).plan(&env).unwrap();
+        assert_eq!(of_gpu(&plan).kernel == "draw_32_short", is_searched);
+    }
+
+    sampling!(50).prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
+    let graph = captured(gpu, || unsafe { sampling!(50).workspace(&mut small).capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    assert_eq!(download(gpu, &tokens), on_cpu(50));
+    for k in [1, 127, 128] {
+        sampling!(k).workspace(&mut small).run(&env).unwrap();
+        assert_eq!(download(gpu, &tokens), on_cpu(k));
+    }
+
+    // Only a sort gives the survivors.
+    let (mut survivors, mut probabilities) = (upload(gpu, &[0; 100]), upload(gpu, &[0.0; 100]));
+    let refused = sampling!(50).survivors(&mut survivors, &mut probabilities).workspace(&mut small).run(&env);
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. })));
 }
 
 /// For the tests in `hostile`: calls with every step, for teams within a warp and of several warps.

@@ -39,22 +39,22 @@ pub(super) fn add(tests: &mut Tests) {
         tests.add_on_emulated(&format!("gpus::whole_rows_on_{name}"), &[("EMULATED_GPU", name)], move || {
             let gpu = Device::get().unwrap().runner.gpu();
             assert_eq!(width_for_one_row(gpu, LONG), width);
-            check(gpu, Batch { kind, length: LONG, rules: &[0] }, &[Call::Draw, Call::Filter]);
+            check_stored(gpu, Batch { kind, length: LONG, rules: &[0] }, &[Call::Draw, Call::Filter]);
         });
     }
 }
 
 #[derive(Clone, Copy)]
-enum Call {
+pub(super) enum Call {
     Draw,
     Filter,
     /// In place, too.
     FilterWithTies,
 }
 
-const CALLS: [Call; 3] = [Call::Draw, Call::Filter, Call::FilterWithTies];
+pub(super) const CALLS: [Call; 3] = [Call::Draw, Call::Filter, Call::FilterWithTies];
 
-fn check(gpu: &Gpu, batch: Batch<'_>, calls: &[Call]) {
+pub(super) fn check_stored(gpu: &Gpu, batch: Batch<'_>, calls: &[Call]) {
     let case = batch.case();
     with_logit_type!(batch.kind, convert => for call in calls {
         match call {
@@ -90,8 +90,8 @@ fn some_of_each_kind(gpu: &Gpu) {
     for (nth, kind) in Kind::ALL.into_iter().enumerate() {
         let batch = |rules| Batch { kind, length: SHORT, rules };
         let [one, other] = [[nth], [nth + 1]];
-        check(&engines[nth % 3], batch(&one), &[Call::Draw, Call::FilterWithTies]);
-        check(&engines[(nth + 1) % 3], batch(&other), &[Call::Draw, Call::Filter]);
+        check_stored(&engines[nth % 3], batch(&one), &[Call::Draw, Call::FilterWithTies]);
+        check_stored(&engines[(nth + 1) % 3], batch(&other), &[Call::Draw, Call::Filter]);
     }
 }
 
@@ -102,7 +102,11 @@ fn every_rule(gpu: &Gpu) {
         if emulated::is_used() {
             for (turn, rules) in rules.chunks(2).enumerate() {
                 let calls = [Call::Draw, CALLS[1 + (nth + turn) % 2]];
-                check(&engines[1 + (nth / 2 + turn) % 2], Batch { kind, length: SHORT, rules }, &calls);
+                check_stored(
+                    &engines[1 + (nth / 2 + turn) % 2],
+                    Batch { kind, length: SHORT, rules },
+                    &calls,
+                );
             }
             continue;
         }
@@ -111,7 +115,7 @@ fn every_rule(gpu: &Gpu) {
         for rules in batches {
             for (engine, length) in engines.iter().flat_map(|engine| LENGTHS.map(|length| (engine, length))) {
                 if rules.len() <= 32 || length == SHORT {
-                    check(engine, Batch { kind, length, rules: &rules }, &CALLS);
+                    check_stored(engine, Batch { kind, length, rules: &rules }, &CALLS);
                 }
             }
         }
@@ -221,7 +225,7 @@ pub(crate) fn reach_every_step(gpu: &Gpu) {
     {
         let case = Batch { kind, length: SHORT, rules: &[rule] };
         for call in CALLS.into_iter().filter(|call| are_changing() || !matches!(call, Call::Filter)) {
-            let result = quietly(|| check(engine, case, &[call]));
+            let result = quietly(|| check_stored(engine, case, &[call]));
             gpu.stream().synchronize().expect("no kernel faults");
             assert!(are_changing() || result.is_ok(), "{result:?}");
         }
