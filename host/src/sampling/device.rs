@@ -145,11 +145,12 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let sorts = self.preferred_search(gpu, shape)?.is_none();
-        if sorts {
+        // Short rows get both ways: the workspace, and the `k` of a capture, may be given later.
+        let may_do_either = self.can_spare_workspace(shape) && !self.rule.needs_vocabulary();
+        if sorts || may_do_either {
             self.outline(gpu, shape)?.prepare(gpu)?;
         }
-        // The workspace, which may be too small for the sort, can be given later.
-        if !sorts || self.can_spare_workspace(shape) {
+        if !sorts || may_do_either {
             self.search(gpu)?.prepare(gpu)?;
         }
         self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))

@@ -25,9 +25,12 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::short_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
     tests.add("small::short_rows_give_stored_results", |device| stored_results(device.runner.gpu()));
     // A process of its own has loaded no kernel.
-    tests.add_on_emulated("gpus::short_rows_with_a_small_workspace", &[("EMULATED_GPU", "H200")], || {
-        with_the_workspace_of_a_larger_k(Device::get().unwrap().runner.gpu());
-    });
+    for k in [100, 128] {
+        let name = format!("gpus::short_rows_with_a_small_workspace_prepared_for_{k}");
+        tests.add_on_emulated(&name, &[("EMULATED_GPU", "H200")], move || {
+            with_the_workspace_of_a_larger_k(Device::get().unwrap().runner.gpu(), k);
+        });
+    }
 }
 
 /// An engine for which a few rows are many, so that they get the smallest teams.
@@ -186,7 +189,7 @@ fn without_a_workspace(gpu: &Gpu) {
 
 /// A program sizes its workspace once, for its largest `k`. That one needs no sort, but a smaller one prefers
 /// it.
-fn with_the_workspace_of_a_larger_k(gpu: &Gpu) {
+fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
     let (env, host) = (env(gpu), Vec::from_iter((0..2 * 1024).map(noise)));
     let (logits, mut tokens) = (upload(gpu, &host), upload(gpu, &[-7; 2]));
     macro_rules! sampling {
@@ -203,20 +206,23 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu) {
         expected
     };
     let mut small = workspace(gpu, sampling!(128).workspace_bytes(&env));
-    let mut enough = workspace(gpu, sampling!(50).workspace_bytes(&env));
+    let mut enough = workspace(gpu, sampling!(100).workspace_bytes(&env));
     assert!(small.len() < enough.len());
     for (workspace, is_searched) in [(&mut small, true), (&mut enough, false)] {
         let plan = sampling!(50).workspace(workspace).plan(&env).unwrap();
         assert_eq!(of_gpu(&plan).kernel == "draw_32_short", is_searched);
     }
 
-    sampling!(50).prepare(&env).unwrap();
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
-    // it.
-    let graph = captured(gpu, || unsafe { sampling!(50).workspace(&mut small).capture(&env) }.unwrap());
-    graph.launch().unwrap();
-    assert_eq!(download(gpu, &tokens), on_cpu(50));
-    for k in [1, 127, 128] {
+    sampling!(prepared_k).prepare(&env).unwrap();
+    for workspace in [&mut small, &mut enough] {
+        gpu.stream().memcpy_htod(&[-7; 2], &mut tokens).unwrap();
+        // SAFETY: everything lives until the graph has been launched and waited for, and only this stream
+        // uses it.
+        let graph = captured(gpu, || unsafe { sampling!(100).workspace(workspace).capture(&env) }.unwrap());
+        graph.launch().unwrap();
+        assert_eq!(download(gpu, &tokens), on_cpu(100));
+    }
+    for k in [1, 50, 127, 128] {
         sampling!(k).workspace(&mut small).run(&env).unwrap();
         assert_eq!(download(gpu, &tokens), on_cpu(k));
     }
