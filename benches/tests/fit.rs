@@ -107,10 +107,8 @@ fn plain_calls_get_a_fast_launch() {
 #[test]
 fn sorted_calls_get_a_fast_launch() {
     for case in cases_of(Kind::Sorted) {
-        // The baseline takes these three, and its costs are guessed.
+        // The baseline takes this one, and its costs are guessed.
         let most = match case.shape() {
-            [32, 1024, 16, 512] => 1.20,
-            [32, 4096, 2048, 1024] => 1.35,
             [32, 16_384, 512, 1024] => 1.16,
             _ => 1.06,
         };

@@ -4,7 +4,7 @@
 //! 1. *Load* the keys, with adjacent lanes on adjacent keys. The keys of a row lie in its slots in the order
 //!    in which ties are selected. The number of a slot within its row is its *position*.
 //! 2. *Sort.* Each lane takes 16 adjacent slots. It makes a *word* of each ordered key by putting the
-//!    position into the lowest bits, so that a comparator of the [network](sort) is a minimum and a maximum.
+//!    position into the lowest bits, so that a comparator of the network is a minimum and a maximum.
 //! 3. *Refine.* Keys of 32 bits have lost their lowest bits to the position. If that leaves the order of a
 //!    selected key in doubt, the warp numbers the runs of words whose other bits are equal. A run's number
 //!    leaves room for the lost bits and the position, so a second sort is exact, whatever the keys.

@@ -75,7 +75,7 @@ fn few_segments_with_large_k_get_a_block_each() {
         let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
         launch(&AMPERE, &demand).unwrap().kernel.entry
     };
-    assert_eq!([entry(528, 1024, 129, false), entry(8, 256, 256, true)], ["block_32x1024_t256"; 2]);
+    assert_eq!([entry(528, 1024, 129, false), entry(8, 300, 200, false)], ["block_32x1024_t256"; 2]);
     assert_eq!(entry(8, 300, 300, true), "sort_block_32_segment");
     assert_eq!(entry(1056, 1024, 129, false), "block_32x1024");
     let by_warps = [(1057, 1024, 129, false), (528, 1024, 128, true), (8, 1024, 1024, false)];

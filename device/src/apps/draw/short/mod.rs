@@ -1,7 +1,7 @@
 //! Draws from short rows and filters them, with a [team](Teams) of threads for each.
 //!
-//! A [search](super::search) has histograms and lists, which cost more than all work on a few thousand
-//! logits. A team instead loads its row to registers, and selects by [bisection]. The rules are those of the
+//! A search has histograms and lists, which cost more than all work on a few thousand
+//! logits. A team instead loads its row to registers, and selects by `bisection`. The rules are those of the
 //! CPU engine: [`DrawRule::draw_unsorted`] and [`FilterRule::last_place`]. They see one copy of the logits,
 //! so a row that changes meanwhile cannot mislead them.
 //!

@@ -5,7 +5,9 @@
 //!
 //! * If a bound is too tight, the slab lacks items. So the blocks first [check their sample](trust).
 //! * If it is too loose, or a block meets a NaN on the fast path, that block is in [`trouble`]. It selects
-//!   from its own pieces, and hands over at most `k` items. The slab has room for that.
+//!   from its own pieces, and hands over at most `k` items. The slab has room for that. A row whose first
+//!   sample was in doubt gets a sparser second one, which is too loose in up to about one such row of 100, by
+//!   estimate.
 //!
 //! A sound sample is still too tight about once in 10,000 rows, and always for keys that are made to mislead
 //! it. Only then does the last block read the row alone.
