@@ -30,7 +30,8 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::Block, 4, 8192, 200, LARGER), &["800 values"], [1.25, 1.1, 0.0]),
     ((Family::Block, 4, 8192, 100, SORTED), &["equal", "4 values"], [1.45, 1.1, 0.0]),
     ((Family::Block, 4, 8192, 200, LARGER_SORTED), &["equal", "4 values", "masked"], [1.45, 1.1, 0.0]),
-    ((Family::Block, 4, 8192, 2148, SORTED), &["equal", "4 values", "masked"], [1.25, 1.3, 0.0]),
+    // So large a share is selected by sorting, and ties take that sort another round.
+    ((Family::Block, 4, 8192, 2148, SORTED), &["equal", "4 values", "masked"], [1.55, 1.05, 0.0]),
     ((Family::Block, 4, 2000, 2100, ANY), &[], [1.0, 1.1, 0.0]),
     ((Family::SampledCluster, 4, 131_072, 200, LARGER_SORTED), &["equal", "ascending", "masked"], [1.5, 0.35, 2.0]),
     ((Family::SampledCluster, 4, 131_072, 200, ANY), &["sampled lines"], [2.0, 0.7, 5.0]),
@@ -44,12 +45,12 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     // Large k takes two passes, unless the sample misleads.
     ((Family::ClusterRadix, 4, 65_536, 20_000, ANY), &["equal"], [1.4, 0.9, 4.0]),
     ((Family::ClusterRadix, 4, 65_536, 20_000, ANY), &["low samples", "high samples"], [1.8, 1.65, 8.0]),
-    // The sorts: by one block, where masked keys take the network; by its radix passes; by several blocks.
+    // The sorts: by one block, in which ties take further rounds; by several blocks.
     ((Family::ClusterRadix, 1, 65_536, 3000, SORTED), &["equal"], [1.25, 0.1, 0.0]),
-    ((Family::ClusterRadix, 1, 20_000, 3000, SORTED), &["masked"], [8.5, 0.35, 0.0]),
-    ((Family::ClusterRadix, 1, 20_000, 5000, SORTED), &["800 values"], [1.0, 9.5, 0.0]),
+    ((Family::ClusterRadix, 1, 20_000, 3000, SORTED), &["masked"], [1.8, 0.2, 0.0]),
+    ((Family::ClusterRadix, 1, 20_000, 5000, SORTED), &["800 values"], [2.2, 0.3, 0.0]),
     // A block's polls at the grid's barrier count, too. Their number follows the emulator's schedule, and so the launches above.
-    ((Family::ClusterRadix, 4, 65_536, 5000, SORTED), &["masked"], [5.4, 0.4, 0.0]),
+    ((Family::ClusterRadix, 4, 65_536, 5000, SORTED), &["masked"], [2.5, 0.1, 0.0]),
 ];
 
 pub(crate) fn add(tests: &mut Tests) {

@@ -134,7 +134,9 @@ pub(super) fn fast_path_takes_long_plateaus() {
             all.into_iter().flat_map(|one| [(one, (2048, SortedByIndex)), (one, (50, Unsorted))])
         {
             let work = Indexer { forced, ordering, ..Indexer::of(&[LEN], LEN, k) }.work(key);
-            let is_read_once = work.read <= 4 * LEN * 3 / 2;
+            // For a second sample each thread loads four keys, even if that repeats the last one.
+            let sixteenths = if work.stages.contains("recount") { 25 } else { 24 };
+            let is_read_once = work.read <= 4 * LEN * sixteenths / 16;
             assert!(paths(&work) == [true, false] && is_read_once, "{name}, {forced:?}, k {k}: {work:?}");
         }
     }
