@@ -773,7 +773,7 @@ def test_compiled_sampling_takes_numbers_of_numpy(kind):
     program = compiled_as_eager(call, first, second)
     with pytest.raises(ValueError, match="the temperature is -1"):
         program(*second[:3], np.float32(-1), second[4])
-    with pytest.raises(ValueError if kind.device == "cuda" else TypeError, match="seed"):
+    with pytest.raises(TypeError, match="seed"):
         sample(x.requires_grad_(), seed=torch.tensor(1.0), position=0)
 
 
