@@ -45,7 +45,9 @@
 //! let trusted: Vec<_> = Planner::H200.variants(&call, Automatic).filter(|one| one.is_trusted).collect();
 //! let names: Vec<_> = trusted.iter().map(|one| one.variant.to_string()).collect();
 //! assert_eq!(names, ["network", "subwarp", "warp"]);
-//! assert!(trusted[1].time < trusted[2].time && trusted[2].time < trusted[0].time);
+//! assert_eq!(trusted[0].time, 4200 + 65_536 * 1116 / 1000);
+//! assert_eq!(trusted[1].time, 3300 + 65_536 * 451 / 1000);
+//! assert_eq!(trusted[2].time, 3090 + 65_536 * 546 / 1000);
 //!
 //! assert_eq!(Planner::H200.choose(&call, Automatic, 0), Ok(trusted[1]));
 //! ```
