@@ -29,6 +29,9 @@ pub struct LaunchParams {
     pub single_block_max_seg_size: u32,
     /// Cluster radix: chunks that a block must own to take part, at least 1.
     pub min_chunks_per_block: u32,
+    /// The grid kernel: 1 if it partitions each segment at once, and 0 if it tries a filter first. Either
+    /// serves every call, since a partition also follows a filter that has failed.
+    pub partitions: u32,
 }
 
 impl LaunchParams {
@@ -46,5 +49,6 @@ impl LaunchParams {
         stages: 0,
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,
+        partitions: 0,
     };
 }

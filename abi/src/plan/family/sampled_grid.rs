@@ -23,12 +23,20 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     let kernel = kernel_of!(demand, "sampled_cooperative");
     let shared_bytes = GridMemory::of(POLICY, word, candidates, listed).bytes;
     let shape = LaunchShape::of(groups * members, POLICY.threads, shared_bytes);
-    let params = LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE };
+    let partitions = is_partition_faster(demand.items(), demand.len(), members, candidates);
+    let params = LaunchParams {
+        groups,
+        members,
+        candidates,
+        listed,
+        partitions: partitions.into(),
+        ..LaunchParams::NONE
+    };
     let workspace = GridWorkspace::of(POLICY, word, groups, members, candidates);
     // Cluster radix is estimated as if ragged segments were all as long as may be. Beside that the partition
     // would seem to gain even where it leaves most of the GPU idle, so it gets the filter's higher estimate.
     let is_ragged = demand.mean_length.is_some();
-    let time = if !is_ragged && GridPolicy::partitions(demand.items(), demand.len(), members, candidates) {
+    let time = if !is_ragged && partitions {
         time_of_partition(demand, limits, members)
     } else {
         time_of_filter(demand, limits, members, &buffers)
@@ -39,6 +47,15 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
         zeroed_bytes: workspace.zeroed_bytes(),
         ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates, time)
     }
+}
+
+/// Whether `members` blocks with room for so many `candidates` each do better to partition a segment at once
+/// than to try a filter. A filter leaves somewhat more than `k` candidates, which must fit. And a candidate
+/// takes about as long as 16 keys of the partition's further read.
+fn is_partition_faster(k: u32, len: u32, members: u32, candidates: u32) -> bool {
+    // The partition's barriers take as long as so many candidates of each block.
+    const FIXED: u32 = 2048;
+    k > GridPolicy::MAX_LISTED && (k + k / 2 > members * candidates || k > len / 16 + members * FIXED)
 }
 
 /// The length of a segment that the launch is sized for.

@@ -48,17 +48,6 @@ impl GridPolicy {
         arith::max(arith::min(kept, len as u64), LEAST as u64) as u32
     }
 
-    /// Whether `members` blocks with room for so many `candidates` each partition a segment at once, without
-    /// trying a filter. A filter leaves somewhat more than `k` candidates, which must fit. And a candidate
-    /// takes about as long as 16 keys of the partition's further read.
-    #[must_use]
-    #[inline(always)]
-    pub const fn partitions(k: u32, len: u32, members: u32, candidates: u32) -> bool {
-        // The partition's barriers take as long as so many candidates of each block.
-        const FIXED: u32 = 2048;
-        k > Self::MAX_LISTED && (k + k / 2 > members * candidates || k > len / 16 + members * FIXED)
-    }
-
     /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than
     /// they lose by a barrier.
     pub const SAMPLING_TOGETHER: u32 = 32;

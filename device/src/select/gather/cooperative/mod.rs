@@ -11,8 +11,8 @@
 //! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block
 //!    gathers, sorts and writes them instead.
 //!
-//! A *partition* replaces the first three steps if k is large. It follows them if the bound was wrong, or
-//! if a block has more candidates than fit its buffer.
+//! A *partition* replaces the first three steps if the launch says so, which pays for a large k. It follows
+//! them if the bound was wrong, or if a block has more candidates than fit its buffer.
 //!
 //! If a segment is short, one block of the group selects from it alone.
 
@@ -150,7 +150,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let mut filtered = None;
-        if !GridPolicy::partitions(k, segment.len(), self.grid.size(), call.launch.candidates) {
+        if call.launch.partitions == 0 {
             let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
             // SAFETY: what is branched on is the same in the whole group.
             let sampled = unsafe { self.sample(&keys, k, segment.len(), preference) };
