@@ -37,9 +37,11 @@ pub enum Extra {
     WideIndices,
     /// Lengths of 64 bits, and likewise starts, ends, offsets, the page table and its row map.
     WideLengths,
+    /// `by_magnitude`.
+    Magnitude,
 }
 
-const NAMES: [(Extra, &str); 15] = [
+const NAMES: [(Extra, &str); 16] = [
     (Extra::Mask, "mask"),
     (Extra::First, "first"),
     (Extra::Last, "last"),
@@ -55,6 +57,7 @@ const NAMES: [(Extra, &str); 15] = [
     (Extra::Skip, "skip"),
     (Extra::WideIndices, "int64-indices"),
     (Extra::WideLengths, "int64-lengths"),
+    (Extra::Magnitude, "magnitude"),
 ];
 
 /// The options of one call: `none`, `all`, or names joined by `+`.

@@ -1,22 +1,32 @@
 //! The GPU benchmark runs on the emulated CUDA driver: all but the timing, which the driver does not have.
 #![cfg(unix)]
 
+use cluster_topk_abi::plan::{CostModel, Planner};
+use cluster_topk_abi::selector::BackendOverride::Automatic;
+use cluster_topk_benches::fit::Case;
+use cluster_topk_benches::results;
 use emulated_driver::place;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
 /// What the benchmark prints with `--check` on a GPU of 8 multiprocessors.
 fn benchmark(arguments: &[&str]) -> String {
+    benchmark_on(("EMULATED_MULTIPROCESSORS", "8"), &[&["--check"], arguments].concat())
+}
+
+/// What it prints if that variable sets up the emulated driver.
+fn benchmark_on((variable, value): (&str, &str), arguments: &[&str]) -> String {
     static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("driver-of-benches");
         place(&folder).unwrap();
         folder
     });
     let mut command = Command::new(env!("CARGO_BIN_EXE_gpu"));
-    command.env("LD_LIBRARY_PATH", &*FOLDER).env("EMULATED_MULTIPROCESSORS", "8");
-    let output = command.arg("--check").args(arguments).output().unwrap();
+    command.env("LD_LIBRARY_PATH", &*FOLDER).env(variable, value);
+    let output = command.args(arguments).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     text
@@ -150,6 +160,30 @@ fn equal_keys_do_not_delay_the_first_thread() {
     assert!(stages(&sampled[0]).any(|words| words[0] == "sampled_cluster_32"), "{}", sampled[0]);
     let (without_refining, whole) = (slowdown(&sampled, &["refine"]), slowdown(&sampled, &[]));
     assert!(without_refining < 1.15 && whole < 1.6, "{without_refining:.2}, {whole:.2}");
+}
+
+/// The fit makes a demand of each row, and must find the launches that the library had for the call.
+#[test]
+fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("random-calls.csv");
+    let arguments = format!("--host-clock --fit {} --seed 1 --calls 12 --most-keys 128", file.display());
+    benchmark_on(("EMULATED_GPU", "H200"), &Vec::from_iter(arguments.split(' ')));
+    let cases = Case::all(&results::read(File::open(file).unwrap()).unwrap());
+    for case in &cases {
+        let timed = HashSet::<_>::from_iter(case.measured.iter().map(|&(variant, _)| variant));
+        let listed = Planner::H200.variants(&case.demand, Automatic).map(|choice| choice.variant);
+        assert_eq!(timed, HashSet::from_iter(listed), "{:?}", case.demand);
+        assert_eq!(case.chosen(CostModel::H200), Some(case.measured[0].0), "{:?}", case.demand);
+    }
+    let with_lengths = cases.iter().filter(|case| case.demand.lengths_vary).count();
+    assert!(with_lengths > 0 && cases.len() == 12 + with_lengths / 2, "{cases:?}");
+    assert!(
+        cases.iter().any(|case| case.demand.by_magnitude)
+            && cases.iter().any(|case| case.demand.has_absent_keys)
+    );
+    assert!(
+        cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.options_in_other_launches)
+    );
 }
 
 #[test]

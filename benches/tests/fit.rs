@@ -3,8 +3,8 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, Family, Form, Planner, ReadCosts, ServingCosts};
 use cluster_topk_benches::fit::{
-    ANY_LENGTHS_LIMITS, Case, Kind, LIMITS, cross_validated, fit, for_any_lengths, mean_slowdown,
-    measurements, shapes, variant_of,
+    ANY_LENGTHS_LIMITS, Case, Kind, LIMITS, cross_validated, fit, fixed_shapes, for_any_lengths,
+    mean_slowdown, measurements, variant_of,
 };
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::results;
@@ -164,17 +164,31 @@ fn the_chosen_launch_is_estimated_within_a_third() {
 
 /// A family may be newer than the measurements, or gone.
 #[test]
-fn only_families_with_timings_are_judged() {
+fn a_choice_without_a_timing_is_unjudged() {
     let mut rows = measurements();
     rows.retain(|row| {
         (row.segments, row.length, row.k) == (8, 1 << 20, 1024) && row.name.contains("-pairs-")
     });
-    let chosen = |rows: &[_]| Case::all(rows)[0].choice(CostModel::H200).unwrap().0.family;
-    let first = chosen(&rows);
-    for row in rows.iter_mut().filter(|row| row.name.contains(first.words().name)) {
+    let (chosen, _) = Case::all(&rows)[0].choice(CostModel::H200).unwrap();
+    for row in rows.iter_mut().filter(|row| row.name.contains(chosen.family.words().name)) {
         row.name = "ours-pairs-nondet-unknown".into();
     }
-    assert_ne!(chosen(&rows), first);
+    let case = &Case::all(&rows)[0];
+    assert_eq!((case.chosen(CostModel::H200), case.slowdown(CostModel::H200)), (Some(chosen), None));
+}
+
+#[test]
+fn few_calls_are_unjudged() {
+    let unjudged = Vec::from_iter(cases().into_iter().filter(|case| case.choice(CostModel::H200).is_none()));
+    assert!(
+        unjudged.len() <= 0,
+        "{:?}",
+        Vec::from_iter(unjudged.iter().map(|case| (
+            case.kind(),
+            case.shape(),
+            case.chosen(CostModel::H200).unwrap().to_string()
+        )))
+    );
 }
 
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
@@ -190,7 +204,7 @@ fn measurements_can_be_repeated() {
         ]
         .map(|number| number as u64)
     };
-    let shapes = Vec::from_iter(shapes().into_iter().map(numbers));
+    let shapes = Vec::from_iter(fixed_shapes().into_iter().map(numbers));
     for Demand { num_segments, max_segment_size, max_k, key_width, .. } in
         cases.iter().map(|case| case.demand)
     {

@@ -159,7 +159,8 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let (has_passed, summary) = release(&folder, "release", arguments);
     assert!(has_passed, "{summary}");
     let rows = measured(&folder, "fit-options").rows;
-    let serving = rows.iter().filter(|row| row.name.contains("-serving-t256"));
+    let is_usual = |name: &str| name.split('+').next().unwrap().ends_with("-serving-t256");
+    let serving = rows.iter().filter(|row| is_usual(&row.name));
     let calls = BTreeSet::from_iter(serving.map(|row| format!("{} {}", row.name, row.lengths)));
     let expected = [
         "ours-index-nondet-serving-t256 full-on-device",
@@ -175,9 +176,19 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
     assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 3], &[(Kind::Sorted, "full")]].concat());
-    // It serves lengths, but options go to another kernel, whose time is not its own.
-    let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
-    assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);
+    // It serves lengths, but leaves options to other launches.
+    let blocks = rows.iter().filter(|row| row.name.starts_with("ours-index-nondet-block-more-threads"));
+    let names = BTreeSet::from_iter(blocks.map(|row| row.name.trim_start_matches("ours-index-nondet-")));
+    assert_eq!(Vec::from_iter(names), ["block-more-threads", "block-more-threads-around+pages+fill"]);
+}
+
+#[test]
+fn the_random_calls_of_the_fit_are_a_part() {
+    let folder = gathered("release-random", &[]);
+    let arguments = "--results out --only fit-random --seconds warm=0,fit-random=300 -- --host-clock --most-keys 128 --calls 1";
+    let (has_passed, summary) = release(&folder, "release", arguments);
+    assert!(has_passed, "{summary}");
+    assert!(!Case::all(&measured(&folder, "fit-random").rows).is_empty(), "{summary}");
 }
 
 #[test]

@@ -17,9 +17,9 @@ pub(crate) struct Results {
     archives: Vec<PathBuf>,
 }
 
-/// The measurements of the cost model, in an archive. Of a call that two have, the later name counts: only
-/// `variants.csv` has the late forms.
-const FITS: [&str; 4] = ["fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
+/// The measurements of the cost model, in an archive. Of a call that two have, the later name counts.
+const FITS: [&str; 5] =
+    ["fit-random.csv", "fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
 const RECORD: [&str; 3] = ["passed.txt", "reached.txt", "all-passed.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
@@ -68,7 +68,12 @@ fn merged(old: &str, new: &str) -> String {
     fn call(row: &str) -> Option<(&str, bool, &str, &str)> {
         let (name, rest) = row.strip_prefix("ours-")?.split_once(',')?;
         let (outputs, options) = (name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1);
-        Some((outputs, name.contains("-sorted-"), options, rest.rsplit_once(',')?.0))
+        Some((
+            outputs,
+            name.contains("-sorted-") || name.contains("-stable-"),
+            options,
+            rest.rsplit_once(',')?.0,
+        ))
     }
     let calls = BTreeSet::from_iter(new.lines().filter_map(call));
     let (old_rows, old_head): (Vec<_>, Vec<_>) = old.lines().partition(|line| call(line).is_some());
@@ -229,6 +234,7 @@ mod tests {
             row("pairs-nondet-warp", "2,9,1,normal,full,3"),
             row("pairs-nondet-warp+mask", "1,9,1,normal,full,4"),
             row("pairs-nondet-sorted-warp", "1,9,1,normal,full,8"),
+            row("pairs-smaller-stable-warp", "1,9,1,normal,full,9"),
             row("index-nondet-warp", "1,9,1,normal,full,5"),
             row("pairs-nondet-warp", "1,9,1,normal,mixed,6"),
         ]

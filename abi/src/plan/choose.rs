@@ -140,14 +140,12 @@ fn lone_blocks(call: &Call, best: &Choice, workspace: u64) -> Option<Choice> {
     if call.forces(family) || family.backend() != Backend::Grid {
         return None;
     }
-    let variant = Variant {
-        family: Family::SampledCooperative,
-        width: 1,
-        form: Form::Usual,
-        options_in_other_launches: call.demand.has_options,
-    };
+    let variants = Variant::of(Family::SampledCooperative)
+        .map(|variant| Variant { options_in_other_launches: call.demand.has_options, ..variant });
     // Rows that may be short get no cooperative launch, and so one block each.
-    let lone = call.planner.offer(variant, call.demand, RowLengths::MayBeShort)?;
+    let offers =
+        variants.filter_map(|variant| call.planner.offer(variant, call.demand, RowLengths::MayBeShort));
+    let lone = offers.min_by_key(|choice| Score::within_family(&choice.launch))?;
     if lone.time > best.time.saturating_mul(MOST_SLOWDOWN) || lone.whole_workspace() > workspace {
         return None;
     }

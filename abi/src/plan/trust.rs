@@ -30,11 +30,11 @@ pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
         && !yields_to_sort(call, variant)
 }
 
-/// Where a block selects by sorting, warps and the blocks of more threads are slower.
+/// Where a block selects by sorting, warps and the other blocks are slower.
 fn yields_to_sort(call: &Call, variant: Variant) -> bool {
     let demand =
         Demand { has_options: call.demand.has_options && !variant.options_in_other_launches, ..*call.demand };
-    matches!(variant.family, Family::Warp | Family::BlockOfMoreThreads)
+    matches!(variant.family, Family::Warp | Family::Block | Family::BlockOfMoreThreads)
         && selects_by_sorting(call.planner, &demand)
 }
 
@@ -50,7 +50,7 @@ fn yields_to_network(call: &Call, variant: Variant) -> bool {
 fn is_barred_by_share(call: &Call, family: Family) -> bool {
     match family {
         Family::Prefill(_) => !prefill::is_for(call.planner, call.demand),
-        Family::Warp | Family::Block | Family::BlockOfMoreThreads => {
+        Family::Warp | Family::Block | Family::BlockOfMoreThreads | Family::Sort => {
             prefill::beats_registers(call.planner, call.demand)
         }
         _ => false,
@@ -62,7 +62,7 @@ fn is_barred_by_share(call: &Call, family: Family) -> bool {
 fn yields_to_serving(call: &Call, family: Family) -> bool {
     let Call { planner, demand, kind, .. } = *call;
     kind == CallKind::FastRows
-        && matches!(family, Family::Block | Family::BlockOfMoreThreads)
+        && matches!(family, Family::Block | Family::BlockOfMoreThreads | Family::Sort)
         && demand.len() > ServingPlan::WARP_LEN
         && demand.num_segments <= planner.limits.multiprocessors.into()
 }

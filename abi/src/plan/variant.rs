@@ -30,6 +30,8 @@ pub enum Form {
     Late,
     /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
     Divided,
+    /// The grid's blocks partition each segment at once, without trying a filter.
+    Partition,
 }
 
 impl Variant {
@@ -67,6 +69,7 @@ impl fmt::Display for Variant {
             Form::Half => "-half",
             Form::Late => "-late",
             Form::Divided => "-divided",
+            Form::Partition => "-partition",
         };
         f.write_str(form)?;
         if self.options_in_other_launches {

@@ -32,7 +32,7 @@ fn print_case(case: &Case, costs: CostModel) {
     let [bits, length, rows, k] = case.shape().map(|number| grouped(number as usize));
     let chosen = match case.choice(costs) {
         Some((variant, time)) => format!("{variant} takes {time} µs"),
-        None => "the choice was not measured".into(),
+        None => format!("unjudged, since {} was not measured", case.chosen(costs).expect("it is served")),
     };
     let (fastest, least) = case.fastest();
     let (kind, lengths) = (case.kind(), case.lengths.name());
@@ -42,19 +42,19 @@ fn print_case(case: &Case, costs: CostModel) {
 fn print_means(cases: &[Case], fitted: CostModel) {
     let left_out = cross_validated(cases);
     eprintln!("\nThe planner's launch over the fastest, in the mean. Shapes are left out in {FOLDS} folds.");
-    eprintln!("kind     calls  fitted  left out  unmeasured  limit");
+    eprintln!("kind     calls  fitted  left out    unjudged  limit");
     for kind in [Kind::Plain, Kind::Sorted, Kind::Indexer, Kind::Lengths, Kind::Options] {
         let of_kind = Vec::from_iter(zip(cases, &left_out).filter(|(case, _)| case.kind() == kind));
         let seen = mean_slowdown(of_kind.iter().map(|(case, _)| case.slowdown(fitted)));
         let unseen = mean_slowdown(of_kind.iter().map(|(_, slowdown)| **slowdown));
-        let unmeasured = of_kind.iter().filter(|(_, slowdown)| slowdown.is_none()).count();
+        let unjudged = of_kind.iter().filter(|(_, slowdown)| slowdown.is_none()).count();
         let limit = match LIMITS.iter().find(|(limited, _)| *limited == kind) {
             Some((_, limit)) if unseen <= *limit => format!("{limit} holds"),
             Some((_, limit)) => format!("{limit} IS MISSED"),
             None => "none".into(),
         };
         let (name, calls) = (format!("{kind:?}"), of_kind.len());
-        eprintln!("{name:<8} {calls:>5}  {seen:>6.4}  {unseen:>8.4}  {unmeasured:>10}  {limit}");
+        eprintln!("{name:<8} {calls:>5}  {seen:>6.4}  {unseen:>8.4}  {unjudged:>10}  {limit}");
     }
     let [most_mean, most] = ANY_LENGTHS_LIMITS;
     eprintln!("\nThe paged indexer's launch over the best for any lengths. Limits: {most_mean} and {most}.");

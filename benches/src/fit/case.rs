@@ -6,21 +6,20 @@ use crate::options::{Extra, Options};
 use crate::results::{Name, Row};
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CostModel, Demand, DeviceLimits, Family, Planner, RowLengths, Variant};
+use cluster_topk_abi::plan::{Around, CostModel, Demand, DeviceLimits, Planner, RowLengths, Variant};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
+use std::collections::HashMap;
+use std::sync::LazyLock;
 
 /// The variant in a row's name, such as `ours-pairs-nondet-warp` or
 /// `ours-index-nondet-cluster-radix-w4-half+fill`.
 #[must_use]
 pub fn variant_of(name: &str) -> Option<Variant> {
-    let rest = name
-        .strip_prefix("ours-pairs-nondet-sorted-")
-        .or(name.strip_prefix("ours-pairs-nondet-"))
-        .or(name.strip_prefix("ours-index-nondet-"))?
-        .split('+')
-        .next()?;
-    let of_family = Family::ALL.iter().filter(|family| rest.starts_with(family.words().name));
-    of_family.flat_map(|&family| Variant::of(family)).find(|variant| variant.to_string() == rest)
+    static BY_NAME: LazyLock<HashMap<String, Variant>> =
+        LazyLock::new(|| Variant::all().map(|variant| (variant.to_string(), variant)).collect());
+    let Name { outputs, contract, .. } = Name::parse(name)?;
+    let rest = name.strip_prefix(&format!("ours-{}-{contract}-", outputs.name()))?;
+    BY_NAME.get(rest.split('+').next()?).copied()
 }
 
 /// The kinds of call that are judged apart.
@@ -76,18 +75,32 @@ impl Case {
             "f16" | "bf16" => (KeyWidth::W16, true),
             "f32" => (KeyWidth::W32, true),
             "i32" => (KeyWidth::W32, false),
+            "f64" => (KeyWidth::W64, true),
             _ => (KeyWidth::W64, false),
         };
-        let takes_general_path = options.has(Extra::Kth) || options.has(Extra::Mask);
+        let copies_keys = [Extra::Kth, Extra::Mask, Extra::Magnitude].into_iter().any(|one| options.has(one));
+        let around = if copies_keys || options.has(Extra::ByIndex) {
+            // The fit has any workspace.
+            Around::Compaction(0)
+        } else if options.has(Extra::Pages) {
+            Around::MapIndices
+        } else {
+            Around::Nothing
+        };
+        let has_only_orders = (options.has(Extra::ByIndex) || options.has(Extra::Magnitude))
+            && ![Extra::Kth, Extra::Mask, Extra::Pages].into_iter().any(|one| options.has(one));
         let demand = Demand {
             sorts,
             is_known: lengths == Lengths::Full,
             lengths_vary: lengths != Lengths::Full,
-            has_options: takes_general_path || options.has(Extra::Pages) || options.has(Extra::ByIndex),
+            has_options: around != Around::Nothing,
             by_index: options.has(Extra::ByIndex),
             has_absent_keys: options.has(Extra::Mask),
-            has_fast_rows: is_float && !takes_general_path,
-            has_prefill_rows: is_float && !takes_general_path && !sorts,
+            by_magnitude: options.has(Extra::Magnitude),
+            has_only_orders,
+            has_fast_rows: is_float && !copies_keys,
+            has_prefill_rows: is_float && !copies_keys && !sorts,
+            around,
             ..Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64)
         };
         Some(Self { demand, options, lengths, measured: vec![(variant, row.microseconds)] })
@@ -123,19 +136,17 @@ impl Case {
         (self.kind() == Kind::Plain && !case.measured.is_empty()).then_some(case)
     }
 
-    /// What the planner chooses on an H200, and how long that took. Families without any timing of this call
-    /// do not compete. None if the choice was not measured all the same.
+    /// What the planner chooses on an H200.
+    #[must_use]
+    pub fn chosen(&self, costs: CostModel) -> Option<Variant> {
+        Some(h200(costs).choose(&self.demand, Automatic, u64::MAX).ok()?.variant)
+    }
+
+    /// The same, and how long that took. None if it was not measured: the case is then *unjudged*.
     #[must_use]
     pub fn choice(&self, costs: CostModel) -> Option<(Variant, f64)> {
-        let planner = h200(costs);
-        let was_timed = |family| self.measured.iter().any(|(variant, _)| variant.family == family);
-        let mut chosen = planner.choose(&self.demand, Automatic, u64::MAX).ok()?;
-        if !was_timed(chosen.variant.family) {
-            let rivals =
-                planner.variants(&self.demand, Automatic).filter(|one| was_timed(one.variant.family));
-            chosen = rivals.min_by_key(|one| (!one.is_trusted, one.time))?;
-        }
-        Some((chosen.variant, self.time_of(chosen.variant)?))
+        let chosen = self.chosen(costs)?;
+        Some((chosen, self.time_of(chosen)?))
     }
 
     /// How long a launch took, if it was measured.

@@ -2,6 +2,7 @@
 //!
 //! | question | file |
 //! | --- | --- |
+//! | which calls are measured | `random.rs` |
 //! | what was measured, and what does the planner choose there | `case.rs` |
 //! | which numbers are fitted, and to which timings | `part.rs` |
 //! | how are they fitted | `least_squares.rs` |
@@ -11,11 +12,13 @@ mod case;
 mod judge;
 mod least_squares;
 mod part;
+mod random;
 
 pub use case::{Case, Kind, variant_of};
 pub use judge::{ANY_LENGTHS_LIMITS, FOLDS, LIMITS, cross_validated, for_any_lengths, mean_slowdown};
+pub use random::{RandomCall, random_calls};
 
-use crate::results::{self, Row};
+use crate::results::{self, Name, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::plan::CostModel;
 use part::Part;
@@ -33,11 +36,12 @@ pub fn measurements() -> Vec<Row> {
     results::read(&include_bytes!("../../fit/h200.csv")[..]).expect("the file holds rows")
 }
 
-/// Their shapes, each once.
+/// Their shapes, each once, but for those of random calls.
 #[must_use]
-pub fn shapes() -> Vec<Shape> {
+pub fn fixed_shapes() -> Vec<Shape> {
+    let is_random = |row: &Row| Name::parse(&row.name).is_some_and(|name| name.contract.pins_the_set());
     let mut shapes = Vec::new();
-    for Row { dtype, segments, length, k, .. } in measurements() {
+    for Row { dtype, segments, length, k, .. } in measurements().into_iter().filter(|row| !is_random(row)) {
         let shape = dtype.parse().ok().map(|dtype| Shape { dtype, segments, length, k });
         shapes.extend(shape.filter(|shape| !shapes.contains(shape)));
     }

@@ -91,8 +91,6 @@ fn of<K: TestKey>(device: &Device) {
             }
         }
     }
-    // A block that selects by sorting.
-    select::<K>(&runner.on_baseline(), (1, 600), 300, Requirement::DEFAULT);
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });
     for (runner, count, k, requirement) in [
         (&capped(ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE }), 1, 50, SERVED),

@@ -30,8 +30,8 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::Block, 4, 8192, 200, LARGER), &["800 values"], [1.25, 1.1, 0.0]),
     ((Family::Block, 4, 8192, 100, SORTED), &["equal", "4 values"], [1.45, 1.1, 0.0]),
     ((Family::Block, 4, 8192, 200, LARGER_SORTED), &["equal", "4 values", "masked"], [1.45, 1.1, 0.0]),
-    // So large a share is selected by sorting, and ties take that sort another round.
-    ((Family::Block, 4, 8192, 2148, SORTED), &["equal", "4 values", "masked"], [1.55, 1.05, 0.0]),
+    // Ties take the sort another round.
+    ((Family::Sort, 4, 8192, 2148, SORTED), &["equal", "4 values", "masked"], [1.55, 1.05, 0.0]),
     ((Family::Block, 4, 2000, 2100, ANY), &[], [1.0, 1.1, 0.0]),
     ((Family::SampledCluster, 4, 131_072, 200, LARGER_SORTED), &["equal", "ascending", "masked"], [1.5, 0.35, 2.0]),
     ((Family::SampledCluster, 4, 131_072, 200, ANY), &["sampled lines"], [2.0, 0.7, 5.0]),

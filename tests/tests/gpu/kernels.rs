@@ -157,6 +157,8 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
     }
     let rows = if family.is_serving() || family.is_prefill() {
         vec![5000]
+    } else if family == Family::Sort {
+        vec![1500]
     } else if family.words().backend == Backend::Baseline {
         // These have a kernel for each of several lengths.
         Vec::from_iter((6..15).map(|log| (1 << log) - 1))
@@ -167,6 +169,7 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
         let k = match family {
             Family::Network => row / 2,
             Family::Subwarp => 8,
+            Family::Sort => 1400,
             _ => (row / 9).min(200),
         };
         let demand = Demand {
@@ -197,13 +200,6 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
         }
     }
     all.extend(further_radix_calls::<K>(&forced(Family::ClusterRadix)));
-    all.push(Call {
-        gpu: forced(Family::Block),
-        shape: Shape { segments: 1, row: 1500, k: 1400 },
-        entry: kernel_for!(width_of::<K>(), "sort_block", "_segment").entry,
-        kind: Kind::Sorted,
-        is_ascending: false,
-    });
     all
 }
 
@@ -249,6 +245,7 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
             calls
         }
         (Family::Prefill(_), _) => vec![call(gpu, 2, row, Kind::Prefill)],
+        (Family::Sort, _) => vec![call(gpu, 1, row, Kind::Sorted)],
         (_, KernelForm::Plain) => vec![call(gpu, 1, row, Kind::Plain)],
         _ => vec![call(gpu, 1, row, Kind::Options)],
     }

@@ -43,10 +43,12 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// Each distribution and each tie-break, for lengths that fill the last warp or do not.
 fn whole_segments<K: TestKey>(device: &Device, first_seed: u64) {
-    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::Block));
+    let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::Sort));
     for (seed, distribution) in (first_seed..).zip(Distribution::ALL) {
-        let (len, k) = [(257, 129), (1024, 1024), (700, 699), (1100, 200)][seed as usize % 4];
-        let order = if seed % 3 == 0 { Order::Sorted } else { Order::StableSorted };
+        let shapes = [(257, 129), (1024, 1024), (700, 699), (1100, 200), (1, 1), (33, 2), (900, 1)];
+        let (len, k) = shapes[seed as usize % shapes.len()];
+        let orders = [Order::Sorted, Order::StableSorted, Order::Unsorted, Order::StableSorted];
+        let order = orders[seed as usize % orders.len()];
         let request = Request {
             seed,
             requirement: Requirement::of(PAIRS[seed as usize % 5], order),

@@ -14,7 +14,7 @@ set -uo pipefail
 name=${1#--}
 if [[ $name == release ]]; then
     plan=(warm=30 variants=130 indexer=75 prefill=55 prefill-packed=20 prefill-variants=60)
-    plan+=(tests=170 bf16=35 peers=115 jobs=60 jobs-peaked=20)
+    plan+=(tests=170 fit-random=220 bf16=35 peers=115 jobs=60 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
 else
@@ -182,6 +182,12 @@ part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,
 fit() {
     rm -f "$work/$part.csv"
     limited ./gpu-bench --fit "$work/$part.csv" --fit-only "${fitted[$part]}" "${extra[@]}"
+}
+
+part_fit-random() {
+    rm -f "$work/$part.csv"
+    # It begins no call that might not end in time.
+    limited ./gpu-bench --fit "$work/$part.csv" --seconds "$((left > 12 ? left - 10 : 2))" "${extra[@]}"
 }
 
 # Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.

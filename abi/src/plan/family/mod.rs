@@ -7,15 +7,17 @@ pub(super) mod network;
 pub(super) mod prefill;
 mod sampled_cluster;
 mod sampled_grid;
+mod segment_sort;
 pub(super) mod serving;
 mod subwarp;
 mod table;
 mod tiles;
 mod warp;
 
-pub(super) use block::{selects_by_sorting, sorts_by_network};
+pub(super) use block::sorts_by_network;
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
 pub use prefill::PrefillSize;
+pub(super) use segment_sort::selects_by_sorting;
 pub use serving::{BlockSize, ServingMode};
 pub use table::FamilyWords;
 pub use tiles::{TILES, Tile};
@@ -37,6 +39,8 @@ pub enum Family {
     Block,
     /// The same with more threads, for few segments.
     BlockOfMoreThreads,
+    /// A block sorts all keys of a segment.
+    Sort,
     /// A cluster keeps the keys within a bound from a sample.
     SampledCluster,
     /// One block does that, or several in a cooperative launch.
@@ -59,6 +63,7 @@ impl Family {
         Self::Warp,
         Self::Block,
         Self::BlockOfMoreThreads,
+        Self::Sort,
         Self::SampledCluster,
         Self::SampledCooperative,
         Self::ClusterRadix,
@@ -100,8 +105,9 @@ impl Variant {
             Family::Warp => warp::launch(planner, demand),
             Family::Block => block::of_few_threads(planner, demand),
             Family::BlockOfMoreThreads => block::of_more_threads(planner, demand),
+            Family::Sort => segment_sort::launch(planner, demand),
             Family::SampledCluster => sampled_cluster::launch(self.width, planner, demand),
-            Family::SampledCooperative => Some(sampled_grid::launch(demand, &planner.limits)),
+            Family::SampledCooperative => Some(sampled_grid::launch(self.form, demand, &planner.limits)),
             Family::ClusterRadix => cluster_radix::launch(self, planner, demand),
             Family::Serving(size) | Family::ServingCluster(size) => {
                 serving::launch(self, size, planner, demand)

@@ -1,7 +1,7 @@
 //! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a
 //! cooperative group.
 
-use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, ReadLaunch};
+use super::{Demand, DeviceLimits, Family, Form, Launch, LaunchShape, ReadLaunch};
 use crate::params::LaunchParams;
 use crate::plan::GUESSED;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
@@ -10,7 +10,7 @@ const POLICY: GridPolicy = GridPolicy::DEFAULT;
 
 /// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. It serves every
 /// demand.
-pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
+pub(super) fn launch(form: Form, demand: &Demand, limits: &DeviceLimits) -> Launch {
     let word = word_bytes(demand.key_width);
     // Segments beyond the limit of a launch would have more output than a GPU has memory.
     let groups = demand.num_segments.clamp(1, i32::MAX as u64) as u32;
@@ -23,7 +23,7 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     let kernel = kernel_of!(demand, "sampled_cooperative");
     let shared_bytes = GridMemory::of(POLICY, word, candidates, listed).bytes;
     let shape = LaunchShape::of(groups * members, POLICY.threads, shared_bytes);
-    let partitions = is_partition_faster(demand.items(), demand.len(), members, candidates);
+    let partitions = form == Form::Partition;
     let params = LaunchParams {
         groups,
         members,
@@ -43,6 +43,8 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     };
     Launch {
         is_cooperative: members > 1,
+        has_sound_estimate: partitions
+            == is_partition_faster(demand.items(), demand.len(), members, candidates),
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
         ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates, time)
@@ -152,7 +154,7 @@ pub(super) mod tests {
     #[test]
     fn each_segment_has_a_group() {
         let blocks = |segments| {
-            let plan = launch(&demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
+            let plan = launch(Form::Usual, &demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
             (plan.params.groups, plan.params.members)
         };
         assert_eq!([3, 67, 5000].map(blocks), [(3, 44), (67, 1), (5000, 1)]);
@@ -164,8 +166,8 @@ pub(super) mod tests {
     fn candidates_come_before_the_list() {
         let demand = Demand { key_width: KeyWidth::W64, ..demand(512, 1 << 17, 4096, false) };
         let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
-        let plan = launch(&demand, &small);
+        let plan = launch(Form::Usual, &demand, &small);
         assert!(plan.params.listed == 0 && plan.block_keys > 7000, "{plan:?}");
-        assert_eq!(launch(&demand, &DeviceLimits::H200).params.listed, 4096);
+        assert_eq!(launch(Form::Usual, &demand, &DeviceLimits::H200).params.listed, 4096);
     }
 }

@@ -78,15 +78,18 @@ impl Family {
                 trusted_for: &[Plain, FastRows, Options, Lengths],
                 ..BASELINE
             },
-            Self::Block | Self::BlockOfMoreThreads => &BASELINE,
+            Self::Block | Self::BlockOfMoreThreads | Self::Sort => &BASELINE,
             Self::SampledCluster => &CLUSTER,
             Self::ClusterRadix => {
                 &Traits { widths: &CLUSTER_WIDTHS, forms: &[Form::Usual, Form::Half], ..CLUSTER }
             }
             // Without its options form a call that forces this backend would need a workspace.
-            Self::SampledCooperative => {
-                &Traits { has_options_form: true, trusted_for: &[Plain, FastRows, Options], ..GRID }
-            }
+            Self::SampledCooperative => &Traits {
+                forms: &[Form::Usual, Form::Partition],
+                has_options_form: true,
+                trusted_for: &[Plain, FastRows, Options],
+                ..GRID
+            },
             Self::Serving(_) => &Traits {
                 forms: &[Form::Usual, Form::Late, Form::Divided],
                 has_options_form: true,
@@ -117,6 +120,7 @@ impl Family {
             Self::Warp => "warp",
             Self::Block => "block",
             Self::BlockOfMoreThreads => "block-more-threads",
+            Self::Sort => "sort",
             Self::SampledCluster => "sampled-cluster",
             Self::SampledCooperative => "sampled-cooperative",
             Self::ClusterRadix => "cluster-radix",

@@ -1,15 +1,15 @@
 //! The command line.
 
 use super::every_kernel::Variants;
+use super::fit_calls::{FixedCalls, RandomCalls};
 use super::jobs::Job;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk_benches::contract::{Contract, Order, Outputs};
+use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
-use cluster_topk_benches::fit;
 use cluster_topk_benches::lengths::Lengths;
-use cluster_topk_benches::options::{Extra, Options};
+use cluster_topk_benches::options::Options;
 use cluster_topk_benches::sets::Set;
 use cluster_topk_benches::shape::{Dtype, Shape};
 use std::iter;
@@ -43,8 +43,8 @@ pub(crate) struct Arguments {
     pub(crate) lengths: Vec<Lengths>,
     /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
     /// by-index; or none or all. `each` stands for none, each one alone, and all. A prefill also has
-    /// starts and row-map. Further there are skip, int64-indices, and int64-lengths, which also widens the
-    /// other numbers in device memory. Appended to a row's name.
+    /// starts and row-map. Further there are skip, magnitude, int64-indices, and int64-lengths, which also
+    /// widens the other numbers in device memory. Appended to a row's name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
     /// What is written of each item.
@@ -108,18 +108,19 @@ pub(crate) struct Arguments {
     /// name as `-clocked`.
     #[arg(long)]
     pub(crate) stage_clock: bool,
-    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for
-    /// `cargo xtask plan fit`: first of plain calls, then of calls with lengths, options or sorted output.
-    /// By default for the shapes that the cost model was fitted to; the latter, and plain calls with
-    /// keys of 64 bits, only for those that are also in the set `indexer` or `variants`.
+    /// Time every launch that can serve a call, and write the rows to this file, for `cargo xtask plan fit`.
+    /// The calls are random, unless there are shapes: then first plain calls, and then calls with lengths,
+    /// options or sorted output.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
     ])]
     pub(crate) fit: Option<PathBuf>,
-    /// With `--fit`: only these calls.
+    /// With `--fit`: only these calls, by default on the shapes on which the cost model has them.
     #[arg(long, value_enum, requires = "fit")]
-    fit_only: Option<Calls>,
+    fit_only: Option<FixedCalls>,
+    #[command(flatten)]
+    random_calls: RandomCalls,
 
     /// Tune each shape, and add the winners to this table.
     #[arg(
@@ -158,12 +159,10 @@ pub(crate) struct Arguments {
     pub(crate) alone: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Calls {
-    /// Full rows without options.
-    Plain,
-    /// Those with lengths on the device, with options or with sorted output.
-    Options,
+/// Settings that share their buffers, and the shapes that they are measured on.
+pub(crate) struct Round {
+    pub(crate) settings: Vec<Setting>,
+    pub(crate) shapes: Vec<Shape>,
 }
 
 fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
@@ -200,33 +199,22 @@ impl Arguments {
         ClusterCaps { max_cluster_width, max_resident_chunks, streaming, read_once_max_k, ..unrestricted }
     }
 
-    /// Settings that share their buffers, and the shapes that they are measured on.
-    pub(crate) fn rounds(&self) -> Vec<(Vec<Setting>, Vec<Shape>)> {
+    pub(crate) fn rounds(&self) -> Box<dyn Iterator<Item = Round> + '_> {
         if self.fit.is_none() {
-            return self.lengths.iter().map(|&lengths| (self.settings(lengths), self.shapes())).collect();
+            let round = |&lengths| Round { settings: self.settings(lengths), shapes: self.shapes() };
+            return Box::new(self.lengths.iter().map(round));
         }
         let plain = self.settings(Lengths::Full)[0];
-        let paged = Options::NONE.with(Extra::Pages).with(Extra::Fill);
-        let ragged = |lengths, options| Setting { lengths, options, outputs: Outputs::Index, ..plain };
-        // The planner tells these apart: any option, one that leaves keys out, and the order by index.
-        let with = |extra| Setting { options: Options::NONE.with(extra), ..plain };
-        let others = [
-            [paged, Options::NONE].map(|options| ragged(Lengths::FullOnDevice, options)).to_vec(),
-            vec![ragged(Lengths::Mixed, paged)],
-            [Extra::Kth, Extra::Mask, Extra::ByIndex].map(with).to_vec(),
-            vec![Setting { contract: Contract { order: Order::Sorted, ..plain.contract }, ..plain }],
-        ];
-        let (mut all, known) = (self.shapes(), [Set::Indexer, Set::Variants].map(Set::shapes).concat());
-        let mut few = all.clone();
-        if self.shapes.is_empty() && self.set.is_empty() {
-            few.retain(|shape| known.contains(shape));
-            for wide in few.iter().map(|&shape| Shape { dtype: Dtype::F64, ..shape }) {
-                all.extend(Some(wide).filter(|wide| self.dtype.is_none() && !all.contains(wide)));
-            }
-        }
-        let plain = (self.fit_only != Some(Calls::Options)).then(|| (vec![plain], all));
-        let others = others.into_iter().filter(|_| self.fit_only != Some(Calls::Plain));
-        plain.into_iter().chain(others.map(|settings| (settings, few.clone()))).collect()
+        let fixed_calls = match self.fit_only {
+            Some(calls) => vec![calls],
+            None if self.names_shapes() => vec![FixedCalls::Plain, FixedCalls::Options],
+            None => return Box::new(self.random_calls.rounds(plain)),
+        };
+        Box::new(fixed_calls.into_iter().flat_map(move |calls| calls.rounds(plain, &self.shapes())))
+    }
+
+    const fn names_shapes(&self) -> bool {
+        !self.shapes.is_empty() || !self.set.is_empty()
     }
 
     /// All combinations that were asked for: at least one.
@@ -250,6 +238,7 @@ impl Arguments {
                     checks_only: self.check,
                     loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
+                    is_brief: false,
                     has_one_input: self.tune.is_some(),
                     variant: None,
                 }));
@@ -265,8 +254,8 @@ impl Arguments {
             _ => Set::Ragged,
         };
         let mut shapes = self.shapes.clone();
-        if shapes.is_empty() && self.set.is_empty() && self.fit.is_some() {
-            shapes = fit::shapes();
+        if let Some(calls) = self.fit_only.filter(|_| !self.names_shapes()) {
+            shapes = calls.shapes();
         } else if shapes.is_empty() {
             let sets = if self.set.is_empty() { &[default][..] } else { &self.set };
             for shape in sets.iter().flat_map(|set| set.shapes()) {
@@ -285,7 +274,7 @@ impl Arguments {
     }
 
     pub(crate) fn shapes_of(&self, job: Job) -> Vec<Shape> {
-        let shapes = if self.shapes.is_empty() && self.set.is_empty() { job.shapes() } else { self.shapes() };
+        let shapes = if self.names_shapes() { self.shapes() } else { job.shapes() };
         shapes.into_iter().map(|shape| Shape { dtype: self.dtype.unwrap_or(shape.dtype), ..shape }).collect()
     }
 

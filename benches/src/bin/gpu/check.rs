@@ -4,10 +4,12 @@ use super::Setting;
 use super::extras::{self, NO_INDEX};
 use cluster_topk::Key;
 use cluster_topk::prelude::*;
+use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_benches::contract::{Contract, Order, Outputs, Pair};
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::Shape;
 use rayon::prelude::*;
+use std::cmp::Ordering;
 use std::error::Error;
 use std::fmt;
 
@@ -104,6 +106,7 @@ impl<K: Key> Reference<K> {
     ) -> Result<(), &'static str> {
         let (Setting { contract, outputs, options, .. }, Self { shape, wanted, .. }) = (setting, self);
         let require = |holds: bool, fault| if holds { Ok(()) } else { Err(fault) };
+        let compare = |a: K, b: K| compared(options, a, b);
         let own = &host[segment * shape.length..][..self.lengths[segment] as usize];
         let start = if options.has(Extra::Starts) { setting.lengths.start(*shape, segment) } else { 0 };
         let own = &own[start.min(own.len())..];
@@ -116,7 +119,7 @@ impl<K: Key> Reference<K> {
         let wanted_places = || wanted.indices[items.clone()].iter().map(|&i| i as usize);
         let forced = wanted_places().take_while(|&i| is_forced(i)).count();
 
-        require(found.kth[segment].key_cmp(wanted.kth[segment]).is_eq(), "another k-th key")?;
+        require(compare(found.kth[segment], wanted.kth[segment]).is_eq(), "another k-th key")?;
         require(found.better[segment] == wanted.better[segment], "another count of better keys")?;
         let (key, index) =
             if options.has(Extra::Fill) { (no_key(), NO_INDEX.into()) } else { (K::zeroed(), 0) };
@@ -158,7 +161,7 @@ impl<K: Key> Reference<K> {
                     "other keys in front than those that are always selected",
                 )?;
             }
-            let is_stable = |&a: &usize, &b: &usize| a < b || own[a].key_cmp(own[b]).is_ne();
+            let is_stable = |&a: &usize, &b: &usize| a < b || compare(own[a], own[b]).is_ne();
             require(order != Order::Stable || places[forced..].is_sorted_by(is_stable), "ties out of order")?;
             let named: Vec<K> = places.iter().map(|&i| own[i]).collect();
             require(
@@ -169,15 +172,37 @@ impl<K: Key> Reference<K> {
         }
         let mut wanted = wanted.keys[items].to_vec();
         if order == Order::Unsorted {
-            [&mut keys, &mut wanted].into_iter().for_each(|keys| keys.sort_unstable_by(|a, b| b.key_cmp(*a)));
+            [&mut keys, &mut wanted]
+                .into_iter()
+                .for_each(|keys| keys.par_sort_unstable_by(|&a, &b| compare(b, a)));
         }
-        require(keys.iter().zip(&wanted).all(|(a, b)| a.key_cmp(*b).is_eq()), "other keys, or another order")
+        require(
+            keys.iter().zip(&wanted).all(|(&a, &b)| compare(a, b).is_eq()),
+            "other keys, or another order",
+        )
+    }
+}
+
+/// The order of two keys in a call with these options.
+fn compared<K: Key>(options: Options, a: K, b: K) -> Ordering {
+    if options.has(Extra::Magnitude) { magnitude(a).cmp(&magnitude(b)) } else { a.key_cmp(b) }
+}
+
+/// Bits that compare as the absolute value of a key does.
+fn magnitude<K: Key>(key: K) -> u64 {
+    let mut bytes = [0; 8];
+    bytes[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&key));
+    let (bits, sign) = (u64::from_le_bytes(bytes), K::TYPE.width().sign_bit());
+    match K::TYPE.kind() {
+        KeyKind::Float => bits & !sign,
+        KeyKind::Signed if bits >= sign => sign - (bits - sign),
+        KeyKind::Signed | KeyKind::Unsigned => bits,
     }
 }
 
 fn sorted(places: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut places: Vec<usize> = places.collect();
-    places.sort_unstable();
+    places.par_sort_unstable();
     places
 }
 
@@ -206,7 +231,7 @@ mod tests {
     #[test]
     fn each_fault_is_found() {
         type Change = fn(&mut Written<f32>, &[u32]);
-        let cases: [(&str, Change, &str); 14] = [
+        let cases: [(&str, Change, &str); 15] = [
             ("", |found, _| found.indices[0] = 40, "right"),
             ("--contract smaller", |found, _| found.indices[0] = 40, "other ties"),
             ("", |found, _| found.indices[0] = 1, "an index twice"),
@@ -226,6 +251,7 @@ mod tests {
             ),
             ("--options by-index", |found, _| found.indices.swap(0, 1), "indices out of order"),
             ("--options kth", |found, _| found.kth[0] = 0.0, "k-th key"),
+            ("--options kth+magnitude", |found, _| found.kth[0] = -1.0, "right"),
             ("--options better", |found, _| found.better[0] = 1, "better keys"),
             ("--options offsets", |_, _| {}, "out of range"),
             ("--options pages", |_, _| {}, "out of range"),

@@ -6,8 +6,7 @@ use super::skipped::Skipped;
 use super::{compare, measure};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
-use cluster_topk::gpu::ClusterCaps;
-use cluster_topk_abi::plan::{Family, Form, Variant};
+use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::Shape;
@@ -36,17 +35,8 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
     skipped: &mut Skipped,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
-    // Options that a family does not serve take further launches, which the fit knows nothing of.
-    let mut all = input.variants(gpu, unforced)?;
-    all.retain(|one| {
-        !one.options_in_other_launches && matches!(one.form, Form::Usual | Form::Half | Form::Divided)
-    });
-    // Cluster radix competes only where candidates cannot be gathered. Elsewhere its best launch will do.
-    let best_radix = all.iter().copied().find(|one| one.family == Family::ClusterRadix);
-    let gathers = input.shape.k <= ClusterCaps::NONE.read_once_max_k as usize;
-    all.retain(|&one| !gathers || one.family != Family::ClusterRadix || Some(one) == best_radix);
     let mut rows = Vec::new();
-    for variant in all {
+    for variant in input.every_variant(gpu, unforced)? {
         println!("# choice {variant}");
         let named = Setting { variant: Some(variant), ..unforced };
         if let Some(time) = time(gpu, input, named, skipped)? {

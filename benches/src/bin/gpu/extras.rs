@@ -150,6 +150,9 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     if options.has(Extra::Skip) {
         request = request.skip_negative_infinity();
     }
+    if options.has(Extra::Magnitude) {
+        request = request.by_magnitude();
+    }
     if options.has(Extra::Kth) {
         request = request.kth_keys(kth);
     }

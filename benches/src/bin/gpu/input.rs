@@ -208,6 +208,16 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         with_request!(self, setting, 0, |request| request.variants(env))
     }
 
+    /// The same with those that the tuner skips.
+    pub(crate) fn every_variant(
+        &mut self,
+        gpu: &Gpu,
+        setting: Setting,
+    ) -> Result<Vec<Variant>, cluster_topk::Error> {
+        let env = &setting.env(gpu)?;
+        with_request!(self, setting, 0, |request| request.every_variant(env))
+    }
+
     pub(crate) fn tune(
         &mut self,
         gpu: &Gpu,

@@ -154,7 +154,9 @@ impl Timed<'_> {
         if self.arguments.host_clock {
             return Ok(Some(start.elapsed().as_secs_f64() * 1e6));
         }
-        Ok((!self.arguments.check).then(|| measure::time_of(&graph, stream, copies.len())).transpose()?)
+        Ok((!self.arguments.check)
+            .then(|| measure::time_of(&graph, stream, copies.len(), measure::Repeats::USUAL))
+            .transpose()?)
     }
 
     fn sample<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {

@@ -13,7 +13,7 @@
 //! gpu --set prefill --outputs index --options pages+fill+by-index+starts+row-map --lengths causal --all-variants
 //! gpu --inner 4096 f32,32768,1000,5
 //! gpu --stage-clock f32,1,131072,64
-//! gpu --fit h200.csv
+//! gpu --fit h200.csv --seed 2 --seconds 60
 //! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
 //! ```
 
@@ -38,6 +38,7 @@ mod check;
 mod compare;
 mod every_kernel;
 mod extras;
+mod fit_calls;
 mod input;
 mod jobs;
 mod load;
@@ -47,7 +48,7 @@ mod skipped;
 mod stage_clock;
 mod tune;
 
-use arguments::Arguments;
+use arguments::{Arguments, Round};
 use clap::Parser;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
@@ -114,7 +115,7 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     }
     let fit = arguments.fit.clone().map(FitFile::new);
     let mut run = Run { gpu, clock, fit, variants: arguments.variants(), skipped: Skipped::default() };
-    for (settings, shapes) in arguments.rounds() {
+    for Round { settings, shapes } in arguments.rounds() {
         println!("# lengths {}", settings[0].lengths.name());
         for distribution in arguments.distributions()? {
             println!("# dist {}", distribution.name());

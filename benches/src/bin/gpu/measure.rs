@@ -89,17 +89,38 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         println!("# checked {setting} {shape}");
         return Ok(None);
     }
-    let time = if setting.by_host_clock { first_launch } else { time_of(&graph, stream, input.calls())? };
+    let repeats = if setting.is_brief { Repeats::BRIEF } else { Repeats::USUAL };
+    let time =
+        if setting.by_host_clock { first_launch } else { time_of(&graph, stream, input.calls(), repeats)? };
     let Shape { dtype, segments, length, k } = shape;
     row(&setting.to_string(), dtype.name(), [segments, length, k], input.distribution, time);
     Ok(Some(time))
 }
 
-/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, and no
-/// further one after 15 ms. `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
-pub(crate) fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
+/// How often a graph is launched: between the least and the most times, until these took long enough.
+#[derive(Clone, Copy)]
+pub(crate) struct Repeats {
+    least: usize,
+    most: usize,
+    enough_microseconds: f64,
+}
+
+impl Repeats {
+    /// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
+    pub(crate) const USUAL: Self = Self { least: 5, most: 30, enough_microseconds: 15e3 };
+    const BRIEF: Self = Self { least: 1, most: 9, enough_microseconds: 2e3 };
+}
+
+/// The median time of a launch of `graph`, in microseconds, divided by `calls`.
+pub(crate) fn time_of(
+    graph: &CudaGraph,
+    stream: &CudaStream,
+    calls: usize,
+    Repeats { least, most, enough_microseconds }: Repeats,
+) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
-    while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 15e3) {
+    let took_long_enough = |times: &[f64]| times.iter().sum::<f64>() * calls >= enough_microseconds;
+    while times.len() < least || (times.len() < most && !took_long_enough(&times)) {
         let timing = Some(CUevent_flags::CU_EVENT_DEFAULT);
         let start = stream.record_event(timing)?;
         graph.launch()?;

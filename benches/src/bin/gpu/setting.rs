@@ -77,6 +77,8 @@ pub(crate) struct Setting {
     /// Whether the kernels are loaded and not launched.
     pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
+    /// Whether a graph is launched only a few times, so that more calls are timed.
+    pub(crate) is_brief: bool,
     /// Whether all calls read the same keys.
     pub(crate) has_one_input: bool,
     /// The launch that is forced.

@@ -117,6 +117,18 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().variants(&self.call, &Self::spec(env))
     }
 
+    /// The same with those that the tuner skips, for the planner's fit.
+    #[doc(hidden)]
+    pub fn every_variant<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().every_variant(&self.call, &Self::spec(env))
+    }
+
     #[doc(hidden)]
     #[deprecated = "write `variants`"]
     pub fn candidates<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>

@@ -121,9 +121,8 @@ fn the_ascending_order_has_the_launches_of_any_order() {
 fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
     let (Launch { family, shape, params, .. }, kernel, limits) =
         (*launch, built(launch.kernel), planner.limits);
-    let sorts_segments = kernel.module.starts_with("sort_");
     // That kernel is told how many threads it has.
-    let has_its_threads = if sorts_segments {
+    let has_its_threads = if family == Family::Sort {
         shape.threads <= kernel.max_threads && shape.threads == params.threads
     } else {
         shape.threads == kernel.max_threads
@@ -145,7 +144,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             let lanes = if family == Family::Warp { 32 } else { 4 << u32::from(launch.block_keys > 128) };
             holds(covers && u64::from(shape.blocks * (shape.threads / lanes)) >= demand.num_segments);
         }
-        Family::Block if sorts_segments => {
+        Family::Sort => {
             let word = word_bytes(demand.key_width);
             holds(covers && has_groups && params.listed == launch.block_keys);
             holds(params.listed <= shape.threads * SortMemory::items_per_thread(word));

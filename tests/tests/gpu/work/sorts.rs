@@ -12,7 +12,7 @@ use half::bf16;
 /// name stands for the bits of a key.
 fn instructions<K: TestKey + DeviceRepr>(keys: &[K], k: usize, kernel: &str) -> f64 {
     let stream = &stream();
-    let family = if keys.len() > 16_384 { Family::ClusterRadix } else { Family::Block };
+    let family = if keys.len() > 16_384 { Family::ClusterRadix } else { Family::Sort };
     let env =
         Env::gpu(counting(stream).with_variant(family)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
     let on_device = stream.clone_htod(keys).unwrap();

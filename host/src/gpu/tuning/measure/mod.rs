@@ -58,6 +58,15 @@ impl Gpu {
         Ok(ranked.iter().map(|one| one.variant).collect())
     }
 
+    pub(crate) fn every_variant<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<Vec<Variant>, Error> {
+        let ranked = self.ranked(DeviceCall::of(call, spec.contract), spec, u64::MAX)?;
+        Ok(ranked.iter().map(|one| one.variant).collect())
+    }
+
     /// Where a call stands with the engine's table, if it gets the workspace that it asks for.
     pub(crate) fn tuning_status<K: Key>(
         &self,
