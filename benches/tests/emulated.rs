@@ -1,12 +1,13 @@
 //! The GPU benchmark runs on the emulated CUDA driver: all but the timing, which the driver does not have.
 #![cfg(unix)]
 
-use cluster_topk_abi::plan::{CostModel, Planner};
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use cluster_topk_benches::fit::Case;
 use cluster_topk_benches::results;
 use emulated_driver::place;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -164,23 +165,28 @@ fn equal_keys_do_not_delay_the_first_thread() {
 
 /// The fit makes a demand of each row, and must find the launches that the library had for the call.
 #[test]
+#[ignore = "long: `cargo test-long` runs it"]
 fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
+    // The wide clusters of an H200 would take the emulator minutes.
+    let capability = ComputeCapability::new(8, 0);
+    let smem_per_block_optin_bytes = capability.limits().unwrap().smem_per_block_optin_bytes;
+    let limits = DeviceLimits { smem_per_block_optin_bytes, multiprocessors: 108, ..DeviceLimits::H200 };
+    let a100 = Planner { capability, limits, ..Planner::H200 };
+
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("random-calls.csv");
-    let arguments = format!("--host-clock --fit {} --seed 1 --calls 12 --most-keys 128", file.display());
-    benchmark_on(("EMULATED_GPU", "H200"), &Vec::from_iter(arguments.split(' ')));
+    let arguments = format!("--host-clock --fit {} --seed 2708 --calls 5 --most-keys 128", file.display());
+    benchmark_on(("EMULATED_GPU", "A100"), &Vec::from_iter(arguments.split(' ')));
     let cases = Case::all(&results::read(File::open(file).unwrap()).unwrap());
-    for case in &cases {
-        let timed = HashSet::<_>::from_iter(case.measured.iter().map(|&(variant, _)| variant));
-        let listed = Planner::H200.variants(&case.demand, Automatic).map(|choice| choice.variant);
-        assert_eq!(timed, HashSet::from_iter(listed), "{:?}", case.demand);
-        assert_eq!(case.chosen(CostModel::H200), Some(case.measured[0].0), "{:?}", case.demand);
+    for Case { demand, measured, .. } in &cases {
+        let timed = BTreeSet::from_iter(measured.iter().map(|(variant, _)| variant.to_string()));
+        let listed = a100.variants(demand, Automatic).map(|choice| choice.variant.to_string());
+        assert_eq!(timed, BTreeSet::from_iter(listed), "{demand:?}");
+        assert_eq!(a100.choose(demand, Automatic, u64::MAX).unwrap().variant, measured[0].0, "{demand:?}");
     }
-    let with_lengths = cases.iter().filter(|case| case.demand.lengths_vary).count();
-    assert!(with_lengths > 0 && cases.len() == 12 + with_lengths / 2, "{cases:?}");
-    assert!(
-        cases.iter().any(|case| case.demand.by_magnitude)
-            && cases.iter().any(|case| case.demand.has_absent_keys)
-    );
+    let count = |has: fn(&Demand) -> bool| cases.iter().filter(|case| has(&case.demand)).count();
+    let with_lengths = count(|demand| demand.lengths_vary);
+    assert!(with_lengths > 0 && cases.len() == 5 + with_lengths / 2, "{cases:?}");
+    assert!(count(|demand| demand.by_magnitude) > 0 && count(|demand| demand.has_absent_keys) > 0);
     assert!(
         cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.options_in_other_launches)
     );
@@ -192,11 +198,15 @@ fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "--fit-only=plain", "bf16,1,17000,10"]);
     let mut launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
-    let all = "cluster-radix-w4 prefill-t128 prefill-t256 prefill-t32 prefill-t64 \
-               sampled-cluster-w1 sampled-cluster-w2 sampled-cluster-w4 \
-               sampled-cluster-w8 sampled-cooperative serving-cluster-t1024-w2 serving-cluster-t1024-w4 serving-cluster-t1024-w8 \
-               serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 serving-cluster-t512-w2 serving-cluster-t512-w4 \
-               serving-cluster-t512-w8 serving-t1024 serving-t256 serving-t256-divided serving-t512 serving-t512-divided";
+    let all = "cluster-radix-w1 cluster-radix-w2 cluster-radix-w4 prefill-t128 prefill-t256 prefill-t32 prefill-t64 \
+               sampled-cluster-w1 sampled-cluster-w2 sampled-cluster-w4 sampled-cluster-w8 \
+               sampled-cooperative sampled-cooperative-partition \
+               serving-cluster-t1024-w2 serving-cluster-t1024-w2-late serving-cluster-t1024-w4 serving-cluster-t1024-w4-late \
+               serving-cluster-t1024-w8 serving-cluster-t1024-w8-late \
+               serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 serving-cluster-t256-w8-late \
+               serving-cluster-t512-w2 serving-cluster-t512-w4 serving-cluster-t512-w4-late \
+               serving-cluster-t512-w8 serving-cluster-t512-w8-late \
+               serving-t1024 serving-t256 serving-t256-divided serving-t512 serving-t512-divided";
     assert_eq!(launches[0], "serving-cluster-t256-w8", "the planner's choice comes first");
     launches.sort_unstable();
     assert_eq!(launches.join(" "), all);

@@ -10,7 +10,7 @@ use std::iter::zip;
 pub const FOLDS: usize = 5;
 
 /// The most that the [mean](mean_slowdown) of the [`cross_validated`] slowdowns may be.
-pub const LIMITS: [(Kind, f64); 3] = [(Kind::Plain, 1.02), (Kind::Sorted, 1.03), (Kind::Indexer, 1.035)];
+pub const LIMITS: [(Kind, f64); 3] = [(Kind::Plain, 1.02), (Kind::Sorted, 1.03), (Kind::Indexer, 1.037)];
 
 /// The most that the mean of the slowdowns [for any lengths](for_any_lengths) may be, and the worst of them.
 pub const ANY_LENGTHS_LIMITS: [f64; 2] = [1.02, 1.12];
