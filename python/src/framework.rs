@@ -261,6 +261,11 @@ impl<'py> Framework<'py> {
         self.made(copy, &array.shape, array.dtype)
     }
 
+    /// A copy whose rows have this `length`, and end in `value`.
+    pub(crate) fn padded(&self, array: &Object<'py>, length: usize, value: i32) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "padded"), (array, length, value))
+    }
+
     /// The array if it is contiguous, else a copy.
     pub(crate) fn contiguous(&self, array: Array<'py>) -> PyResult<Held<'py>> {
         match array.contiguous {

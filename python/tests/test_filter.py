@@ -27,6 +27,10 @@ def kept(*rows):
         ({"k": 3}, [[1, 4, 0], [0, 3, 1]]),
         ({"k": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
         ({"k": 3, "ks": np.int64([0, -1])}, [[], [0, 3, 1]]),
+        ({"k": 50}, [range(5), range(5)]),
+        ({"k": 2**31 - 1, "keep_ties": True, "top_p": 0.6}, [[1, 4], [0, 3]]),
+        ({"k": 50, "ks": [2, 20]}, [[1, 4], range(5)]),
+        ({"k": 50, "ks": [0, -1], "min_tokens_to_keep": 2, "keep_ties": True}, [[1, 4], range(5)]),
         ({"ks": [1, 2**30]}, [[1], range(5)]),
         ({"top_p": 0.6}, [[1, 4], [0, 3]]),
         ({"top_p": 0.6, "temperature": np.float32([0.5, 100])}, [[1], [0, 3, 1]]),
@@ -99,7 +103,7 @@ def test_shapes(kind):
 
 
 WRONG = [
-    ({"k": 6}, ValueError, r"k is 6: it must lie within 0\.\.=5"),
+    ({"k": 2**31}, ValueError, r"k is 2147483648: it must lie within 0\.\.=2147483647"),
     ({"min_tokens_to_keep": -1}, ValueError, "min_tokens_to_keep is -1"),
     ({"min_tokens_to_keep": True}, TypeError, "min_tokens_to_keep is of <class 'bool'>"),
     ({"mask": np.ones((3, 1), "int32")}, ValueError, r"mask has the shape \[3, 1\]"),

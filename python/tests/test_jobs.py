@@ -53,6 +53,18 @@ def test_without_k_all_tokens_are_candidates(kind):
     assert kind.get(found.survivors).tolist() == [0, 1, 2, 3, -1]
 
 
+@pytest.mark.parametrize("ks", [None, [20, -1]])
+def test_a_k_above_the_vocabulary_lets_all_tokens_pass(kind, ks):
+    logits, draw = kind.put(LOGITS), {"seed": [3, 4], "position": 0, "ks": ks}
+    found = sample(logits, 6, survivors=True, log_probabilities="survivors", **draw)
+    assert kind.get(found.survivors).tolist() == [[1, 2, 0, 3, -1, -1], [0, 3, 1, 2, -1, -1]]
+    weights = np.array([[8, 4, 2, 2, 0, 0], [8, 6, 1, 1, 0, 0]])
+    np.testing.assert_allclose(kind.get(found.probabilities), weights / 16, rtol=1e-5)
+    for k in (None, 50, 2**31 - 1):
+        assert kind.lists(sample(logits, k, log_probabilities="survivors", **draw)[:2]) == kind.lists(found[:2])
+    assert kind.lists(sample(logits[:, :0], 1, survivors=True, **draw)) == [[-1, -1], [[-1], [-1]], [[0], [0]]]
+
+
 @pytest.mark.parametrize("survivors", [False, True])
 def test_log_probabilities(kind, survivors):
     draw = {"seed": [5, 6], "position": 0, "temperature": 0.5, "survivors": survivors}
@@ -176,7 +188,7 @@ def wrong_calls(kind, logits):
     """Each with its error and its message."""
     draw = {"seed": 0, "position": 0}
     return [
-        (lambda: sample(logits, 5, **draw), ValueError, "k is 5"),
+        (lambda: sample(logits, 2**31, **draw), ValueError, "k is 2147483648"),
         (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),
         (lambda: sample(logits, log_probabilities=True, **draw), ValueError, "log_probabilities is 'True'"),
         (lambda: route(logits, 1, activation="softmax", select_by_logits=1), TypeError, "select_by_logits is of"),

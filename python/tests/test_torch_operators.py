@@ -104,6 +104,34 @@ def into_buffers(x, padding, ends):
     return logits, experts, weights, *topk(x, 4, starts=padding.int(), ends=ends, next_n=3, max_length=20)
 
 
+class Heads(torch.nn.Module):
+    """One `k` for any vocabulary."""
+
+    def forward(self, x):
+        return *sample(x, 6, **DRAW), filter_logits(x, 6), filter_logits(x, 6, min_tokens_to_keep=2)
+
+
+@pytest.mark.parametrize("how", ["compiled", "exported", "vmap"])
+def test_a_k_above_the_vocabulary(kind, how):
+    torch._dynamo.reset()
+    if how == "compiled":
+        heads = torch.compile(Heads(), fullgraph=True, dynamic=True, backend="aot_eager")
+    elif how == "exported":
+        sizes = {"x": {1: torch.export.Dim("vocabulary", min=3, max=1000)}}
+        heads = torch.export.export(Heads(), (distinct(kind, 2, 9),), dynamic_shapes=sizes).module()
+    else:
+        heads = torch.vmap(Heads())
+    for vocabulary in (4, 9):
+        x = distinct(kind, 2, vocabulary) / 8
+        tokens, survivors, probabilities, *filtered = heads(x)
+        best, indices = x.topk(min(vocabulary, 6))
+        padding = 0, 6 - best.shape[1]
+        assert_equal([tokens], [sample(x, best.shape[1], **DRAW).tokens])
+        assert_equal([survivors], [torch.nn.functional.pad(indices.int(), padding, value=-1)])
+        assert_close(probabilities, torch.nn.functional.pad(best.softmax(-1), padding))
+        assert_equal(filtered, [x.where(x >= best[:, -1:], -torch.inf)] * 2)
+
+
 def test_compile_calls_that_write_into_buffers(kind):
     arguments = distinct(kind, 3, 40) / 120, kind.put([False, True, False]), kind.put([5])
     compiled = torch.compile(into_buffers, fullgraph=True, backend="aot_eager")

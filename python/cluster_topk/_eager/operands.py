@@ -10,6 +10,9 @@ from .._frameworks.conversions import is_bool, leaves_of, plain_integer
 from .._frameworks.torch import TORCH
 from .._frameworks.tracing import holds, is_traced_numpy_number
 
+# The greatest `k` of a function that allows one above the length of the rows.
+MOST_K = 2**31 - 1
+
 
 def bits(name: str, value: Any) -> Any:
     """An integer of 64 bits, with or without a sign."""
@@ -125,12 +128,15 @@ def expect_k(k: int, most: int) -> None:
     _check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
 
 
-def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
-    """Checks `k`, and returns empty tensors for `k` tokens or experts of each row, and for their weights."""
+def fake_items(logits: Tensor, k: int | None, most_k: int | None = None) -> tuple[Tensor, Tensor]:
+    """Empty tensors for `k` tokens or experts of each row, and for their weights.
+
+    `k` may be `most_k` at most, by default the length of the rows.
+    """
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
     k = logits.shape[-1] if k is None else k
-    expect_k(k, logits.shape[-1])
+    expect_k(k, logits.shape[-1] if most_k is None else most_k)
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 

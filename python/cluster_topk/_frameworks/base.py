@@ -74,6 +74,12 @@ class Framework(ABC):
         """`allocate` without a value, for a framework with the exchange API that is faster if it is told more."""
         return self.allocate(like, shape, dtype, None)
 
+    def padded(self, x: Any, length: int, value: float) -> Any:
+        """A copy whose rows have this `length`, and end in `value`."""
+        wide = self.allocate(x, (*x.shape[:-1], length), self.dtype_name(x.dtype), value)
+        self.assign(wide[..., : x.shape[-1]], x)
+        return wide
+
     def working(self, like: Any) -> AbstractContextManager[None]:
         """In this context the framework's own functions may work on arrays of the device of `like`."""
         return nullcontext()

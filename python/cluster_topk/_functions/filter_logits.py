@@ -41,8 +41,8 @@ def filter_logits(
 
     Args:
         logits: As for `sample`.
-        k: How many of the best tokens are candidates. None turns top-k off. A 0 keeps only `min_tokens_to_keep`
-            tokens, and warns if that leaves none.
+        k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off. A 0
+            keeps only `min_tokens_to_keep` tokens, and warns if that leaves none.
         ks: A separate `k` for each row. One that is negative or above `k` means `k`. A 0 does not turn top-k off: it
             keeps only `min_tokens_to_keep` tokens, and by default none.
         temperature: As for `sample`. With 0 a row keeps one token.

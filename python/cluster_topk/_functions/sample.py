@@ -81,8 +81,8 @@ def sample(
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
-        k: How many of the best tokens are candidates, at most the vocabulary. None turns top-k off. A 0 does not: it
-            gives the token -1, and a warning.
+        k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off. A 0
+            does not: it gives the token -1, and a warning.
         seed: The random number of a row depends only on its seed and position. With one seed for all rows, equal
             rows draw the same token. So give each sequence its own, as in the example.
         position: Which token of the sequence is drawn. Advance it with each token.

@@ -10,6 +10,7 @@ from .. import _native
 from .._eager.derivatives import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
 from .._eager.kept import kept_logits
 from .._eager.operands import (
+    MOST_K,
     array,
     bits,
     computed,
@@ -110,8 +111,13 @@ def _is_number_on_host(numbers: Tensor, logits: Tensor) -> Any:
     return logits.is_cuda and numbers.device.type == "cpu" and numbers.dim() == 0
 
 
+def _fake_survivors(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
+    # Without a `k` nothing may be asked of the vocabulary: an export could not leave its size open.
+    return fake_items(logits, k, None if k is None else MOST_K)
+
+
 def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
-    items = fake_items(logits, k)
+    items = _fake_survivors(logits, k)
     rows = logits.shape[:-1]
     results = [logits.new_empty(rows, dtype=torch.int32)]
     if options.get("log_probabilities") is not None:
@@ -122,7 +128,7 @@ def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = 
 
 
 def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) -> Tensor:
-    fake_items(logits, k)
+    _fake_survivors(logits, k)
     return logits.new_empty(logits.shape)
 
 

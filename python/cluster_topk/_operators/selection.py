@@ -12,7 +12,7 @@ from torch import Tensor
 
 from .._direction import remember
 from .._eager.derivatives import expect_no_tangent
-from .._eager.operands import expect_k, from_front, is_pair_of_tensors, length_along, varies, written
+from .._eager.operands import MOST_K, expect_k, from_front, is_pair_of_tensors, length_along, varies, written
 from .._eager.selected_values import select_with_gradient
 from .._eager.selection import (
     DEFAULT_RESULTS,
@@ -69,7 +69,7 @@ def _fake_select(*arguments: Any, **keywords: Any) -> Any:
     x, k, dim, _, _, options, wanted, as_topk = call_of(*arguments, **keywords)
     dim = from_front(x, dim)
     begins = ragged_begins(options)
-    expect_k(k, length_along(x, dim) if as_topk or not x.dim() else 2**31 - 1)
+    expect_k(k, length_along(x, dim) if as_topk or not x.dim() else MOST_K)
     if begins is not None:
         row_shape = tuple(begins.shape)
         item_shape = (*row_shape, k)

@@ -4,14 +4,17 @@ use crate::argument::{Argument, Arguments};
 use crate::buffer::{Addressed, Buffer};
 use crate::error::raised;
 use crate::inputs::{Elements, Inputs, bounded, is_array};
-use cluster_topk::args::{Deferred, DeferredSequence, Lowered, Number};
+use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, Lowered, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
 use cluster_topk::{ArgumentName, Error};
 use pyo3::prelude::*;
 
 /// Those that say which tokens survive.
 pub(super) struct Filters {
+    /// As the caller has given it. It may exceed the vocabulary, so that one number serves any logits.
     pub(super) k: usize,
+    /// The most candidates of a row.
+    pub(super) candidates: usize,
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
     floats: [Given<f32>; 3],
@@ -32,19 +35,21 @@ impl Filters {
         rows: &[usize],
         length: usize,
     ) -> PyResult<Self> {
-        let k = arguments.optional("k", |k| k.count())?.unwrap_or(length);
+        let k = arguments.optional("k", |k| k.count())?;
         // Before results of that length are allocated.
-        if k > length {
+        if let Some(k) = k.filter(|&k| k > LIMIT as usize) {
             let argument = ArgumentName::K;
-            let hi = length as i128;
+            let hi = LIMIT.into();
             let value = k as i128;
             return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
         }
+        let k = k.unwrap_or(length);
         let single = |number: &Argument<'py>| Ok(number.float()? as f32);
         let mut float = |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, single);
         let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, rows, Elements::INTEGERS))?;
-        Ok(Self { k, ks, floats, top_p_among: among(arguments.get("top_p_among")?)? })
+        let top_p_among = among(arguments.get("top_p_among")?)?;
+        Ok(Self { k, candidates: k.min(length), ks, floats, top_p_among })
     }
 
     /// # Safety
@@ -52,7 +57,7 @@ impl Filters {
     /// The buffers are as [`Addressed::read`] requires.
     pub(super) unsafe fn read<'a, M: Addressed>(&self) -> (Lowered<'a, M>, [Parameter<'a, f32, M>; 3]) {
         // SAFETY: the caller's promise.
-        let k = unsafe { bounded(self.ks, self.k) };
+        let k = unsafe { bounded(self.ks, self.candidates) };
         // SAFETY: as above.
         (k, self.floats.map(|given| unsafe { given.read::<M>() }))
     }

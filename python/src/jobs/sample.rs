@@ -43,7 +43,7 @@ pub(crate) fn sample<'py>(
         };
         let log_probabilities =
             among.map(|among| add(&shape, KeyType::F32).map(|out| (among, out))).transpose()?;
-        let survivors = match with_survivors.then(|| with_last(&shape, filters.k)) {
+        let survivors = match with_survivors.then(|| with_last(&shape, filters.candidates)) {
             Some(shape) => Some([add(&shape, KeyType::I32)?, add(&shape, KeyType::F32)?]),
             None => None,
         };
@@ -52,7 +52,17 @@ pub(crate) fn sample<'py>(
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run!(&framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
         })?;
-        Ok(results.into_iter().map(|held| held.array.object).collect())
+        let mut results = Vec::from_iter(results.into_iter().map(|held| held.array.object));
+        // The engine writes a column for each candidate, but the shape of these two follows from `k` alone.
+        let Filters { k, candidates, .. } = call.filters;
+        if with_survivors
+            && candidates < k
+            && let [.., survivors, probabilities] = &mut results[..]
+        {
+            *survivors = framework.padded(survivors, k, -1)?;
+            *probabilities = framework.padded(probabilities, k, 0)?;
+        }
+        Ok(results)
     })
 }
 
