@@ -276,6 +276,22 @@ def test_autograd_is_skipped_where_torch_skips_it(kind, name, where):
     assert_close(result, theirs(x.detach()))
 
 
+DIFFERENTIABLE = CALLS | {
+    activation: (
+        lambda x, activation=activation: route(x, 2, activation=activation)[::-1],
+        lambda x, scores=scores: scores(x).topk(2).values,
+    )
+    for activation, scores in ACTIVATIONS.items()
+}
+
+
+@pytest.mark.parametrize("name", DIFFERENTIABLE)
+def test_a_transform_takes_a_tensor_of_inference_mode(kind, name):
+    (ours, theirs), x = DIFFERENTIABLE[name], trained(kind)
+    found = of_an_inference_tensor(torch.func.grad(lambda x: ours(x)[0].exp().sum()), x)
+    assert_close(found, *torch.autograd.grad(theirs(x).exp().sum(), x))
+
+
 FIRST_CALLS = """
 import sys, torch
 from cluster_topk import *

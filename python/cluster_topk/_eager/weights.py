@@ -29,7 +29,10 @@ def weights_with_gradient(logits: Tensor, experts: Tensor, weights: Tensor, rule
 
 def computed_anew(logits: Tensor, experts: Tensor, weights: Tensor, rule: dict[str, Any]) -> Tensor:
     """The same by torch's functions, so that a program traced from this has their derivatives, too."""
-    if not _has_node(rule) or _are_functorch_transforms_active():
+    if _are_functorch_transforms_active():
+        # The transform may have wrapped a tensor of inference mode, which the formula could not save. A copy is normal.
+        return _by_formula(logits.clone(), experts, weights, rule)
+    if not _has_node(rule):
         return _by_formula(logits, experts, weights, rule)
     return _ComputedAnew.apply(logits, (experts, weights, rule))
 
