@@ -16,7 +16,7 @@ from torch.utils.checkpoint import checkpoint, create_selective_checkpoint_conte
 from torch.utils.flop_counter import FlopCounterMode
 
 import cluster_topk.ops  # noqa: F401
-from cluster_topk import filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
+from cluster_topk import _native, filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 LENGTHS = [0, 1, 8]
@@ -213,6 +213,47 @@ def test_a_compiled_selective_checkpoint_does_not_select_again(kind, operator):
         found = gradient(kind, result, x)
     assert "cluster_topk::select" not in {event.name for event in profile.function_events}
     assert_close(found, gradient(kind, (x * 2).topk(2).values, x))
+
+
+def operators_of(call):
+    """The names of the operators that run in a call and its backward pass, with that of the one around each."""
+    with torch.autograd.profiler.profile() as profile:
+        call().sum().backward()
+    return [(event.name, getattr(event.cpu_parent, "name", None)) for event in profile.function_events]
+
+
+def test_a_compiled_plain_checkpoint_copies_nothing(kind):
+    def call(x):
+        return checkpoint(lambda x: topk(x * 2, 2).values * topk(x.detach(), 2).values, x, use_reentrant=False)
+
+    x = trained(kind)
+    torch._dynamo.reset()
+    compiled = torch.compile(call, fullgraph=True, backend="aot_eager")
+    compiled(x).sum().backward()
+    assert_close(x.grad, *torch.autograd.grad(((x * 2).topk(2).values * x.detach().topk(2).values).sum(), x))
+    # Only the call without a gradient is `topk`, once in each pass.
+    names = [name for name, around in operators_of(partial(compiled, x)) if around != name]
+    assert (names.count("cluster_topk::select"), names.count("cluster_topk::topk")) == (2, 2)
+
+
+@pytest.mark.parametrize("backend", [None, "aot_eager", "inductor"])
+@pytest.mark.parametrize("operator", ["topk", "select"])
+def test_a_selective_checkpoint_selects_once(kind, monkeypatch, operator, backend):
+    if backend == "inductor" and kind.device == "cuda":
+        pytest.skip("the CPU shows the same")
+    selections, policy = [], saving_only(operator)
+    for name in ("topk", "select"):
+        native = getattr(_native, name)
+        monkeypatch.setattr(_native, name, lambda *given, native=native: selections.append(1) or native(*given))
+
+    def call(x):
+        return checkpoint(lambda x: topk(x, 2).values, x, use_reentrant=False, context_fn=policy)
+
+    x = trained(kind)
+    torch._dynamo.reset()
+    result = (torch.compile(call, fullgraph=True, backend=backend) if backend else call)(x)
+    assert len(selections) == 1
+    assert_close([result, gradient(kind, result, x)], [x.topk(2).values, gradient(kind, x.topk(2).values, x)])
 
 
 def in_inference_mode(call, x):

@@ -90,10 +90,24 @@ def wanted_of(keywords: Mapping[str, Any]) -> tuple[bool, ...]:
     return tuple(keywords.get(name, name in DEFAULT_RESULTS) for name in RESULTS)
 
 
+def copy_as_results(x: Tensor) -> tuple[Tensor, Tensor]:
+    """What the operator `topk` returns with `only_copies`."""
+    return x.clone(memory_format=torch.contiguous_format), x.new_empty(0, dtype=torch.int64)
+
+
 # Compiled code runs these two in every call, so they do without `call_of`. The native module ignores a None.
 def run_topk(
-    x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **options: Any
+    x: Tensor,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *arrays: Any,
+    only_copies: bool = False,
+    **options: Any,
 ) -> Any:
+    if only_copies:
+        return copy_as_results(x)
     if arrays:
         options.update(zip(TOPK_ARRAYS, arrays, strict=False))
     arguments: Any = x, k, dim, largest, sorted, options

@@ -26,6 +26,7 @@ from .._eager.selection import (
     call_of,
     checked_arguments,
     checked_options,
+    copy_as_results,
     index_dtype_of,
     ragged_begins,
     run_select,
@@ -57,7 +58,8 @@ def _schema(arrays: tuple[str, ...], keywords: list[str], result_count: int) -> 
 
 
 _RESULT_FLAGS = [f"bool {name}={name in DEFAULT_RESULTS}" for name in RESULTS]
-_TOPK_SCHEMA = _schema(TOPK_ARRAYS, _optional(TOPK_KEYWORDS), len(DEFAULT_RESULTS))
+# With `only_copies` the results are a copy of `x` and an empty tensor. `checkpoints.py` says what that is for.
+_TOPK_SCHEMA = _schema(TOPK_ARRAYS, [*_optional(TOPK_KEYWORDS), "bool only_copies=False"], len(DEFAULT_RESULTS))
 _SELECT_SCHEMA = _schema(
     SELECT_ARRAYS,
     [*_optional(OLDER_SELECT_KEYWORDS), *_RESULT_FLAGS, *_optional(NEWER_SELECT_KEYWORDS), "bool as_topk=False"],
@@ -95,13 +97,15 @@ def _fake_select(*arguments: Any, **keywords: Any) -> Any:
     return tuple(results)
 
 
-def _fake_topk(*arguments: Any, **keywords: Any) -> Any:
-    return _fake_select(*arguments, **keywords, as_topk=True)[:2]
+def _fake_topk(x: Tensor, *arguments: Any, only_copies: bool = False, **keywords: Any) -> Any:
+    return copy_as_results(x) if only_copies else _fake_select(x, *arguments, **keywords, as_topk=True)[:2]
 
 
 def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **keywords: Any) -> Any:
     """The rule for `vmap`."""
     operator = getattr(torch.ops.cluster_topk, name).default
+    if keywords.get("only_copies"):
+        return operator(*arguments, **keywords), (in_dims[0], None)
     batched = batch_first(info.batch_size, in_dims, arguments)
     x, k, dim, largest, sorted, options, wanted, _ = call_of(*batched, **keywords)
     has_unbatchable_option = any(option in options for option in ("mask_rows", "page_rows", "offsets", "begins"))
