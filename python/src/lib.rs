@@ -58,6 +58,8 @@ mod _native {
     #[pymodule_export]
     use crate::trial::jobs::{trial_of_filter, trial_of_router, trial_of_sampler};
     #[pymodule_export]
+    use crate::trial::rows::{trial_of_merge, trial_of_pack_mask, trial_of_sparsify};
+    #[pymodule_export]
     use crate::trial::{
         describe, falls_back_to_ptx, families, indexer::trial_of_indexer, multiprocessors, selection::trial,
     };

@@ -22,8 +22,13 @@ pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyRe
     mask(adapter, ("allowed", bytes), None, |bytes, length, words| {
         // SAFETY: as `mask` says; the caller has made them bytes.
         let bytes = unsafe { HostMemory::read::<u8>(bytes) }.into_view();
-        dispatch!(Level::new(), simd => pack(simd, bytes, length, words));
+        pack_on_cpu(bytes, length, words);
     })
+}
+
+/// Writes the words of rows of `length` booleans.
+pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
+    dispatch!(Level::new(), simd => pack(simd, bytes, length, words));
 }
 
 #[inline(always)]

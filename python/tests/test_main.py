@@ -12,7 +12,7 @@ from process import python, run
 
 from cluster_topk import __version__, _native, prepare
 from cluster_topk.__main__ import main
-from cluster_topk._commands import check, servers, timing
+from cluster_topk._commands import check, rows, servers, timing
 
 
 @pytest.fixture
@@ -21,10 +21,12 @@ def small(monkeypatch):
     monkeypatch.setattr(timing, "SHAPES", [(3, 100, 5)])
     monkeypatch.setattr(servers, "of_indexer", lambda gpu, dtype: [])
     monkeypatch.setattr(servers, "of_sampler_and_router", lambda gpu: [])
+    monkeypatch.setattr(check, "of_further_kernels", list)
 
 
-@pytest.mark.only("emulated")
-def test_every_family_is_checked():
+@pytest.fixture(scope="module")
+def first_round():
+    """The command with only the checks that always run."""
     # The emulator would take a minute to give the longest rows to each.
     program = """
 from cluster_topk._commands import check, main, servers
@@ -32,7 +34,12 @@ del check.RUNS[0]
 servers.BLOCK_SIZES, servers.VOCABULARY = (256,), 4200
 raise SystemExit(main.main())
 """
-    done = python("-c", program, "--seconds", "0", "--no-times")
+    return python("-c", program, "--seconds", "0", "--no-times", CLUSTER_TOPK_LOG_KERNELS="1")
+
+
+@pytest.mark.only("emulated")
+def test_every_family_is_checked(first_round):
+    done = first_round
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"cluster-topk {__version__}" in done.stdout
     assert "GPU 0: emulated GPU, compute capability 9.0" in done.stdout
@@ -51,6 +58,20 @@ raise SystemExit(main.main())
         assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
     of_the_fault = "sampled_cooperative_32 for a run of ties in float32, 8 x 262,144, k = 64"
     assert check.RunOfTies("sampled-cooperative").run(0) == (of_the_fault, True)
+
+
+@pytest.mark.only("emulated")
+def test_every_kind_of_kernel_is_checked(first_round):
+    def loaded(done):
+        return set(re.findall(r"loading \w+ of (\w+)_\d+:", done.stderr))
+
+    program = "import cluster_topk; cluster_topk.prepare('float32', 0)"
+    every_kind = loaded(python("-c", program, CLUSTER_TOPK_LOG_KERNELS="1", EMULATED_LOADS_CUBINS="1"))
+    # Only Rust has the calls on several GPUs.
+    assert every_kind - loaded(first_round) == {"shard_candidates"}
+    # These share their modules with other kernels.
+    for kernel in ("draw_32_short", "draw_32_short_filter", "sort_block_32", "sort_block_32_segment"):
+        assert f" {kernel} for " in first_round.stdout
 
 
 @pytest.mark.only("emulated")
@@ -182,7 +203,7 @@ def test_a_wrong_index_of_the_indexer_is_found(monkeypatch, fault, is_ascending)
 
 
 @pytest.mark.only("emulated")
-@pytest.mark.parametrize("job", ["sampler", "filter", "router"])
+@pytest.mark.parametrize("job", ["sampler", "filter", "router", "merge", "sparsify", "pack_mask"])
 def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
     trial = getattr(_native, f"trial_of_{job}")
 
@@ -192,7 +213,9 @@ def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
 
     monkeypatch.setattr(servers, "VOCABULARY", 200)
     monkeypatch.setattr(_native, f"trial_of_{job}", wrong)
-    first = next(each for each in servers.of_sampler_and_router(0) if each.name == job)
+    first = next(
+        each for each in servers.of_sampler_and_router(0) + rows.of_merge_sparsify_and_mask() if each.name == job
+    )
     assert first.run(0)[1] is False
 
 

@@ -10,6 +10,7 @@ from typing import Protocol
 
 from .. import _native
 from . import servers
+from .rows import of_merge_sparsify_and_mask
 
 # One of each width, with its bytes.
 DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
@@ -20,6 +21,14 @@ _LARGE = [(3, 1_000_003, 600), (400, 8000, 64), (2000, 1000, 20), (5000, 250, 8)
 # The shapes for a run of ties. In the first an H200 has left slots unwritten. The others are for the families that
 # serve only shorter rows.
 RUNS = [(8, 262_144, 64), (2, 20_011, 64), (8, 8000, 64), (8, 1001, 64), (8, 200, 8), (8, 16, 3)]
+# A family and a shape for each sort: one that selects, one of a block behind a selection, and one of the whole GPU.
+SORTS = [
+    ("block", (2, 1500, 1400)),
+    ("sampled-cooperative", (2, 8000, 2100)),
+    ("sampled-cooperative", (1, 20_011, 17_000)),
+]
+# The first two have kernels that apply options. The last leaves these to the kernels of compaction.
+_WITH_OPTIONS = "warp", "sampled-cooperative", "block"
 # How often the runs of ties are tried: a race may fail only some of the rounds.
 _ROUNDS_OF_RUNS = 20
 
@@ -197,10 +206,20 @@ def _of_every_family(dtype: str, shapes: list[tuple[int, int, int]], has_ties: b
     return [Check(family, dtype, shapes, has_ties, has_options) for family in _native.families()]
 
 
+def of_further_kernels() -> Round:
+    """The kinds of kernel that neither a server's calls nor a family's plain call reach."""
+    return [
+        *(Check(family, "float32", [shape], has_ties=False, has_options=False) for family, shape in SORTS),
+        *(Check(family, "float32", SHAPES, has_ties=True, has_options=True) for family in _WITH_OPTIONS),
+        *servers.of_streamed_rows(),
+        *of_merge_sparsify_and_mask(),
+    ]
+
+
 def rounds_of_checks(gpu: int | None) -> Iterator[Round]:
     """The first round always runs, and the others for as long as there is time.
 
-    On a GPU the first has the servers' calls, and then every family.
+    On a GPU the first has the servers' calls, then every family, and then every other kind of kernel.
     """
     for has_ties in (True, False):
         for dtype in DTYPES:
@@ -212,7 +231,8 @@ def rounds_of_checks(gpu: int | None) -> Iterator[Round]:
             is_first_round = has_ties and dtype == RunOfTies.dtype
             if is_first_round:
                 runs = [RunOfTies(family) for family in _native.families()]
-                yield [*servers.of_indexer(gpu, "float32"), *servers.of_sampler_and_router(gpu), *plain, *runs]
+                of_servers = [*servers.of_indexer(gpu, "float32"), *servers.of_sampler_and_router(gpu)]
+                yield [*of_servers, *plain, *runs, *of_further_kernels()]
                 yield servers.of_longer_rows(gpu)
                 yield runs * (_ROUNDS_OF_RUNS - 1)
                 yield servers.of_indexer(gpu, "bfloat16")

@@ -6,6 +6,7 @@ from array import array
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from typing import Protocol
 
 from .. import _native
 
@@ -28,7 +29,7 @@ def _pool() -> bytes:
     return array("f", [rng.gauss(0, 1) for _ in range(65_537)]).tobytes()
 
 
-def _normal(count: int) -> bytes:
+def normal(count: int) -> bytes:
     pool = _pool()
     return (pool * (4 * count // len(pool) + 1))[: 4 * count]
 
@@ -70,7 +71,7 @@ def few_rows(dtype: str, threads: int, blocks: int, k: int, has_starts: bool, is
     lengths = [long + 3, long, in_registers - 1000, k // 2]
     starts = [4, 61, 3, 0] if has_starts else [0] * len(lengths)
     width = long + 72
-    keys = bytearray(_normal(len(lengths) * width))
+    keys = bytearray(normal(len(lengths) * width))
     # The filter of a long row relies on `fma` to clear the sign of a NaN, which PTX does not promise. The first row
     # ends in such a NaN, behind its last four aligned keys, where no sample reaches.
     last = starts[0] + lengths[0] - 1
@@ -100,7 +101,7 @@ def prefill(dtype: str, requests: int, width: int, k: int, is_ascending: bool) -
         lengths += range(length - _ROWS_OF_REQUEST + 1, length + 1)
         starts += [start] * _ROWS_OF_REQUEST
         page_rows += [request] * _ROWS_OF_REQUEST
-    keys = _as_dtype(_normal(len(lengths) * width), dtype)
+    keys = _as_dtype(normal(len(lengths) * width), dtype)
     table = _page_table(requests, max(lengths))
     return IndexerCase(dtype, width, k, keys, lengths, starts, table, page_rows, is_ascending)
 
@@ -150,7 +151,7 @@ class LogitsCase:
 
     @property
     def logits(self) -> bytes:
-        floats = _normal(self.rows * self.vocabulary)
+        floats = normal(self.rows * self.vocabulary)
         if self.deviation != 1:
             floats = array("f", [1 + self.deviation * each for each in array("f", floats)]).tobytes()
         return _as_dtype(floats, self.dtype)
@@ -172,7 +173,7 @@ class RouterCase:
 
     @property
     def logits(self) -> bytes:
-        return _normal(self.tokens * self.experts)
+        return normal(self.tokens * self.experts)
 
     @property
     def bias(self) -> bytes:
@@ -182,12 +183,17 @@ class RouterCase:
         return f"{self.tokens} x {self.experts}, k = {self.k}, {self.best_groups} of {self.groups} groups"
 
 
+class JobCase(Protocol):
+    @property
+    def dtype(self) -> str: ...
+
+
 @dataclass(frozen=True)
 class JobCheck:
-    """A call of the "sampler", the "filter" or the "router". Their results are the same on every engine."""
+    """A call of the native module's `trial_of_<name>`. Its results are the same on every engine."""
 
     name: str
-    case: LogitsCase | RouterCase
+    case: JobCase
 
     @property
     def dtype(self) -> str:
@@ -227,6 +233,19 @@ def of_indexer(gpu: int, dtype: str) -> list[IndexerCheck]:
     return checks + _of_prefill(gpu, dtype, width=1024, k=256)
 
 
+def _one_row(length: int, k: int) -> IndexerCase:
+    return IndexerCase("float32", length, k, normal(length), [length], None, _page_table(1, length), None, False)
+
+
+def of_streamed_rows() -> list[IndexerCheck]:
+    """Rows that shared memory does not hold, for the radix kernel with a ring and that for a large k.
+
+    These know no page table, so a further kernel translates their indices.
+    """
+    cases = [partial(_one_row, 130_001, k=3000), partial(_one_row, 70_001, k=16_500)]
+    return [IndexerCheck("cluster-radix-w1-around", "float32", case) for case in cases]
+
+
 def of_longer_rows(gpu: int) -> list[IndexerCheck]:
     """Wider clusters and a larger k."""
     checks = _of_prefill(gpu, "float32", width=8192, k=2048)
@@ -248,6 +267,8 @@ def of_sampler_and_router(gpu: int) -> list[JobCheck]:
         replace(whole_rows, deviation=0.001),
         replace(whole_rows, dtype="bfloat16"),
     ]
+    # Teams of threads take short rows.
+    cases.append(LogitsCase(5, 300, k=None))
     routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]
     return [
         *(JobCheck("sampler", case) for case in cases),

@@ -14,7 +14,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
 /// The kernels or the method, and the results.
-type Answer = (String, Vec<u8>);
+pub(super) type Answer = (String, Vec<u8>);
 
 /// What a token or an expert is until it is written.
 const UNWRITTEN: i32 = -2;
@@ -43,7 +43,7 @@ pub(crate) struct RouterCase {
 }
 
 /// Does the `work` on the CPU, or on a GPU with dependent launches, as a server has them.
-fn as_in_a_server(
+pub(super) fn as_in_a_server(
     py: Python<'_>,
     ordinal: Option<usize>,
     work: impl FnOnce(Option<Gpu>) -> Fallible<Answer> + Send,

@@ -91,7 +91,10 @@ pub(super) fn attempt<T: Send>(
 /// What runs by this plan.
 pub(super) fn kernels_of(plan: &Plan) -> String {
     let EnginePlan::Gpu(plan) = &plan.engine else { return "the CPU engine".to_owned() };
-    [&[plan.kernel], plan.further_kernels.as_slice()].concat().join(" and ")
+    let mut kernels = vec![plan.kernel];
+    kernels.extend(plan.order.as_ref().map(|sort| sort.kernel));
+    kernels.extend(&plan.further_kernels);
+    kernels.join(" and ")
 }
 
 pub(super) fn elements_of<T: bytemuck::Pod>(bytes: &[u8]) -> Vec<T> {

@@ -3,6 +3,7 @@
 pub(crate) mod indexer;
 pub(crate) mod jobs;
 mod machine;
+pub(crate) mod rows;
 pub(crate) mod selection;
 
 use crate::engine::default_gpu;

@@ -1,5 +1,6 @@
 //! A selection by a family of kernels. The library copies its buffers to the GPU and back.
 
+use super::machine::kernels_of;
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
 use crate::engine::{default_gpu, keeping_context};
@@ -30,7 +31,7 @@ pub(crate) struct Case {
     is_sorted: bool,
 }
 
-/// The kernel or the method, the bytes of the values, and the indices.
+/// The kernels or the method, the bytes of the values, and the indices.
 type Answer = (String, Vec<u8>, Vec<i32>);
 
 /// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the
@@ -80,9 +81,9 @@ impl Case {
             request = request.mask(Mask::shared(words));
         }
         let plan = request.plan(&env)?;
-        let method = match plan.engine {
+        let method = match &plan.engine {
             EnginePlan::Gpu(plan) if is_forced && plan.why != "forced" => return Ok(None),
-            EnginePlan::Gpu(plan) => plan.kernel.to_owned(),
+            EnginePlan::Gpu(_) => kernels_of(&plan),
             // To compare the CPU engine with itself would show nothing.
             _ if has_gpu => return Err(Error::Unsupported { reason: plan.reason.to_string() }),
             _ => "the CPU engine".to_owned(),
