@@ -141,6 +141,7 @@ class Accumulator:
             return Merged(*add_outside_the_graph(self, x, ids, mask))
         framework = looked_up("x", x)
         if framework.way(x, None) != "direct":
+            framework.expect_local("x", x)
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
         if self._is_largest_unsaid and check_for_smallest([x]):
             warn(f"x is a result of largest=False, but an Accumulator takes the largest by default: {ADVICE}")

@@ -59,8 +59,14 @@ impl<'py> Import<'py> {
     ) -> PyResult<Array<'py>> {
         // Not `isinstance`, which believes a mock's `__class__`.
         let (given, required) = (object.get_type(), &self.class);
-        if !given.is(required) && !given.is_subclass(required)? {
-            return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+        if !given.is(required) {
+            if !given.is_subclass(required)? {
+                return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+            }
+            let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
+            if !inner.is(object) {
+                return self.array(name, &inner, allowed);
+            }
         }
         // The framework's own error names no argument, and may come with kilobytes of C++ frames.
         let explained = |error: PyErr| match self.adapter.call_method1("refusal", (name, object, error)) {

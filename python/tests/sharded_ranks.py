@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 import torch
+from sharded_views import check_random_views, check_view
 from torch import distributed
-from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
 from torch.distributed.tensor.placement_types import _StridedShard
 from torch.testing import assert_close
@@ -97,6 +98,80 @@ def strided_shards(mesh):
     assert_close(found.values.to_local(), own.topk(2, 0).values)
 
 
+def flattened(placements):
+    """Batch and sequence as one dimension, of which a rank then has several pieces."""
+
+    def case(mesh):
+        def view(w):
+            return w.view(-1, 16)
+
+        # Older versions of torch refuse such a view.
+        if check_view(mesh, (2, 4, 16), placements, view, dim=1):
+            x = view(distribute_tensor(keys(2, 4, 16), mesh, placements))
+            results, collectives = collectives_of(mesh, partial(topk, x, 2, lengths=[5] * 8))
+            assert (results.values.placements, collectives) == (x.placements, 0)
+        else:
+            assert torch.__version__ < "2.13"
+
+    return case
+
+
+def random_views(shape):
+    def case(_):
+        compared = check_random_views(init_device_mesh("cpu", shape), range(1, 5))
+        assert compared or torch.__version__ < "2.13"
+
+    return case
+
+
+def pending_collectives(mesh):
+    def gathered(whole):
+        return distribute_tensor(whole, mesh, [Shard(0), WHOLE]).redistribute(mesh, [WHOLE, WHOLE], async_op=True)
+
+    whole, lengths, bias = keys(4, 8), torch.tensor([1, 8, 3, 5]), keys(8)
+    expected = [
+        *topk(whole, 2, lengths=lengths, mask=whole > -1.5),
+        *route(whole, 2, activation="sigmoid", bias=bias, padding=lengths == 3),
+    ]
+    for make_x, given, get in (
+        (partial(distribute_tensor, whole, mesh, [Shard(0), WHOLE]), gathered, DTensor.full_tensor),
+        (partial(distribute_tensor, whole, mesh, [WHOLE, WHOLE]), gathered, DTensor.full_tensor),
+        (partial(gathered, whole), gathered, DTensor.full_tensor),
+        (whole.clone, lambda array: gathered(array).to_local(), torch.clone),
+    ):
+        for needs_gradient in (False, True):
+            x = make_x().requires_grad_(needs_gradient)
+            found = [
+                *topk(x, 2, lengths=given(lengths), mask=given(whole > -1.5)),
+                *route(x, 2, activation="sigmoid", bias=given(bias), padding=given(lengths == 3)),
+            ]
+            assert_close([get(each) for each in found], expected)
+
+
+def outside_the_mesh(_):
+    """As in a pipeline, whose other stages run the same program."""
+    mesh = DeviceMesh("cpu", [1, 2])
+
+    def described(results):
+        return [(each.shape, each.dtype, each.placements, each.requires_grad) for each in results]
+
+    for placement in (Shard(0), Shard(1), WHOLE):
+        x = distribute_tensor(keys(3, 8), mesh, [placement]).requires_grad_()
+        lengths, bias = distribute_tensor(torch.tensor([8, 2, 5]), mesh, [Shard(0)]), keys(8)
+        results = topk(x, 2)
+        assert described(results) == described(x.topk(2))
+        assert [each.to_local().shape for each in results] == [each.to_local().shape for each in x.topk(2)]
+        results += select(x, 9, lengths=lengths, mask=keys(8) < 0, ks=[1, 2, 3], item_counts=True)
+        results += route(x, 2, activation="sigmoid", bias=bias, padding=[False] * 3, unpadded_tokens=torch.tensor(2))
+        results = [each for each in results if each is not None]
+        sum(each.sum() for each in results if each.requires_grad).backward()
+        of_ranks = [None] * RANKS
+        distributed.all_gather_object(of_ranks, (described(results), x.grad.shape))
+        assert of_ranks == [of_ranks[1]] * RANKS
+        with pytest.raises(ValueError, match="k is 9"):
+            topk(x, 9)
+
+
 def without_a_gradient(mesh):
     for mode in (torch.no_grad, torch.inference_mode):
         with mode():
@@ -122,7 +197,7 @@ def refusals(mesh):
     ):
         with pytest.raises(TypeError, match="a call with a DTensor writes to no array"):
             call(x, 2)
-    with pytest.raises((TypeError, ValueError, RuntimeError, BufferError), match="bias"):
+    with pytest.raises(TypeError, match="bias is a DTensor"):
         route(keys(4, 8), 2, activation="sigmoid", bias=distribute_tensor(keys(8), mesh, [WHOLE, WHOLE]))
 
 
@@ -137,6 +212,13 @@ CASES = {
     "one sharded row": as_torch((9,), [Shard(0), WHOLE], wanted=[WHOLE, WHOLE]),
     "a pending sum": pending_sum,
     "strided shards": strided_shards,
+    "flattened, with one dimension cut twice": flattened([Shard(1), Shard(1)]),
+    "flattened, with both dimensions cut": flattened([Shard(1), Shard(0)]),
+    "random views on one axis": random_views((4,)),
+    "random views on two axes": random_views((2, 2)),
+    "random views on three axes": random_views((2, 1, 2)),
+    "pending collectives": pending_collectives,
+    "outside the mesh": outside_the_mesh,
     "without a gradient": without_a_gradient,
     "plain arrays": of_rows(
         topk, lengths=COUNTS, ks=(COUNTS % 3).tolist(), mask=ALLOWED, index_offsets=torch.tensor(5)

@@ -1,6 +1,7 @@
 """Calls with a `DTensor`. `sharded_ranks.py` has the cases."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
 import sharded_ranks
@@ -10,8 +11,23 @@ from test_torch import assert_equal, distinct
 from torch import distributed
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import DTensor, Replicate, Shard
+from torch.distributed.tensor.placement_types import _StridedShard
+from torch.utils.flop_counter import FlopCounterMode
 
-from cluster_topk import _native, filter_logits, route, sparsify, topk
+from cluster_topk import (
+    Accumulator,
+    _native,
+    filter_logits,
+    merge,
+    pack_mask,
+    plan,
+    route,
+    sample,
+    sparsify,
+    token_mask,
+    topk,
+    topk_packed,
+)
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -55,11 +71,49 @@ def test_compiled(kind, first_of_two_ranks, rows):
     assert [each.requires_grad for each in results] == [True, False, True]
 
 
-def test_torch_refuses_the_other_functions(kind, first_of_two_ranks):
-    x = DTensor.from_local(distinct(kind, 2, 8), first_of_two_ranks, [Shard(0)])
-    for function in (sparsify, filter_logits):
-        with pytest.raises(NotImplementedError, match="sharding strategy"):
-            function(x, 2)
+def test_compiled_code_leaves_the_graph_for_strided_shards(kind, first_of_two_ranks):
+    def call(x):
+        return topk(x, 2).values, route(x, 2, activation="identity").weights
+
+    own = distinct(kind, 2, 8)
+    x = DTensor.from_local(own, first_of_two_ranks, [_StridedShard(0, split_factor=2)])
+    torch._dynamo.reset()
+    results = torch.compile(call, backend="eager")(x)
+    assert [each.placements for each in results] == [x.placements] * 2
+    assert_equal([each.to_local() for each in results], [own.topk(2).values] * 2)
+
+
+# By the name in the error, a call for plain keys `x` and the function that makes a `DTensor`.
+REFUSED = [
+    ("x", lambda x, sharded: sparsify(sharded(x), 2)),
+    ("x", lambda x, sharded: topk_packed(sharded(x[0]), 2, offsets=[0, 8])),
+    ("x", lambda x, sharded: Accumulator(2).add(sharded(x))),
+    ("x", lambda x, sharded: plan(sharded(x), 2)),
+    ("logits", lambda x, sharded: sample(sharded(x), 2, seed=0, position=0)),
+    ("logits", lambda x, sharded: filter_logits(sharded(x), 2)),
+    ("logits", lambda x, sharded: filter_logits(sharded(x), 2, min_tokens_to_keep=3)),
+    ("values", lambda x, sharded: merge(sharded(x), sharded(x.long()), 2)),
+    ("values", lambda x, sharded: merge([topk(x, 2), topk(sharded(x), 2)], 2)),
+    ("allowed", lambda x, sharded: pack_mask(sharded(x > 3))),
+    ("tokens", lambda x, sharded: token_mask(sharded(x.long()), 20, allowed=True)),
+    ("ids", lambda x, sharded: merge(x, sharded(x.long()), 2)),
+    ("lengths", lambda x, sharded: topk(x, 2, lengths=sharded(x.long())[:, 1])),
+    ("mask", lambda x, sharded: sparsify(x, 2, mask=sharded(x > 3))),
+    ("temperature", lambda x, sharded: sample(x, seed=0, position=0, temperature=sharded(x[:, 0]))),
+    ("out", lambda x, sharded: filter_logits(x, 2, out=sharded(x))),
+]
+
+
+@pytest.mark.parametrize("in_mode", [False, True])
+@pytest.mark.parametrize(("name", "call"), REFUSED)
+def test_the_other_functions_and_arguments_refuse_it(kind, first_of_two_ranks, name, call, in_mode):
+    def sharded(x):
+        return DTensor.from_local(x, first_of_two_ranks, [Replicate()])
+
+    # In a mode, a call takes the operator.
+    mode = FlopCounterMode(display=False) if in_mode else nullcontext()
+    with mode, pytest.raises(TypeError, match=rf"{name} is a DTensor.*to_local\(\)"):
+        call(distinct(kind, 2, 8), sharded)
 
 
 @pytest.mark.parametrize("determinism", ["run_to_run", "not_guaranteed", "gpu_to_gpu"])

@@ -99,6 +99,7 @@ def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
         return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
     if value is not None and not isinstance(value, Tensor):
         raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
+    TORCH.expect_local(name, value)
     return value.detach() if value is not None and value.requires_grad else value
 
 
@@ -153,6 +154,7 @@ def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
     for (name, to), result in zip(out.items(), results, strict=True):
         if not isinstance(to, Tensor):
             continue
+        TORCH.expect_local(name, to)
         if to.dtype != result.dtype:
             raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
         if to.device != result.device:

@@ -12,7 +12,7 @@ from . import conversions, words
 #   direct     The function calls it.
 #   gradient   `_eager/training.py` calls it, and records the gradient.
 #   operator   torch calls it, by an operator. In the code that Inductor makes, that is the one of `_operators/lean.py`.
-#   sharded    `_distributed.py` calls the function again, with this rank's rows. If it lacks one, torch refuses.
+#   sharded    `_distributed.py` calls the function again, with this rank's rows. Other functions refuse it.
 Way = Literal["direct", "gradient", "operator", "sharded"]
 
 
@@ -111,6 +111,14 @@ class Framework(ABC):
     def can_stack(self, parts: Sequence[Any]) -> bool:
         """Whether the framework's `stack` may join these arrays."""
         return True
+
+    def expect_local(self, name: str, x: Any) -> None:
+        """Refuses an array whose elements are divided among processes."""
+        return
+
+    def unwrapped(self, name: str, x: Any) -> Any:
+        """For an argument of a subclass, the array that has its memory."""
+        return x
 
     def export_read_only(self, x: Any) -> object | None:
         """A capsule for an array that `export` has refused only because it must not be written."""

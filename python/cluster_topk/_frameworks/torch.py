@@ -160,6 +160,22 @@ class Torch(Framework):
         # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
         return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
+    def expect_local(self, name: str, x: Any) -> None:
+        # Plain tensors come first, for the reason that `compiled_way` gives.
+        if x is not None and type(x) not in (Tensor, Parameter) and _is_distributed(x):
+            raise TypeError(
+                f"{name} is a DTensor, which only topk, select and route take, and only if their first argument is "
+                "one: pass its to_local() for this rank's part, or its full_tensor()"
+            )
+
+    def unwrapped(self, name: str, x: Any) -> Any:
+        if type(x) is Parameter:
+            return x
+        self.expect_local(name, x)
+        collectives = sys.modules.get("torch.distributed._functional_collectives")
+        # As torch's own functions do, this has the stream wait for a collective that may still run.
+        return x.trigger_wait() if collectives and isinstance(x, collectives.AsyncCollectiveTensor) else x
+
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         if is_functorch_wrapped_tensor(x):
             return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")

@@ -38,6 +38,7 @@ def mask_words(
     """The words for booleans beside an array of this shape, with rows along `dim`. None for any other mask."""
     if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
         return None
+    framework.expect_local("mask", mask)
     options = {name: value for name, value in (options or {}).items() if value is not None}
     has_begins = any(name in options for name in ("starts", "offsets", "begins"))
     if has_begins and has_row_map:

@@ -31,6 +31,7 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
 
         return _distributed.route(partial(run, job, first_name), first, arguments)
     if way != "direct":
+        framework.expect_local(first_name, first)
         from .._operators import JOBS
 
         return JOBS[job](first, **arguments)

@@ -16,6 +16,7 @@ def pack_mask(allowed: Any) -> Any:
     have the shape of `x`: pass them as they are.
     """
     framework = framework_of("allowed", allowed)
+    framework.expect_local("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
     if not allowed.shape:
@@ -30,6 +31,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
     """
     framework = framework_of("tokens", tokens)
+    framework.expect_local("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
     length = plain_integer(length)

@@ -72,6 +72,7 @@ def _checked_lengths(framework: Framework, name: str, parts: Sequence[Any]) -> l
     for part in parts:
         if not isinstance(part, framework.array):
             raise TypeError(f"{name} holds a {type(part)}: all its parts must be of {framework.array}")
+        framework.expect_local(f"a part of {name}", part)
     for part in parts:
         if part.dtype != first.dtype:
             raise TypeError(f"{name} has parts of {first.dtype} and of {part.dtype}: they must have one dtype")

@@ -65,6 +65,7 @@ def sparsify(
     if way == "gradient":
         return training().sparsify(x, arguments)
     if way != "direct":
+        framework.expect_local("x", x)
         from .._operators import sparse
 
         return sparse.sparsify(x, **arguments)

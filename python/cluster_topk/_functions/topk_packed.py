@@ -75,6 +75,7 @@ def topk_packed(
         if way == "gradient":
             found = Packed(*training().topk_packed(x, **arguments))
         else:
+            framework.expect_local("x", x)
             from .._operators import sparse
 
             found = Packed(*sparse.topk_packed(x, **arguments))

@@ -1,0 +1,113 @@
+"""This rank's parts of the arrays of a call, and the results of all ranks."""
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.distributed.tensor import DTensor, Replicate, Shard
+
+from .strided import is_strided, placed_like
+
+
+def _divided_dim(placement: Any) -> int | None:
+    return None if placement.is_replicate() or placement.is_partial() else int(placement.dim)
+
+
+def _gathering(placements: Sequence[Any], dims: Sequence[int]) -> list[Any]:
+    """The placements in which these dimensions are whole, and no sum is pending."""
+    return [Replicate() if _divided_dim(each) in (None, *dims) else each for each in placements]
+
+
+def _without_dim(placements: Sequence[Any], dim: int) -> list[Any]:
+    """The placements of an array that lacks this dimension, which is whole."""
+    moved = []
+    for each in placements:
+        divided = _divided_dim(each)
+        if divided is None or divided < dim:
+            moved.append(each)
+        elif hasattr(each, "split_factor"):
+            moved.append(type(each)(divided - 1, split_factor=each.split_factor))
+        else:
+            moved.append(Shard(divided - 1))
+    return moved
+
+
+def _part_count(x: Any, dim: int) -> int:
+    """Into how many pieces a dimension is cut. A flattened one may give each rank several."""
+    return math.prod(
+        [
+            x.device_mesh.size(axis) * getattr(each, "split_factor", 1)
+            for axis, each in enumerate(x.placements)
+            if _divided_dim(each) == dim
+        ]
+    )
+
+
+def of_shape(part: Tensor, mesh: Any, placements: list[Any], shape: Sequence[int]) -> Any:
+    """The contiguous `DTensor` of this shape."""
+    stride = tuple(math.prod(shape[dim + 1 :]) for dim in range(len(shape)))
+    return DTensor.from_local(part, mesh, placements, run_check=False, shape=torch.Size(shape), stride=stride)
+
+
+class Rows:
+    """How the rows of `x` along `dim` are divided among the ranks. With `next_n`, no group of so many is divided."""
+
+    def __init__(self, x: Any, dim: int, next_n: int = 1) -> None:
+        self.x = x
+        self.dim = dim
+        other_dims = [each for each in range(x.dim()) if each != dim]
+        self.shape = [x.shape[each] for each in other_dims]
+        whole_dims = [dim]
+        if next_n > 1 and other_dims and self.shape[-1] % (next_n * _part_count(x, other_dims[-1])):
+            whole_dims.append(other_dims[-1])
+        # For arrays with the dimensions of `x`, and for those that begin with the dimensions of the rows.
+        self.of_items = _gathering(x.placements, whole_dims)
+        self.of_rows = _without_dim(self.of_items, dim)
+        self.are_divided = any(not each.is_replicate() for each in self.of_items)
+        self.keys = self._part(x, self.of_items)
+
+    def _part(self, whole: Any, placements: list[Any]) -> Tensor:
+        """This rank's part of an array. A plain tensor counts as replicated."""
+        mesh = self.x.device_mesh
+        if not isinstance(whole, DTensor):
+            whole = DTensor.from_local(whole, mesh, [Replicate() for _ in placements], run_check=False)
+        if whole.device_mesh != mesh:
+            whole = whole.redistribute(mesh, placements)
+        if is_strided(self.x.placements):
+            whole = placed_like(whole, placements, self.x)
+        elif list(whole.placements) != placements:
+            whole = whole.redistribute(mesh, placements)
+        return whole.to_local()
+
+    def whole(self, value: Any) -> Any:
+        """An argument that all rows share."""
+        return value.full_tensor() if isinstance(value, DTensor) else value
+
+    # These two check the whole shape. A wrong one could fit on some ranks, which would then wait for the others.
+    def own(self, name: str, given: Tensor, next_n: int = 1) -> Tensor:
+        """This rank's part of an array with an entry for each row, or for each `next_n` of them."""
+        shape = [*self.shape[:-1], self.shape[-1] // next_n]
+        if list(given.shape[: len(shape)]) != shape:
+            raise ValueError(f"{name} has the shape {list(given.shape)}: it must begin with {shape}")
+        return self._part(given, self.of_rows)
+
+    def own_booleans(self, mask: Tensor) -> Tensor:
+        """This rank's part of a mask that lines up with `x`, or is broadcast to it."""
+        shape = list(self.x.shape)
+        if mask.dim() != len(shape) or any(size not in (1, shape[dim]) for dim, size in enumerate(mask.shape)):
+            raise ValueError(f"mask has the shape {list(mask.shape)}: as booleans it must be {shape}, or one row")
+        return self._part(mask, _gathering(self.of_items, [dim for dim, size in enumerate(mask.shape) if size == 1]))
+
+    def joined(self, part: Tensor, *, has_items: bool = True) -> Any:
+        """A result of all ranks."""
+        mesh = self.x.device_mesh
+        placements = self.of_items if has_items else self.of_rows
+        if all(self.x.shape[dim] % _part_count(self.x, dim) == 0 for dim in range(self.x.dim()) if dim != self.dim):
+            result = DTensor.from_local(part, mesh, placements, run_check=False)
+        else:
+            # torch would take all parts to be as large as this one.
+            items = [part.shape[self.dim]] if has_items else []
+            result = of_shape(part, mesh, placements, [*self.shape[: self.dim], *items, *self.shape[self.dim :]])
+        return placed_like(result, placements, self.x) if is_strided(placements) else result
