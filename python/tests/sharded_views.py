@@ -31,8 +31,8 @@ def theirs(x, dim, lengths, padding):
     return values, counted, weights, indices, lengths.clamp(max=2).int()
 
 
-def loss(results):
-    return sum((result * distinct(result.shape)).sum() for result in results)
+def loss(result):
+    return (result * distinct(result.shape)).sum()
 
 
 def distributed_as(whole, mesh, placements):
@@ -45,7 +45,7 @@ def check_view(mesh, shape, placements, view, dim):
     """Returns whether there was anything to compare: torch refuses many views."""
     w = distributed_as(distinct(shape), mesh, placements)
     try:
-        sharded = view(w).detach().requires_grad_()
+        sharded = view(w).requires_grad_()
     except RuntimeError:
         return False
     x = view(distinct(shape)).requires_grad_()
@@ -61,7 +61,9 @@ def check_view(mesh, shape, placements, view, dim):
         (gradient,) = torch.autograd.grad(our_loss, sharded, retain_graph=True)
         assert_close(gradient.full_tensor(), *torch.autograd.grad(their_loss, x, retain_graph=True))
 
-    compare_gradients(loss(found[:3]), loss(expected[:3]))
+    # One by one: torch takes seconds to plan even a sum of strided shards on three axes.
+    for result, of_torch in zip(found[:3], expected[:3], strict=True):
+        compare_gradients(loss(result), loss(of_torch))
     # As the experts of a model get their weights.
     compare_gradients(results[2].to_local().square().sum(), expected[2].square().sum())
     return True

@@ -231,7 +231,7 @@ def rounds_of_checks(gpu: int | None) -> Iterator[Round]:
             is_first_round = has_ties and dtype == RunOfTies.dtype
             if is_first_round:
                 runs = [RunOfTies(family) for family in _native.families()]
-                of_servers = [*servers.of_indexer(gpu, "float32"), *servers.of_sampler_and_router(gpu)]
+                of_servers: Round = [*servers.of_indexer(gpu, "float32"), *servers.of_sampler_and_router(gpu)]
                 yield [*of_servers, *plain, *runs, *of_further_kernels()]
                 yield servers.of_longer_rows(gpu)
                 yield runs * (_ROUNDS_OF_RUNS - 1)

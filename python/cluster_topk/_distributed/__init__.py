@@ -10,6 +10,7 @@ from typing import Any
 
 import torch
 from torch import Tensor
+from torch.distributed.tensor import DTensor
 
 from .._eager.operands import array, from_front, integer
 from .._eager.repeating import repeating
@@ -32,7 +33,7 @@ def _rows_of(x: Any, dim: int, next_n: int = 1) -> Rows:
 
 def _tensor(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
     """`array`, which would refuse a `DTensor`."""
-    return value.detach() if isinstance(value, Tensor) else array(name, value, rows.keys, dtype)
+    return value if isinstance(value, DTensor) else array(name, value, rows.keys, dtype)
 
 
 def _own_option(rows: Rows, name: str, options: dict[str, Any], next_n: int) -> Any:
