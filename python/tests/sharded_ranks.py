@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from sharded_views import check_random_views, check_view
+from sharded_views import check_random_views, check_view, loss
 from torch import distributed
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
@@ -22,6 +22,8 @@ from torch.testing import assert_close
 from cluster_topk import pack_mask, route, select, topk
 
 RANKS = 4
+# Older versions gather the tensor for such a view, or refuse it.
+HAS_STRIDED_VIEWS = torch.__version__ >= "2.13"
 WHOLE = Replicate()
 BY_BOTH = Shard(0), Shard(1)
 
@@ -98,30 +100,22 @@ def strided_shards(mesh):
     assert_close(found.values.to_local(), own.topk(2, 0).values)
 
 
-def flattened(placements):
+def flattened(batch, placements, mesh):
     """Batch and sequence as one dimension, of which a rank then has several pieces."""
-
-    def case(mesh):
-        def view(w):
-            return w.view(-1, 16)
-
-        # Older versions of torch refuse such a view.
-        if check_view(mesh, (2, 4, 16), placements, view, dim=1):
-            x = view(distribute_tensor(keys(2, 4, 16), mesh, placements))
-            results, collectives = collectives_of(mesh, partial(topk, x, 2, lengths=[5] * 8))
-            assert (results.values.placements, collectives) == (x.placements, 0)
-        else:
-            assert torch.__version__ < "2.13"
-
-    return case
+    assert check_view(mesh, (batch, 4, 16), placements, lambda w: w.view(-1, 16), dim=1)
+    whole = keys(batch, 4, 16).requires_grad_()
+    w = distribute_tensor(whole.detach(), mesh, placements).requires_grad_()
+    x = w.view(-1, 16)
+    (values, _), collectives = collectives_of(mesh, partial(topk, x, 2, lengths=[16] * len(x)))
+    assert (values.placements, collectives) == (x.placements, 0)
+    # torch cannot undo the view of a dimension that is cut twice, so that has no backward pass.
+    if placements[0] != placements[1]:
+        (gradient,) = torch.autograd.grad(loss(values.full_tensor()), w)
+        assert_close(gradient.full_tensor(), *torch.autograd.grad(loss(whole.view(-1, 16).topk(2).values), whole))
 
 
-def random_views(shape):
-    def case(_):
-        compared = check_random_views(init_device_mesh("cpu", shape), range(1, 5))
-        assert compared or torch.__version__ < "2.13"
-
-    return case
+def random_views(shape, _):
+    assert check_random_views(init_device_mesh("cpu", shape), range(1, 5))
 
 
 def pending_collectives(mesh):
@@ -212,11 +206,6 @@ CASES = {
     "one sharded row": as_torch((9,), [Shard(0), WHOLE], wanted=[WHOLE, WHOLE]),
     "a pending sum": pending_sum,
     "strided shards": strided_shards,
-    "flattened, with one dimension cut twice": flattened([Shard(1), Shard(1)]),
-    "flattened, with both dimensions cut": flattened([Shard(1), Shard(0)]),
-    "random views on one axis": random_views((4,)),
-    "random views on two axes": random_views((2, 2)),
-    "random views on three axes": random_views((2, 1, 2)),
     "pending collectives": pending_collectives,
     "outside the mesh": outside_the_mesh,
     "without a gradient": without_a_gradient,
@@ -240,6 +229,14 @@ CASES = {
     "route of sharded experts": of_rows(route, [Shard(0), Shard(2)], activation="softmax", wanted=[Shard(0), WHOLE]),
     "refusals": refusals,
 }
+if HAS_STRIDED_VIEWS:
+    CASES |= {
+        "flattened, with one dimension cut twice": partial(flattened, 2, [Shard(1), Shard(1)]),
+        "flattened, with both dimensions cut": partial(flattened, 4, [Shard(1), Shard(0)]),
+        "random views on one axis": partial(random_views, (4,)),
+        "random views on two axes": partial(random_views, (2, 2)),
+        "random views on three axes": partial(random_views, (2, 1, 2)),
+    }
 
 
 def run_rank(rank, folder):

@@ -71,6 +71,7 @@ def test_compiled(kind, first_of_two_ranks, rows):
     assert [each.requires_grad for each in results] == [True, False, True]
 
 
+@pytest.mark.skipif(torch.__version__ < "2.13", reason="the compiler takes no strided shard")
 def test_compiled_code_leaves_the_graph_for_strided_shards(kind, first_of_two_ranks):
     def call(x):
         return topk(x, 2).values, route(x, 2, activation="identity").weights
@@ -97,7 +98,7 @@ REFUSED = [
     ("allowed", lambda x, sharded: pack_mask(sharded(x > 3))),
     ("tokens", lambda x, sharded: token_mask(sharded(x.long()), 20, allowed=True)),
     ("ids", lambda x, sharded: merge(x, sharded(x.long()), 2)),
-    ("lengths", lambda x, sharded: topk(x, 2, lengths=sharded(x.long())[:, 1])),
+    ("lengths", lambda x, sharded: topk(x, 2, lengths=sharded(x[:, 1].long()))),
     ("mask", lambda x, sharded: sparsify(x, 2, mask=sharded(x > 3))),
     ("temperature", lambda x, sharded: sample(x, seed=0, position=0, temperature=sharded(x[:, 0]))),
     ("out", lambda x, sharded: filter_logits(x, 2, out=sharded(x))),

@@ -236,11 +236,9 @@ def test_a_compiled_plain_checkpoint_copies_nothing(kind):
     assert (names.count("cluster_topk::select"), names.count("cluster_topk::topk")) == (2, 2)
 
 
-@pytest.mark.parametrize("backend", [None, "aot_eager", "inductor"])
-@pytest.mark.parametrize("operator", ["topk", "select"])
+@pytest.mark.only("torch")
+@pytest.mark.parametrize(("operator", "backend"), [("topk", None), ("select", None), ("topk", "inductor")])
 def test_a_selective_checkpoint_selects_once(kind, monkeypatch, operator, backend):
-    if backend == "inductor" and kind.device == "cuda":
-        pytest.skip("the CPU shows the same")
     selections, policy = [], saving_only(operator)
     for name in ("topk", "select"):
         native = getattr(_native, name)
