@@ -59,8 +59,14 @@ impl<'py> Import<'py> {
     ) -> PyResult<Array<'py>> {
         // Not `isinstance`, which believes a mock's `__class__`.
         let (given, required) = (object.get_type(), &self.class);
-        if !given.is(required) && !given.is_subclass(required)? {
-            return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+        if !given.is(required) {
+            if !given.is_subclass(required)? {
+                return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+            }
+            let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
+            if !inner.is(object) {
+                return self.array(name, &inner, allowed);
+            }
         }
         // The framework's own error names no argument, and may come with kilobytes of C++ frames.
         let explained = |error: PyErr| match self.adapter.call_method1("refusal", (name, object, error)) {
@@ -259,6 +265,11 @@ impl<'py> Framework<'py> {
     pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<Held<'py>> {
         let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
         self.made(copy, &array.shape, array.dtype)
+    }
+
+    /// A copy whose rows have this `length`, and end in `value`.
+    pub(crate) fn padded(&self, array: &Object<'py>, length: usize, value: i32) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "padded"), (array, length, value))
     }
 
     /// The array if it is contiguous, else a copy.

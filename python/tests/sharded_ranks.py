@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 import torch
+from sharded_views import check_random_views, check_view, loss
 from torch import distributed
-from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
 from torch.distributed.tensor.placement_types import _StridedShard
 from torch.testing import assert_close
@@ -21,6 +22,8 @@ from torch.testing import assert_close
 from cluster_topk import pack_mask, route, select, topk
 
 RANKS = 4
+# Older versions gather the tensor for such a view, or refuse it.
+HAS_STRIDED_VIEWS = torch.__version__ >= "2.13"
 WHOLE = Replicate()
 BY_BOTH = Shard(0), Shard(1)
 
@@ -97,6 +100,72 @@ def strided_shards(mesh):
     assert_close(found.values.to_local(), own.topk(2, 0).values)
 
 
+def flattened(batch, placements, mesh):
+    """Batch and sequence as one dimension, of which a rank then has several pieces."""
+    assert check_view(mesh, (batch, 4, 16), placements, lambda w: w.view(-1, 16), dim=1)
+    whole = keys(batch, 4, 16).requires_grad_()
+    w = distribute_tensor(whole.detach(), mesh, placements).requires_grad_()
+    x = w.view(-1, 16)
+    (values, _), collectives = collectives_of(mesh, partial(topk, x, 2, lengths=[16] * len(x)))
+    assert (values.placements, collectives) == (x.placements, 0)
+    # torch cannot undo the view of a dimension that is cut twice, so that has no backward pass.
+    if placements[0] != placements[1]:
+        (gradient,) = torch.autograd.grad(loss(values.full_tensor()), w)
+        assert_close(gradient.full_tensor(), *torch.autograd.grad(loss(whole.view(-1, 16).topk(2).values), whole))
+
+
+def random_views(shape, _):
+    assert check_random_views(init_device_mesh("cpu", shape), range(1, 5))
+
+
+def pending_collectives(mesh):
+    def gathered(whole):
+        return distribute_tensor(whole, mesh, [Shard(0), WHOLE]).redistribute(mesh, [WHOLE, WHOLE], async_op=True)
+
+    whole, lengths, bias = keys(4, 8), torch.tensor([1, 8, 3, 5]), keys(8)
+    expected = [
+        *topk(whole, 2, lengths=lengths, mask=whole > -1.5),
+        *route(whole, 2, activation="sigmoid", bias=bias, padding=lengths == 3),
+    ]
+    for make_x, given, get in (
+        (partial(distribute_tensor, whole, mesh, [Shard(0), WHOLE]), gathered, DTensor.full_tensor),
+        (partial(distribute_tensor, whole, mesh, [WHOLE, WHOLE]), gathered, DTensor.full_tensor),
+        (partial(gathered, whole), gathered, DTensor.full_tensor),
+        (whole.clone, lambda array: gathered(array).to_local(), torch.clone),
+    ):
+        for needs_gradient in (False, True):
+            x = make_x().requires_grad_(needs_gradient)
+            found = [
+                *topk(x, 2, lengths=given(lengths), mask=given(whole > -1.5)),
+                *route(x, 2, activation="sigmoid", bias=given(bias), padding=given(lengths == 3)),
+            ]
+            assert_close([get(each) for each in found], expected)
+
+
+def outside_the_mesh(_):
+    """As in a pipeline, whose other stages run the same program."""
+    mesh = DeviceMesh("cpu", [1, 2])
+
+    def described(results):
+        return [(each.shape, each.dtype, each.placements, each.requires_grad) for each in results]
+
+    for placement in (Shard(0), Shard(1), WHOLE):
+        x = distribute_tensor(keys(3, 8), mesh, [placement]).requires_grad_()
+        lengths, bias = distribute_tensor(torch.tensor([8, 2, 5]), mesh, [Shard(0)]), keys(8)
+        results = topk(x, 2)
+        assert described(results) == described(x.topk(2))
+        assert [each.to_local().shape for each in results] == [each.to_local().shape for each in x.topk(2)]
+        results += select(x, 9, lengths=lengths, mask=keys(8) < 0, ks=[1, 2, 3], item_counts=True)
+        results += route(x, 2, activation="sigmoid", bias=bias, padding=[False] * 3, unpadded_tokens=torch.tensor(2))
+        results = [each for each in results if each is not None]
+        sum(each.sum() for each in results if each.requires_grad).backward()
+        of_ranks = [None] * RANKS
+        distributed.all_gather_object(of_ranks, (described(results), x.grad.shape))
+        assert of_ranks == [of_ranks[1]] * RANKS
+        with pytest.raises(ValueError, match="k is 9"):
+            topk(x, 9)
+
+
 def without_a_gradient(mesh):
     for mode in (torch.no_grad, torch.inference_mode):
         with mode():
@@ -122,7 +191,7 @@ def refusals(mesh):
     ):
         with pytest.raises(TypeError, match="a call with a DTensor writes to no array"):
             call(x, 2)
-    with pytest.raises((TypeError, ValueError, RuntimeError, BufferError), match="bias"):
+    with pytest.raises(TypeError, match="bias is a DTensor"):
         route(keys(4, 8), 2, activation="sigmoid", bias=distribute_tensor(keys(8), mesh, [WHOLE, WHOLE]))
 
 
@@ -137,6 +206,8 @@ CASES = {
     "one sharded row": as_torch((9,), [Shard(0), WHOLE], wanted=[WHOLE, WHOLE]),
     "a pending sum": pending_sum,
     "strided shards": strided_shards,
+    "pending collectives": pending_collectives,
+    "outside the mesh": outside_the_mesh,
     "without a gradient": without_a_gradient,
     "plain arrays": of_rows(
         topk, lengths=COUNTS, ks=(COUNTS % 3).tolist(), mask=ALLOWED, index_offsets=torch.tensor(5)
@@ -158,6 +229,14 @@ CASES = {
     "route of sharded experts": of_rows(route, [Shard(0), Shard(2)], activation="softmax", wanted=[Shard(0), WHOLE]),
     "refusals": refusals,
 }
+if HAS_STRIDED_VIEWS:
+    CASES |= {
+        "flattened, with one dimension cut twice": partial(flattened, 2, [Shard(1), Shard(1)]),
+        "flattened, with both dimensions cut": partial(flattened, 4, [Shard(1), Shard(0)]),
+        "random views on one axis": partial(random_views, (4,)),
+        "random views on two axes": partial(random_views, (2, 2)),
+        "random views on three axes": partial(random_views, (2, 1, 2)),
+    }
 
 
 def run_rank(rank, folder):

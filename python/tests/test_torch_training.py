@@ -16,7 +16,7 @@ from torch.utils.checkpoint import checkpoint, create_selective_checkpoint_conte
 from torch.utils.flop_counter import FlopCounterMode
 
 import cluster_topk.ops  # noqa: F401
-from cluster_topk import filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
+from cluster_topk import _native, filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 LENGTHS = [0, 1, 8]
@@ -215,6 +215,45 @@ def test_a_compiled_selective_checkpoint_does_not_select_again(kind, operator):
     assert_close(found, gradient(kind, (x * 2).topk(2).values, x))
 
 
+def operators_of(call):
+    """The names of the operators that run in a call and its backward pass, with that of the one around each."""
+    with torch.autograd.profiler.profile() as profile:
+        call().sum().backward()
+    return [(event.name, getattr(event.cpu_parent, "name", None)) for event in profile.function_events]
+
+
+def test_a_compiled_plain_checkpoint_copies_nothing(kind):
+    def call(x):
+        return checkpoint(lambda x: topk(x * 2, 2).values * topk(x.detach(), 2).values, x, use_reentrant=False)
+
+    x = trained(kind)
+    torch._dynamo.reset()
+    compiled = torch.compile(call, fullgraph=True, backend="aot_eager")
+    compiled(x).sum().backward()
+    assert_close(x.grad, *torch.autograd.grad(((x * 2).topk(2).values * x.detach().topk(2).values).sum(), x))
+    # Only the call without a gradient is `topk`, once in each pass.
+    names = [name for name, around in operators_of(partial(compiled, x)) if around != name]
+    assert (names.count("cluster_topk::select"), names.count("cluster_topk::topk")) == (2, 2)
+
+
+@pytest.mark.only("torch")
+@pytest.mark.parametrize(("operator", "backend"), [("topk", None), ("select", None), ("topk", "inductor")])
+def test_a_selective_checkpoint_selects_once(kind, monkeypatch, operator, backend):
+    selections, policy = [], saving_only(operator)
+    for name in ("topk", "select"):
+        native = getattr(_native, name)
+        monkeypatch.setattr(_native, name, lambda *given, native=native: selections.append(1) or native(*given))
+
+    def call(x):
+        return checkpoint(lambda x: topk(x, 2).values, x, use_reentrant=False, context_fn=policy)
+
+    x = trained(kind)
+    torch._dynamo.reset()
+    result = (torch.compile(call, fullgraph=True, backend=backend) if backend else call)(x)
+    assert len(selections) == 1
+    assert_close([result, gradient(kind, result, x)], [x.topk(2).values, gradient(kind, x.topk(2).values, x)])
+
+
 def in_inference_mode(call, x):
     with torch.inference_mode(), torch.enable_grad():
         return call(x)
@@ -274,6 +313,22 @@ def test_autograd_is_skipped_where_torch_skips_it(kind, name, where):
     result = where(ours, x)[0]
     assert not result.requires_grad
     assert_close(result, theirs(x.detach()))
+
+
+DIFFERENTIABLE = CALLS | {
+    activation: (
+        lambda x, activation=activation: route(x, 2, activation=activation)[::-1],
+        lambda x, scores=scores: scores(x).topk(2).values,
+    )
+    for activation, scores in ACTIVATIONS.items()
+}
+
+
+@pytest.mark.parametrize("name", DIFFERENTIABLE)
+def test_a_transform_takes_a_tensor_of_inference_mode(kind, name):
+    (ours, theirs), x = DIFFERENTIABLE[name], trained(kind)
+    found = of_an_inference_tensor(torch.func.grad(lambda x: ours(x)[0].exp().sum()), x)
+    assert_close(found, *torch.autograd.grad(theirs(x).exp().sum(), x))
 
 
 FIRST_CALLS = """

@@ -10,6 +10,9 @@ from .._frameworks.conversions import is_bool, leaves_of, plain_integer
 from .._frameworks.torch import TORCH
 from .._frameworks.tracing import holds, is_traced_numpy_number
 
+# The greatest `k` of a function that allows one above the length of the rows.
+MOST_K = 2**31 - 1
+
 
 def bits(name: str, value: Any) -> Any:
     """An integer of 64 bits, with or without a sign."""
@@ -96,6 +99,7 @@ def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
         return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
     if value is not None and not isinstance(value, Tensor):
         raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
+    TORCH.expect_local(name, value)
     return value.detach() if value is not None and value.requires_grad else value
 
 
@@ -125,12 +129,15 @@ def expect_k(k: int, most: int) -> None:
     _check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
 
 
-def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
-    """Checks `k`, and returns empty tensors for `k` tokens or experts of each row, and for their weights."""
+def fake_items(logits: Tensor, k: int | None, most_k: int | None = None) -> tuple[Tensor, Tensor]:
+    """Empty tensors for `k` tokens or experts of each row, and for their weights.
+
+    `k` may be `most_k` at most, by default the length of the rows.
+    """
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
     k = logits.shape[-1] if k is None else k
-    expect_k(k, logits.shape[-1])
+    expect_k(k, logits.shape[-1] if most_k is None else most_k)
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 
@@ -147,6 +154,7 @@ def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
     for (name, to), result in zip(out.items(), results, strict=True):
         if not isinstance(to, Tensor):
             continue
+        TORCH.expect_local(name, to)
         if to.dtype != result.dtype:
             raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
         if to.device != result.device:
