@@ -82,7 +82,7 @@ environments() {
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. They pin older versions: SGLang 2.15.0, vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.16.0' numpy) needs_servers=$with_server
+    local wanted=('torch==2.16.0' numpy expecttest) needs_servers=$with_server
     ((${#adapters[@]} < 2)) || needs_servers=1
     [[ -z $needs_servers && ${#adapters[@]} == 0 ]] || wanted+=('transformers==5.27.*')
     [[ -z $needs_servers ]] || wanted+=(torchvision --requirement tests/servers.txt)

@@ -1,5 +1,7 @@
 """Times `topk(x, k)` beside `torch.topk(x, k)` on normally distributed keys, and prints a CSV file.
 
+The case `patched` is `torch.topk` itself after `patch()`, which needs torch 2.10.
+
 With `--training` it prints another table instead: the host's time for calls in training and in compiled code.
 
 Needs the package built with `--release`, and torch. Exits with 1 if the two disagree.
@@ -11,6 +13,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial
 from statistics import geometric_mean, median
 from typing import Any, NamedTuple
@@ -19,6 +22,7 @@ import torch
 
 import cluster_topk
 from cluster_topk import filter_logits, route, sample, select, sparsify, topk
+from cluster_topk.integrations.torch import counts, patch, unpatch
 
 Call = Callable[[], Any]
 # Runs a call some times, and returns the microseconds of one.
@@ -78,6 +82,8 @@ CASES: dict[str, dict[str, Any]] = {
         "tie_break": "unspecified",
     },
 }
+# A further case: `torch.topk` with our kernel.
+PATCHED = "patched"
 CALLS_IN_GRAPH = 10
 EAGER_CALLS = 100
 
@@ -177,18 +183,31 @@ def on_cpu(call: Call) -> Timer:
     return microseconds
 
 
+def within(call: Call, *, is_patched: bool) -> Any:
+    with patch() if is_patched else nullcontext():
+        return call()
+
+
+def can_patch() -> bool:
+    """If not, `patch` has logged why."""
+    before = counts()
+    within(lambda: torch.zeros(1).topk(1), is_patched=True)
+    return counts() != before
+
+
 def compare(
     x: Any, k: int, case: str, timer: Callable[[Call], Timer], turns: int, dim: int = -1
 ) -> tuple[float, float, bool]:
     """The median times of `topk` and of `torch.topk`, and whether they agree."""
-    is_sorted = CASES[case].get("sorted", True)
-    ours = partial(topk, x, k, dim, **CASES[case])
+    is_sorted = CASES.get(case, {}).get("sorted", True)
     theirs = partial(torch.topk, x, k, dim, sorted=is_sorted)
+    ours = theirs if case == PATCHED else partial(topk, x, k, dim, **CASES[case])
+    as_ours = partial(within, is_patched=case == PATCHED)
     # These calls also load the kernels, which a capture cannot.
-    is_right = agree(x, dim, ours(), theirs(), is_sorted=is_sorted)
-    time_ours, time_theirs = timer(ours), timer(theirs)
+    is_right = agree(x, dim, as_ours(ours), theirs(), is_sorted=is_sorted)
+    time_ours, time_theirs = as_ours(partial(timer, ours)), timer(theirs)
     # In turns, so that other work on the machine hits both alike.
-    times = [(time_ours(), time_theirs()) for _ in range(turns)]
+    times = [(as_ours(time_ours), time_theirs()) for _ in range(turns)]
     return median(own for own, _ in times), median(other for _, other in times), is_right
 
 
@@ -200,9 +219,10 @@ def rows_along_other_dims(device: str, timer: Callable[[Call], Timer], turns: in
 
 
 def gpu_rows() -> Iterator[Row]:
+    patched = [PATCHED] if can_patch() else []
     for shape in SHAPES:
         x = keys(shape, "cuda")
-        for case in CASES:
+        for case in [*CASES, *patched]:
             yield Row("dropin", case, shape, *compare(x, shape.k, case, in_graph, turns=9))
     yield from rows_along_other_dims("cuda", in_graph, turns=9)
     for shape in EAGER_SHAPES:
@@ -210,11 +230,16 @@ def gpu_rows() -> Iterator[Row]:
         for case in ("host", "whole"):
             timer = partial(eagerly, waits=case == "whole")
             yield Row("eager", case, shape, *compare(x, shape.k, "default", timer, turns=9))
+            for each in patched:
+                yield Row("eager", f"{each}-{case}", shape, *compare(x, shape.k, each, timer, turns=9))
 
 
 def cpu_rows() -> Iterator[Row]:
+    cases = ["default", PATCHED] if can_patch() else ["default"]
     for shape in SHAPES:
-        yield Row("dropin", "default", shape, *compare(keys(shape, "cpu"), shape.k, "default", on_cpu, turns=3))
+        x = keys(shape, "cpu")
+        for case in cases:
+            yield Row("dropin", case, shape, *compare(x, shape.k, case, on_cpu, turns=3))
     yield from rows_along_other_dims("cpu", on_cpu, turns=3)
 
 
@@ -226,6 +251,8 @@ class Pair(NamedTuple):
     has_gradient: bool = True
     # Whether it takes the rows as columns.
     is_transposed: bool = False
+    # Whether `ours` runs with our kernel in torch.
+    is_patched: bool = False
 
 
 def training_pairs(shape: Shape, device: str) -> dict[str, Pair]:
@@ -263,6 +290,8 @@ def training_pairs(shape: Shape, device: str) -> dict[str, Pair]:
         "filter_logits": Pair(lambda x: (filter_logits(x, k),), partial(only_best, otherwise=-torch.inf)),
         "sample": Pair(lambda x: sample(x, k, seed=1, position=2), torchs_draw, has_gradient=False),
     }
+    if can_patch():
+        pairs[f"{PATCHED} torch.topk"] = Pair(lambda x: torch.topk(x, k), lambda x: torch.topk(x, k), is_patched=True)
     if shape.length <= MOST_EXPERTS:
         pairs["route"] = Pair(our_router, torchs_router)
     return pairs
@@ -289,10 +318,11 @@ def agree_in_training(pair: Pair, x: Any) -> bool:
         (gradient,) = torch.autograd.grad(result, trained, result.detach().nan_to_num(neginf=0))
         return torch.cat([each.flatten().sort().values for each in (result.detach(), gradient)])
 
-    return bool(torch.allclose(summary(pair.ours), summary(pair.torch), rtol=1e-3, atol=1e-4))
+    ours = within(partial(summary, pair.ours), is_patched=pair.is_patched)
+    return bool(torch.allclose(ours, summary(pair.torch), rtol=1e-3, atol=1e-4))
 
 
-def best_times(calls: dict[tuple[str, str], Call], device: str) -> dict[tuple[str, str], float]:
+def best_times(calls: dict[tuple[str, str], Call], device: str, *, is_patched: bool) -> dict[tuple[str, str], float]:
     """The microseconds of each call in the best of many short turns, which other work on the machine rarely hits."""
 
     def microseconds(call: Call) -> float:
@@ -303,7 +333,11 @@ def best_times(calls: dict[tuple[str, str], Call], device: str) -> dict[tuple[st
             torch.cuda.synchronize()
         return (time.perf_counter() - start) * 1e6 / CALLS_IN_TURN
 
-    turns = [{name: microseconds(call) for name, call in calls.items()} for _ in range(TRAINING_TURNS)]
+    def of_library(library: str) -> dict[tuple[str, str], float]:
+        return {name: microseconds(call) for name, call in calls.items() if name[0] == library}
+
+    ours = partial(of_library, "ours")
+    turns = [within(ours, is_patched=is_patched) | of_library("torch") for _ in range(TRAINING_TURNS)]
     return {name: min(turn[name] for turn in turns) for name in calls}
 
 
@@ -324,7 +358,7 @@ def print_training(device: str) -> bool:
                 for library, function in functions.items()
                 for form, call in in_each_form(function, x, has_gradient=pair.has_gradient).items()
             }
-            times = best_times(calls, device)
+            times = best_times(calls, device, is_patched=pair.is_patched)
             verdict = "not compared"
             if pair.has_gradient:
                 verdict = "right" if agree_in_training(pair, x) else "WRONG"
@@ -342,6 +376,8 @@ def main() -> int:
     parser.add_argument("--threads", type=int, default=1, help="of both libraries, on the CPU (default: 1)")
     parser.add_argument("--training", action="store_true", help="time calls with a gradient, and compiled ones")
     arguments = parser.parse_args()
+    # `CLUSTER_TOPK` may have replaced the kernel that we are compared with.
+    unpatch()
     torch.manual_seed(0)
     if arguments.device == "cpu":
         os.environ["RAYON_NUM_THREADS"] = str(arguments.threads)
@@ -369,6 +405,7 @@ def main() -> int:
     ratios = [row.torch / row.ours for row in rows if row.case == "default"]
     spread = f"{min(ratios):.2f} to {max(ratios):.2f}, geometric mean {geometric_mean(ratios):.2f}"
     print(f"# torch / ours over the {len(ratios)} default cases: {spread}")
+    print(f"# patched: {counts().served} calls were served, and {counts().handed_back} handed back to torch")
     return 0 if all(row.is_right for row in rows) else 1
 
 

@@ -121,24 +121,63 @@ impl<'py> Described<'py> {
         self.step(0..last).filter(|&pitch| pitch >= self.shape[last] && self.step(last..=last) == Some(1))
     }
 
+    /// See [`View::step`].
+    pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+        step(&self.shape, &self.strides, dims)
+    }
+
+    /// None if the memory is unaligned or a stride is negative.
+    #[inline]
+    pub(crate) fn view(&self) -> Option<View<'_>> {
+        let is_contiguous = self.contiguous.is_some();
+        Some(View { shape: &self.shape, strides: &self.strides, buffer: self.buffer?, is_contiguous })
+    }
+}
+
+/// How the elements of an array lie in its memory, without the object that owns them.
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    pub(crate) shape: &'a [usize],
+    /// In elements.
+    strides: &'a [i64],
+    pub(crate) buffer: Buffer,
+    pub(crate) is_contiguous: bool,
+}
+
+impl<'a> View<'a> {
+    /// None if the memory is unaligned or a stride is negative.
+    pub(crate) fn new(
+        address: usize,
+        dtype: KeyType,
+        shape: &'a [usize],
+        strides: &'a [i64],
+    ) -> Option<Self> {
+        let (buffer, is_contiguous) = memory(address, dtype, shape, strides)?;
+        Some(Self { shape, strides, buffer, is_contiguous })
+    }
+
     /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same
     /// everywhere.
     pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
-        if self.shape.contains(&0) {
-            return Some(1);
-        }
-        let mut step = None;
-        let mut count = 1;
-        // The stride of a dimension of one element means nothing.
-        for dim in dims.rev().filter(|&dim| self.shape[dim] != 1) {
-            let stride = usize::try_from(self.strides[dim]).ok()?;
-            if step.get_or_insert(stride).checked_mul(count)? != stride {
-                return None;
-            }
-            count *= self.shape[dim];
-        }
-        Some(step.unwrap_or(1))
+        step(self.shape, self.strides, dims)
     }
+}
+
+fn step(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+    if shape.contains(&0) {
+        return Some(1);
+    }
+    let mut step = None;
+    let mut count = 1;
+    // The stride of a dimension of one element means nothing.
+    for dim in dims.rev().filter(|&dim| shape[dim] != 1) {
+        let stride = usize::try_from(strides[dim]).ok()?;
+        if step.get_or_insert(stride).checked_mul(count)? != stride {
+            return None;
+        }
+        count *= shape[dim];
+    }
+    Some(step.unwrap_or(1))
 }
 
 /// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is

@@ -18,8 +18,10 @@ use std::{mem, ptr};
 
 /// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never
 /// dropped: a CUDA graph may hold them.
-static ENGINES: Mutex<Engines> = Mutex::new(BTreeMap::new());
-type Engines = BTreeMap<(Device, usize, bool), Engine>;
+static GPUS: Mutex<Gpus> = Mutex::new(BTreeMap::new());
+type Gpus = BTreeMap<(usize, usize, bool), Arc<Gpu>>;
+
+static CPU: Mutex<Option<&'static Cpu>> = Mutex::new(None);
 
 static DEPENDENT_LAUNCHES: AtomicBool = AtomicBool::new(false);
 
@@ -30,8 +32,13 @@ pub(crate) enum Engine {
 }
 
 /// Only under the GIL, so that no thread holds the lock when another forks.
-fn engines(_: Python<'_>) -> MutexGuard<'static, Engines> {
-    ENGINES.lock().unwrap_or_else(PoisonError::into_inner)
+fn cpu(_: Python<'_>) -> MutexGuard<'static, Option<&'static Cpu>> {
+    CPU.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Also without the GIL, in a process that uses a GPU. The child of its fork can use none.
+fn gpus() -> MutexGuard<'static, Gpus> {
+    GPUS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Engine {
@@ -46,42 +53,65 @@ impl Engine {
 
     /// `stream` is 0, or the current stream of a framework.
     fn on(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
-        let is_dependent = device != Device::Cpu && DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
-        if let Some(engine) = engines(py).get(&(device, stream, is_dependent)) {
-            return Ok(engine.clone());
-        }
-        let engine = match device {
+        match device {
             Device::Cpu => {
+                if let Some(cpu) = *cpu(py) {
+                    return Ok(Self::Cpu(cpu));
+                }
                 // Not rayon's global pool, which could not be replaced after a fork. Where no pool can be
                 // started, the caller's thread does the work.
-                let cpu = py.detach(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
-                Self::Cpu(Box::leak(cpu.map_err(raised)?.into()))
+                let new = py.detach(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
+                let new = new.map_err(raised)?;
+                Ok(Self::Cpu(cpu(py).get_or_insert_with(|| Box::leak(new.into()))))
             }
             Device::Gpu(ordinal) => {
-                // Before anything is leaked. Another thread may replace the table while this one lacks the
-                // GIL.
+                if let Some(gpu) = kept_gpu(ordinal, stream) {
+                    return Ok(Self::Gpu(gpu));
+                }
+                // Before anything is leaked.
                 tuning::table(py)?;
-                // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never
-                // dropped, and is used only while a framework names this handle as a live
-                // stream of this device.
-                let new = || unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) };
-                let gpu = py.detach(|| keeping_context(new)).map_err(raised)?;
-                mem::forget(gpu.clone());
-                let gpu = gpu.with_tuning(&*tuning::table(py)?);
-                Self::Gpu(Arc::new(if is_dependent { gpu.with_dependent_launches() } else { gpu }))
+                // SAFETY: it is the default stream, or the framework's current one.
+                py.detach(|| unsafe { new_gpu(ordinal, stream) }).map(Self::Gpu).map_err(raised)
             }
-        };
-        Ok(engines(py).entry((device, stream, is_dependent)).or_insert(engine).clone())
+        }
     }
+}
+
+/// The engine for a stream, for a caller without the GIL. The tuning table must have been read.
+///
+/// # Safety
+///
+/// `stream` is 0, or a framework's current stream on that device.
+pub(crate) unsafe fn gpu_on(ordinal: usize, stream: usize) -> Result<Arc<Gpu>, Error> {
+    // SAFETY: the caller's promise.
+    let gpu = kept_gpu(ordinal, stream).map_or_else(|| unsafe { new_gpu(ordinal, stream) }, Ok)?;
+    if is_of_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
+}
+
+fn kept_gpu(ordinal: usize, stream: usize) -> Option<Arc<Gpu>> {
+    gpus().get(&(ordinal, stream, DEPENDENT_LAUNCHES.load(Ordering::Relaxed))).cloned()
+}
+
+/// # Safety
+///
+/// As for [`gpu_on`].
+unsafe fn new_gpu(ordinal: usize, stream: usize) -> Result<Arc<Gpu>, Error> {
+    // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and
+    // is used only while a framework names this handle as a live stream of this device.
+    let gpu = keeping_context(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
+    mem::forget(gpu.clone());
+    let is_dependent = DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
+    let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };
+    // The table is read under the lock, so that `retune` finds the engine if another follows.
+    let tuned = || gpu.with_tuning(&tuning::current_table()).into();
+    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).clone())
 }
 
 /// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that
 /// it has asked for.
-pub(crate) fn retune(py: Python<'_>, table: &Table) {
-    for engine in engines(py).values_mut() {
-        if let Engine::Gpu(gpu) = engine {
-            *gpu = Gpu::clone(gpu).with_tuning(table).into();
-        }
+pub(crate) fn retune(table: &Table) {
+    for gpu in gpus().values_mut() {
+        *gpu = Gpu::clone(gpu).with_tuning(table).into();
     }
 }
 
@@ -141,7 +171,7 @@ pub(crate) fn set_dependent_launches(enabled: Object<'_>) -> PyResult<bool> {
 /// For the child of a fork, which would wait for ever for the parent's threads.
 #[pyfunction]
 pub(crate) fn forget_threads(py: Python<'_>) {
-    engines(py).remove(&(Device::Cpu, 0, false));
+    *cpu(py) = None;
 }
 
 /// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's

@@ -5,6 +5,7 @@
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
+//! | `aten` | our selection as torch's own kernel of `topk` |
 //! | `masks` | masks from booleans and ids |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
@@ -22,6 +23,7 @@
 
 mod argument;
 mod array;
+mod aten;
 mod buffer;
 mod counters;
 mod dtype;
@@ -43,6 +45,8 @@ mod xla;
 // during a fork.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
+    #[pymodule_export]
+    use crate::aten::{aten_counts, aten_register, aten_stop_cooperating, aten_unregister};
     #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]

@@ -29,9 +29,16 @@ thread_local! {
     static TUNER: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
 }
 
-/// Only under the GIL, as the engines are.
+/// Under the GIL, so that no thread holds the lock when another forks.
 fn followed(_: Python<'_>) -> MutexGuard<'static, Option<Followed>> {
     FOLLOWED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The table that [`table`] has read, or its successor. It needs no GIL, and so is only for a process that
+/// uses a GPU already: the child of that one's fork can use none, and has no need of the lock.
+pub(crate) fn current_table() -> Arc<Table> {
+    let followed = FOLLOWED.lock().unwrap_or_else(PoisonError::into_inner);
+    followed.as_ref().map(|followed| followed.table.clone()).unwrap_or_default()
 }
 
 /// The variable is read when a GPU is first used, so that it cannot fail an import.
@@ -78,11 +85,12 @@ pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report
         }
         let all = py.detach(|| new.save(&path).and_then(|()| Table::load(&path)));
         let table = Arc::new(all.map_err(|error| raised("", &error))?);
-        let before = followed(py).take().unwrap_or_default();
-        *followed(py) =
-            Some(Followed { table: table.clone(), path: Some(path), edition: before.edition + 1 });
+        let mut followed = followed(py);
+        let before = followed.take().unwrap_or_default();
+        *followed = Some(Followed { table: table.clone(), path: Some(path), edition: before.edition + 1 });
+        drop(followed);
         if table != before.table {
-            engine::retune(py, &table);
+            engine::retune(&table);
             topk::prepare_again(py);
         }
         Ok(())

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the wheel beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
+# Installs the wheels beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
 # Needs python3 with torch, CuPy, JAX, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
 # SLOWDOWN multiplies the time limits, as the emulated driver needs it.
 set -euo pipefail
@@ -15,7 +15,9 @@ export OMP_NUM_THREADS=1 TORCHINDUCTOR_COMPILE_THREADS=1
 export XLA_PYTHON_CLIENT_PREALLOCATE=false
 # Its tests compare the GPU with the CPU.
 unset JAX_PLATFORMS
-python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target site "$here"/cluster_topk-*.whl
+# The tests compare with torch's own `topk`.
+unset CLUSTER_TOPK
+python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target site "$here"/*.whl
 cp -r "$here/tests" .
 
 # A process for each job, since one fault of a kernel makes all later calls of its process fail. The slowest are first.
@@ -30,6 +32,7 @@ for kind in "${kinds[@]}"; do
     jobs=("$kind test_sparse.py" "${jobs[@]}")
     case $kind in
     torch-cuda) jobs+=("$kind "{"test_torch_cuda.py compile","test_torch_cuda.py graph and not compile","test_torch_cuda.py not graph"}) ;;&
+    torch*) jobs+=("$kind test_torch_patch.py "{samples,"not samples"}) ;;&
     torch*) jobs+=("$kind test_torch.py "{compile,"opcheck or tracers","not compile and not opcheck and not tracers"} "$kind test_torch_operators.py "{compile,"not compile"}) ;;&
     torch*) jobs+=("$kind test_torch_modes.py "{"compiled and transform","compiled and not transform","exported and not compiled","not compiled and not exported"} "$kind "{test_torch_sparse.py,test_torch_training.py,test_torch_lean.py,test_torch_distributed.py}) ;;
     cupy) jobs+=("$kind test_cupy.py") ;;

@@ -6,6 +6,7 @@ from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
+from process import run
 
 import cluster_topk
 
@@ -71,6 +72,11 @@ def test_no_part_imports_from_above_or_beside_it():
         if part_of(imported) != part_of(module) and rows[part_of(imported)] <= rows[part_of(module)]
     ]
     assert not wrong
+
+
+def test_the_patch_of_torch_imports_no_torch():
+    """`import torch` may import it, and would then find it, or what it needs, half imported."""
+    assert run("import sys, cluster_topk.integrations.torch; print('torch' in sys.modules)") == "False\n"
 
 
 def test_no_modules_import_each_other():

@@ -77,7 +77,7 @@ def loaded():
         load()
     assert lines == [
         "installed as the router of sglang",
-        "CLUSTER_TOPK names 'samplre': it must list some of indexer, sampler, router",
+        "CLUSTER_TOPK names 'samplre': it must list some of indexer, sampler, router, topk",
         "installed as the indexer of sglang",
         "installed as the sampler of sglang",
     ]

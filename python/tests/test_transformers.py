@@ -19,6 +19,7 @@ from process import run
 from cluster_topk import topk
 from cluster_topk._versions import is_before
 from cluster_topk.integrations import _comparison
+from cluster_topk.integrations import torch as torch_adapter
 from cluster_topk.integrations import transformers as adapter
 from cluster_topk.integrations._replacement import Served, serve
 from cluster_topk.integrations.transformers import patch, unpatch
@@ -281,6 +282,17 @@ def test_del_frees_the_weights_at_once(copied, calls):
         assert weight() is None
     finally:
         gc.enable()
+
+
+def test_an_unchanged_search_with_beams_reaches_the_patched_torch(gpt2):
+    def search():
+        return gpt2.generate(PROMPT, num_beams=3, num_return_sequences=3, max_new_tokens=4, pad_token_id=0)
+
+    expected, before = search(), torch_adapter.counts()
+    with torch_adapter.patch():
+        assert search().equal(expected)
+    assert torch_adapter.counts().served >= before.served + 4
+    assert torch_adapter.counts().handed_back == before.handed_back
 
 
 def test_a_server_starts_with_a_torch_that_lacks_a_private_name():

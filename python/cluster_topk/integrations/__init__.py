@@ -1,4 +1,4 @@
-"""Adapters that put the package into transformers, SGLang and vLLM. Each is imported only when it is used.
+"""Adapters that put the package into torch, transformers, SGLang and vLLM. Each is imported only when it is used.
 
 The servers call the entry points here in each of their processes. These do nothing unless `CLUSTER_TOPK` is set.
 """
@@ -9,7 +9,8 @@ import os
 
 
 def _install(server: str, logger: str) -> None:
-    parts = [part.strip() for part in os.environ.get("CLUSTER_TOPK", "").split(",") if part.strip()]
+    # `import torch` has installed the part `topk`.
+    parts = [part for part in map(str.strip, os.environ.get("CLUSTER_TOPK", "").split(",")) if part not in ("", "topk")]
     if not parts:
         return
     try:

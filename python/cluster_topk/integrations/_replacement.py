@@ -163,7 +163,7 @@ def install_parts(server: str, known: str, parts: Sequence[str], installers: Map
     _table.load()
     for part in dict.fromkeys(parts):
         if part not in installers:
-            _log.warn_once(f"CLUSTER_TOPK names '{part}': it must list some of {', '.join(installers)}")
+            _log.warn_once(f"CLUSTER_TOPK names '{part}': it must list some of {', '.join(installers)}, topk")
             continue
         try:
             if installers[part]():

@@ -3,6 +3,7 @@
 mod fill;
 pub(crate) mod keys;
 pub(crate) mod options;
+pub(crate) mod plain;
 mod prepare;
 pub(crate) mod ragged;
 mod results;

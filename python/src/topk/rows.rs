@@ -1,7 +1,7 @@
 //! Where the rows of `x` are, in a form that the library takes.
 
 use super::options::Lengths;
-use crate::array::Array;
+use crate::array::{Array, View};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::framework::{Framework, Held};
@@ -37,7 +37,7 @@ impl Rows {
         dim: usize,
         reading: Reading,
     ) -> PyResult<(Self, Buffer, Option<Array<'py>>)> {
-        if let Some((rows, buffer)) = Self::in_place(x, dim, reading) {
+        if let Some((rows, buffer)) = x.view().and_then(|x| Self::in_place(x, dim, reading)) {
             return Ok((rows, buffer, None));
         }
         let moved = (dim + 1 < x.shape.len()).then(|| framework.moved_last(x, dim)).transpose()?;
@@ -46,12 +46,13 @@ impl Rows {
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }
 
-    fn in_place(x: &Array<'_>, dim: usize, reading: Reading) -> Option<(Self, Buffer)> {
-        let buffer = x.buffer?;
+    /// None if the keys must be copied first.
+    pub(crate) fn in_place(x: View<'_>, dim: usize, reading: Reading) -> Option<(Self, Buffer)> {
+        let buffer = x.buffer;
         let all = 0..x.shape.len();
-        let shape @ [outer, length, inner] = around(&x.shape, dim);
+        let shape @ [outer, length, inner] = around(x.shape, dim);
         // The usual case, without a look at each stride.
-        if inner == 1 && x.contiguous.is_some() {
+        if inner == 1 && x.is_contiguous {
             return Some((Self::Pitched { count: outer, length, pitch: length, stride: 1 }, buffer));
         }
         let forward = |stride: &usize| *stride > 0;
@@ -94,7 +95,7 @@ pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usiz
 
 /// The number of elements before, along and behind a dimension. An array without dimensions is one row of
 /// one.
-pub(super) fn around(shape: &[usize], dim: usize) -> [usize; 3] {
+pub(crate) fn around(shape: &[usize], dim: usize) -> [usize; 3] {
     match shape.get(dim) {
         Some(&length) => [element_count(&shape[..dim]), length, element_count(&shape[dim + 1..])],
         None => [1; 3],

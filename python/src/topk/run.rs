@@ -113,7 +113,7 @@ pub(super) fn load_kernels(gpu: &Gpu, selection: &Selection<'_>) -> Result<(), E
     keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, Goal::Kernels)) }).map(drop)
 }
 
-struct OnCpu<'t>(Env<Cpu>, Goal<'t>);
+pub(super) struct OnCpu<'t>(pub(super) Env<Cpu>, pub(super) Goal<'t>);
 
 impl<'a> Action<'a, HostMemory> for OnCpu<'_> {
     type Output = Result<Answer, Error>;
@@ -129,7 +129,7 @@ impl<'a> Action<'a, HostMemory> for OnCpu<'_> {
     }
 }
 
-struct WorkspaceBytes<'e>(&'e Env<Gpu>);
+pub(super) struct WorkspaceBytes<'e>(pub(super) &'e Env<Gpu>);
 
 impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
     type Output = Result<usize, Error>;
@@ -141,7 +141,11 @@ impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
     }
 }
 
-struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal<'a>);
+pub(super) struct OnGpu<'a>(
+    pub(super) &'a Env<Gpu>,
+    pub(super) Option<Written<'a, u8, DeviceMemory>>,
+    pub(super) Goal<'a>,
+);
 
 impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
     type Output = Result<Answer, Error>;

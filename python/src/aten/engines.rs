@@ -1,0 +1,119 @@
+//! The engine of a call: on the CPU with as many threads as torch has, and on a GPU on torch's current
+//! stream.
+
+use super::interface::{Failed, Interface};
+use super::selection::Declined;
+use crate::engine::gpu_on;
+use cluster_topk::env::Cpu;
+use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::arch::ComputeCapability;
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{process, ptr};
+
+/// The engine does fewer keys on the calling thread, so no pool is started for them.
+const FEWEST_KEYS_TO_SHARE: usize = 1 << 15;
+
+/// Threads, and the process that has them.
+struct Pool {
+    cpu: ManuallyDrop<Cpu>,
+    asked_for: u32,
+    process: u32,
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        // The child of a fork lacks the threads, and their locks may be held for ever.
+        if self.process == process::id() {
+            // SAFETY: it is not used again.
+            unsafe { ManuallyDrop::drop(&mut self.cpu) }
+        }
+    }
+}
+
+thread_local! {
+    /// As in torch, each calling thread has a number of threads, and helpers, of its own. So there is no lock
+    /// that a fork could find held.
+    static POOL: RefCell<Option<Pool>> = const { RefCell::new(None) };
+}
+
+/// The engine for a call with so many `keys`.
+pub(super) fn cpu(torch: &Interface, keys: usize) -> Result<Cpu, Declined> {
+    let mut asked_for = 1;
+    if keys >= FEWEST_KEYS_TO_SHARE {
+        // SAFETY: the place is there to be written.
+        unsafe { (torch.functions.threads)(&raw mut asked_for) }.checked()?;
+    }
+    let alone = Cpu::with_threads(1)?;
+    if asked_for <= 1 {
+        return Ok(alone);
+    }
+    POOL.with_borrow_mut(|pool| {
+        let process = process::id();
+        pool.take_if(|pool| (pool.asked_for, pool.process) != (asked_for, process));
+        // Where no pool can be started, the calling thread does the work.
+        let start = || ManuallyDrop::new(Cpu::with_threads(asked_for as usize).unwrap_or(alone));
+        Ok(Cpu::clone(&pool.get_or_insert_with(|| Pool { cpu: start(), asked_for, process }).cpu))
+    })
+}
+
+/// False once torch has a process group. A cooperative launch waits until all its blocks fit on the GPU,
+/// while a kernel of NCCL keeps its multiprocessors until the other ranks have done their part. If each rank
+/// receives, selects and then sends, none gets to send.
+pub(super) static MAY_COOPERATE: AtomicBool = AtomicBool::new(true);
+
+/// A bit for each GPU that the library has refused; torch counts at most 128. To ask again could compile a
+/// kernel in every call.
+static REFUSED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+fn refusal_of(index: i32) -> (&'static AtomicU64, u64) {
+    (&REFUSED[index as usize / 64], 1 << (index % 64))
+}
+
+/// Leaves all later calls on that GPU to torch, if the error is one of the GPU or its driver and not of the
+/// call. Returns whether it is.
+pub(super) fn refuse_for(index: i32, error: &Error) -> bool {
+    let is_for_good = matches!(
+        error,
+        Error::DeviceCodeMissing { .. }
+            | Error::NoDriver
+            | Error::NoDevice { .. }
+            | Error::UnsupportedArchitecture { .. }
+            | Error::DriverTooOld { .. }
+            | Error::Jit { .. }
+            | Error::FaultyCompiler { .. }
+    );
+    if is_for_good {
+        let (word, bit) = refusal_of(index);
+        word.fetch_or(bit, Ordering::Relaxed);
+    }
+    is_for_good
+}
+
+/// The engine on the current stream of GPU `index`, for the `k` best of so many `rows` of that `length`.
+pub(super) fn gpu(torch: &Interface, index: i32, [rows, length, k]: [usize; 3]) -> Result<Gpu, Declined> {
+    let (word, bit) = refusal_of(index);
+    if word.load(Ordering::Relaxed) & bit != 0 {
+        return Err(Declined::Gpu);
+    }
+    let current_stream = torch.current_stream.ok_or(Failed)?;
+    let mut stream = ptr::null_mut();
+    // SAFETY: the place is there to be written.
+    unsafe { current_stream(index, &raw mut stream) }.checked()?;
+    // SAFETY: torch has just named it.
+    let gpu = Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance()) }?);
+    if MAY_COOPERATE.load(Ordering::Relaxed) {
+        return Ok(gpu);
+    }
+    // Without a cooperative launch one block sorts the items of a row, and without clusters it also reads all
+    // its keys. torch gives both to the whole GPU, which few rows would leave idle here.
+    const FEW_ROWS: usize = 32;
+    const MOST_ITEMS_FOR_A_BLOCK: usize = 1 << 15;
+    const MOST_KEYS_FOR_A_BLOCK: usize = 1 << 20;
+    let has_clusters = gpu.compute_capability().at_least(ComputeCapability::new(9, 0));
+    if rows <= FEW_ROWS && (k > MOST_ITEMS_FOR_A_BLOCK || !has_clusters && length > MOST_KEYS_FOR_A_BLOCK) {
+        return Err(Declined::Slower);
+    }
+    Ok(gpu.without_cooperative_launches())
+}

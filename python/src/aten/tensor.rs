@@ -1,0 +1,143 @@
+//! A reference to one of torch's tensors.
+
+use super::interface::{Failed, Getter, Handle, Interface};
+use crate::array::{Dims, View};
+use crate::buffer::Buffer;
+use cluster_topk::KeyType;
+use std::mem::{ManuallyDrop, MaybeUninit};
+use std::{ptr, slice};
+
+/// The type and the index of a device, in torch's numbers.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    pub(super) kind: i32,
+    pub(super) index: i32,
+}
+
+/// It keeps the tensor alive until it is dropped.
+pub(super) struct Tensor {
+    pub(super) torch: &'static Interface,
+    handle: Handle,
+}
+
+impl Tensor {
+    /// # Safety
+    ///
+    /// The entry of a stack is a tensor, and the caller owns it.
+    pub(super) const unsafe fn from_stack(torch: &'static Interface, entry: u64) -> Self {
+        Self { torch, handle: ptr::with_exposed_provenance_mut(entry as usize) }
+    }
+
+    /// Gives the reference up, to whoever takes the entry.
+    pub(super) fn into_stack(self) -> u64 {
+        ManuallyDrop::new(self).handle.expose_provenance() as u64
+    }
+
+    pub(super) const fn handle(&self) -> Handle {
+        self.handle
+    }
+
+    /// A new tensor, from torch's allocator.
+    pub(super) fn empty(
+        torch: &'static Interface,
+        (shape, strides): (&[usize], &[i64]),
+        dtype: i32,
+        Place { kind, index }: Place,
+    ) -> Result<Self, Failed> {
+        assert_eq!(shape.len(), strides.len());
+        let (rank, mut handle) = (shape.len() as i64, ptr::null_mut());
+        let empty = torch.functions.empty;
+        // SAFETY: both lists have `rank` numbers of 64 bits, and the place is there to be written.
+        unsafe { empty(rank, shape.as_ptr(), strides.as_ptr(), dtype, kind, index, &raw mut handle) }
+            .checked()?;
+        Ok(Self { torch, handle })
+    }
+
+    /// A reference to no tensor.
+    pub(super) fn undefined(torch: &'static Interface) -> Result<Self, Failed> {
+        let mut handle = ptr::null_mut();
+        // SAFETY: the place is there to be written.
+        unsafe { (torch.functions.undefined)(&raw mut handle) }.checked()?;
+        Ok(Self { torch, handle })
+    }
+
+    pub(super) fn another_reference(&self) -> Result<Self, Failed> {
+        let other = Self::undefined(self.torch)?;
+        // SAFETY: both handles are alive.
+        unsafe { (self.torch.functions.assign)(self.handle, other.handle) }.checked()?;
+        Ok(other)
+    }
+
+    fn get<T>(&self, getter: Getter<T>) -> Result<T, Failed> {
+        let mut value = MaybeUninit::uninit();
+        // SAFETY: the handle is alive, and the place is there to be written.
+        unsafe { getter(self.handle, value.as_mut_ptr()) }.checked()?;
+        // SAFETY: a getter that succeeds has written it.
+        Ok(unsafe { value.assume_init() })
+    }
+
+    fn for_each_dimension<T>(&self, getter: Getter<*const T>) -> Result<&[T], Failed> {
+        let rank = self.get(self.torch.functions.rank)? as usize;
+        if rank == 0 {
+            return Ok(&[]);
+        }
+        let numbers = self.get(getter)?;
+        // SAFETY: the tensor has so many, and keeps them until it is resized. As for torch's own kernels, the
+        // user's other threads do not do that during a call.
+        Ok(unsafe { slice::from_raw_parts(numbers, rank) })
+    }
+
+    /// torch's sizes have 64 bits, as has every platform of torch, and are never negative.
+    pub(super) fn shape(&self) -> Result<&[usize], Failed> {
+        self.for_each_dimension(self.torch.functions.sizes)
+    }
+
+    pub(super) fn dtype(&self) -> Result<i32, Failed> {
+        self.get(self.torch.functions.dtype)
+    }
+
+    pub(super) fn place(&self) -> Result<Place, Failed> {
+        let functions = &self.torch.functions;
+        Ok(Place { kind: self.get(functions.device_type)?, index: self.get(functions.device_index)? })
+    }
+
+    /// The elements, of which there are some, for reading. None if they are unaligned.
+    pub(super) fn view(&self, dtype: KeyType) -> Result<Option<View<'_>>, Failed> {
+        let address = self.get(self.torch.functions.const_data)?.expose_provenance();
+        if address == 0 {
+            // Its storage has been freed.
+            return Err(Failed);
+        }
+        Ok(View::new(address, dtype, self.shape()?, self.for_each_dimension(self.torch.functions.strides)?))
+    }
+
+    /// The memory of a new tensor of `len` elements without gaps, for writing.
+    pub(super) fn buffer(&self, len: usize, dtype: KeyType) -> Result<Buffer, Failed> {
+        Ok(Buffer { address: self.get(self.torch.functions.mutable_data)?.expose_provenance(), len, dtype })
+    }
+
+    /// Takes the elements of a tensor of the same shape and device, by torch's kernel.
+    pub(super) fn copy_from(&self, source: &Self) -> Result<(), Failed> {
+        // SAFETY: both handles are alive.
+        unsafe { (self.torch.functions.copy)(self.handle, source.handle, 0) }.checked()
+    }
+}
+
+impl Drop for Tensor {
+    fn drop(&mut self) {
+        // SAFETY: the handle is alive, and nothing else has it.
+        let _ = unsafe { (self.torch.functions.release)(self.handle) };
+    }
+}
+
+/// The strides without gaps at which `innermost`, if there is one, varies fastest, and the other dimensions
+/// are in row-major order. As in torch, an empty dimension counts as one element.
+pub(super) fn dense_strides(shape: &[usize], innermost: Option<usize>) -> Dims<i64> {
+    let mut strides = Dims::from_elem(0, shape.len());
+    let mut stride = 1i64;
+    for dim in innermost.into_iter().chain((0..shape.len()).rev().filter(|&dim| Some(dim) != innermost)) {
+        strides[dim] = stride;
+        stride = stride.saturating_mul(shape[dim].max(1) as i64);
+    }
+    strides
+}
