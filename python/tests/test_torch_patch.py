@@ -237,6 +237,22 @@ def test_an_unsorted_call_repeats_in_a_checkpoint(kind, use_reentrant):
     assert_equal([indices if x.is_cuda else indices.sort().values], by_sorting(x, 64)[1:])
 
 
+@with_interface
+@on_cpu
+@pytest.mark.parametrize("shape", [(1, 200_000), (300, 500), (20_000, 8)])
+def test_an_unsorted_call_repeats_with_any_number_of_threads(kind, shape):
+    x, k, before, results = distinct(kind, *shape) % 1000, shape[1] // 4, torch.get_num_threads(), []
+    try:
+        for threads in (1, 2, 5):
+            torch.set_num_threads(threads)
+            with patched(1):
+                results.append(tuple(x.topk(k, sorted=False)))
+    finally:
+        torch.set_num_threads(before)
+    assert_equal(results, results[:1] * 3)
+    assert_equal([results[0][1].sort().values], [by_sorting(x, k)[1].sort().values])
+
+
 def in_inference_mode(function):
     return lambda x: torch.inference_mode()(function)(x.clone())
 
@@ -468,6 +484,7 @@ only_emulated = pytest.mark.skipif(not IS_CUDA_EMULATED, reason="it sets the emu
 @on_gpu
 @only_emulated
 def test_a_gpu_that_is_refused_keeps_torchs_kernel(kind):
+    """With these keys the call that is handed back also passes autograd, and so a kernel that takes no stack."""
     program = """
         import warnings
         warnings.simplefilter("always", UserWarning)
@@ -492,12 +509,12 @@ def test_a_process_group_ends_cooperative_launches(kind):
         warnings.simplefilter("error", UserWarning)
         patch()
         torch.distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=2)
-        x = torch.arange(200_000.0).to(device)
+        x = torch.arange(100_000).to(device)
         print(x.topk(2).indices.tolist(), *counts())
         print(x.topk(40_000, sorted=False).indices[:2].tolist(), *counts())
     """
     machine = {"EMULATED_CAPABILITY": "80", "EMULATED_FREE_MULTIPROCESSORS": "1"}
-    assert in_process(kind, program, **machine)[0] == ["[199999, 199998] 1 0", "[199999, 199998] 1 1"]
+    assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 1 1"]
 
 
 @with_interface

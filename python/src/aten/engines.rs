@@ -5,7 +5,7 @@ use super::interface::{Failed, Interface};
 use super::selection::Declined;
 use crate::engine::gpu_on;
 use cluster_topk::env::Cpu;
-use cluster_topk::{Error, Gpu};
+use cluster_topk::{Error, Gpu, KeyType};
 use cluster_topk_abi::arch::ComputeCapability;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
@@ -91,8 +91,8 @@ pub(super) fn refuse_for(index: i32, error: &Error) -> bool {
     is_for_good
 }
 
-/// The engine on the current stream of GPU `index`, for the `k` best of so many `rows` of that `length`.
-pub(super) fn gpu(torch: &Interface, index: i32, [rows, length, k]: [usize; 3]) -> Result<Gpu, Declined> {
+/// The engine on the current stream of GPU `index`.
+pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Declined> {
     let (word, bit) = refusal_of(index);
     if word.load(Ordering::Relaxed) & bit != 0 {
         return Err(Declined::Gpu);
@@ -104,16 +104,36 @@ pub(super) fn gpu(torch: &Interface, index: i32, [rows, length, k]: [usize; 3]) 
     // SAFETY: torch has just named it.
     let gpu = Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance()) }?);
     if MAY_COOPERATE.load(Ordering::Relaxed) {
-        return Ok(gpu);
+        Ok(gpu)
+    } else if work.needs_cooperation(&gpu) {
+        Err(Declined::Slower)
+    } else {
+        Ok(gpu.without_cooperative_launches())
     }
-    // Without a cooperative launch one block sorts the items of a row, and without clusters it also reads all
-    // its keys. torch gives both to the whole GPU, which few rows would leave idle here.
-    const FEW_ROWS: usize = 32;
-    const MOST_ITEMS_FOR_A_BLOCK: usize = 1 << 15;
-    const MOST_KEYS_FOR_A_BLOCK: usize = 1 << 20;
-    let has_clusters = gpu.compute_capability().at_least(ComputeCapability::new(9, 0));
-    if rows <= FEW_ROWS && (k > MOST_ITEMS_FOR_A_BLOCK || !has_clusters && length > MOST_KEYS_FOR_A_BLOCK) {
-        return Err(Declined::Slower);
+}
+
+/// The `k` best of so many `rows` of a `length`.
+#[derive(Clone, Copy)]
+pub(super) struct Work {
+    pub(super) key_type: KeyType,
+    pub(super) rows: usize,
+    pub(super) length: usize,
+    pub(super) k: usize,
+}
+
+impl Work {
+    /// Whether most of the GPU would be idle for long without a cooperative launch, while torch uses all of
+    /// it. One block then sorts the items of a row. Outside the fast path it also reads all the keys,
+    /// unless the GPU has clusters. The bounds are estimates: nobody has timed such calls.
+    fn needs_cooperation(self, gpu: &Gpu) -> bool {
+        const FEW_ROWS: usize = 32;
+        const MOST_ITEMS_FOR_A_BLOCK: usize = 1 << 15;
+        const MOST_KEYS_FOR_A_BLOCK: usize = 1 << 20;
+        const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
+        let Self { key_type, rows, length, k } = self;
+        let is_fast = matches!(key_type, KeyType::F32 | KeyType::F16 | KeyType::BF16)
+            && k <= MOST_ITEMS_ON_THE_FAST_PATH;
+        let shares_a_row = is_fast || gpu.compute_capability().at_least(ComputeCapability::new(9, 0));
+        rows <= FEW_ROWS && (k > MOST_ITEMS_FOR_A_BLOCK || !shares_a_row && length > MOST_KEYS_FOR_A_BLOCK)
     }
-    Ok(gpu.without_cooperative_launches())
 }

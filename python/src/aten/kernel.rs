@@ -76,7 +76,9 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
 fn hand_back(x: &Tensor, Arguments { k, dim, largest, sorted }: Arguments) -> Result<[Tensor; 2], Failed> {
     let (torch, place) = (x.torch, x.place()?);
     let empty = |dtype| Tensor::empty(torch, (&[0], &[1]), dtype, place);
-    let tensors = [x.another_reference()?, empty(x.dtype()?)?, empty(torch.dtype(KeyType::I64))?];
+    // The stack must not have the only references: some versions clear it before they read the results.
+    let results = [empty(x.dtype()?)?, empty(torch.dtype(KeyType::I64))?];
+    let tensors = [x.another_reference()?, results[0].another_reference()?, results[1].another_reference()?];
     let [x, values, indices] = tensors.map(Tensor::into_stack);
     let mut stack = [x, k as u64, dim as u64, largest.into(), sorted.into(), values, indices];
     let functions = &torch.functions;
@@ -92,8 +94,11 @@ fn hand_back(x: &Tensor, Arguments { k, dim, largest, sorted }: Arguments) -> Re
     // SAFETY: as above.
     unsafe { (functions.set_grad_enabled)(was_enabled) };
     status.checked()?;
-    // SAFETY: the call has left its two results there, for the caller.
-    Ok([stack[0], stack[1]].map(|result| unsafe { Tensor::from_stack(torch, result) }))
+    for &reference in &stack[..2] {
+        // SAFETY: the call has left references to its two results there, for the caller.
+        drop(unsafe { Tensor::from_stack(torch, reference) });
+    }
+    Ok(results)
 }
 
 /// Warns of an error of the library, unless it is to be expected of some calls. Returns whether the GPU is

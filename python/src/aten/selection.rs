@@ -1,6 +1,6 @@
 //! A call that the library serves, with the shapes and the strides of torch's results.
 
-use super::engines;
+use super::engines::{self, Work};
 use super::interface::Failed;
 use super::tensor::{Tensor, dense_strides};
 use crate::array::Dims;
@@ -81,9 +81,8 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     if count == 0 || k == 0 {
         return Ok(new_results(None)?);
     }
-    let gpu = (place.kind != torch.cpu)
-        .then(|| engines::gpu(torch, place.index, [count, length, k]))
-        .transpose()?;
+    let work = Work { key_type, rows: count, length, k };
+    let gpu = (place.kind != torch.cpu).then(|| engines::gpu(torch, place.index, work)).transpose()?;
 
     let in_place = |x: &Tensor| {
         Ok::<_, Failed>(x.view(key_type)?.and_then(|view| Rows::in_place(view, dim, Reading::Any)))
