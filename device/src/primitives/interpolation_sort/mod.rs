@@ -133,7 +133,7 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
         begin_stage!("order");
         self.clear();
         let mut slots = self.estimate(count, k, last_index, &item);
-        let is_crowded = self.assign(count, k, &mut slots);
+        let is_crowded = self.assign(count, k, CROWDED, &mut slots);
         self.store(count, &slots, item);
         if is_crowded {
             self.refine(k);
@@ -220,18 +220,19 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
     }
 
     /// Gives this thread's of `count` items their positions in the list. A slot has the item's fine bucket,
-    /// and gets the position in its high half. Returns whether a bucket up to that of the `k`-th is crowded.
+    /// and gets the position in its high half. Returns whether a bucket up to that of the `k`-th has more
+    /// than `limit` items.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together, after a barrier that follows [`clear`](Self::clear).
     #[inline(always)]
-    pub unsafe fn assign(&self, count: u32, k: u32, slots: &mut [u32; ITEMS]) -> bool {
+    pub unsafe fn assign(&self, count: u32, k: u32, limit: u32, slots: &mut [u32; ITEMS]) -> bool {
         if Self::holds_any(count) {
             Self::each_absent(count, |nth| slots[nth] = self.spare_bucket());
             *slots = slots.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
         }
-        let is_crowded = self.fine.scan(self.threads, k, CROWDED);
+        let is_crowded = self.fine.scan(self.threads, k, limit);
         if Self::holds_any(count) {
             *slots = slots.map(|slot| slot + (self.fine.start(slot & 0xffff) << 16));
         }

@@ -15,8 +15,14 @@ use crate::primitives::{strided, warps};
 /// selected. Whatever buckets are left are ranked as they are, which costs only time.
 const MOST_ROUNDS: u32 = 14;
 
+/// Only a bucket with more items is worth a further round. A bucket that is just short of crowded stays in
+/// one piece, and an item before it may come to share its place. With the limit of [`CROWDED`] one round
+/// would join the two, and the next would part them again.
+const STILL_CROWDED: u32 = 2 * CROWDED;
+
 impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
-    /// Distributes the listed items again, until no bucket up to that of the `k`-th is crowded.
+    /// Distributes the listed items again, until no bucket up to that of the `k`-th is [still
+    /// crowded](STILL_CROWDED).
     ///
     /// # Safety
     ///
@@ -35,7 +41,7 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
             block::sync();
             self.clear();
             block::sync();
-            let is_crowded = self.assign(count, k, &mut slots);
+            let is_crowded = self.assign(count, k, STILL_CROWDED, &mut slots);
             let held = Self::hold(0, count, |positions| positions.map(|at| W::of_item(self.list.item(at))));
             block::sync();
             self.store(count, &slots, |nth| held[nth]);

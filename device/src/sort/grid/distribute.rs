@@ -195,7 +195,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         if Sorter::<W, ITEMS>::holds_any(count) {
             slots = self.buckets_of(&held, levels);
         }
-        sorter.assign(count, count, &mut slots);
+        sorter.assign(count, count, count, &mut slots);
         sorter.store(count, &slots, |nth| held[nth]);
         for at in strided(thread::index(), count, THREADS) {
             let bucket = sorter.buckets.load(at).into();

@@ -43,6 +43,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(short_rows::the_network_selects_for_other_jobs, "8");
     add!(partition::much_of_a_row_has_no_cliffs, "1");
     add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
+    add!(sorts::no_number_of_ties_is_a_cliff, "1");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");
