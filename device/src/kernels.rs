@@ -149,8 +149,11 @@ cluster_topk_abi::with_tiles!(tiles_and! {
 
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
-    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams],
-        8 => 1, 16 => 1, 32 => 1, 64 => 1 | options: 16 => 1, 32 => 1;
+    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048, false>[KernelParams],
+        8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    // It writes its items as a plain kernel does, so it is compiled without the feature `options`.
+    any "sampled_cooperative_options" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048, true>[KernelParams],
+        16 => 1, 32 => 1;
 
     cluster "radix_resident" "", RADIX_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
         8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;

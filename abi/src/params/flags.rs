@@ -35,8 +35,8 @@ bitflags! {
         const OPTIONS = 1 << 10;
         /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
         const ENDS = 1 << 11;
-        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the network and the serving
-        /// kernel are told so, the latter by its [`WordOrder`](super::WordOrder).
+        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the network, the grid and
+        /// the serving kernel are told so, the last by its [`WordOrder`](super::WordOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }

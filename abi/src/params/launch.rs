@@ -20,18 +20,15 @@ pub struct LaunchParams {
     pub selecting_bytes: u32,
     /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
     pub warp_bytes: u32,
-    /// With options: where a block lists the indices of its items in shared memory, behind all else. A warp
-    /// has them [elsewhere](crate::policy::WarpMemory::list).
-    pub list: u32,
+    /// The grid kernel: 1 if it partitions each segment at once, and 0 if it tries a filter first. Either
+    /// serves every call, since a partition also follows a filter that has failed.
+    pub partitions: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,
     /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
     pub single_block_max_seg_size: u32,
     /// Cluster radix: chunks that a block must own to take part, at least 1.
     pub min_chunks_per_block: u32,
-    /// The grid kernel: 1 if it partitions each segment at once, and 0 if it tries a filter first. Either
-    /// serves every call, since a partition also follows a filter that has failed.
-    pub partitions: u32,
 }
 
 impl LaunchParams {
@@ -45,10 +42,9 @@ impl LaunchParams {
         threads: 0,
         selecting_bytes: 0,
         warp_bytes: 0,
-        list: 0,
+        partitions: 0,
         stages: 0,
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,
-        partitions: 0,
     };
 }

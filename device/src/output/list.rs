@@ -31,37 +31,15 @@ impl<K: Key> Segment<'_, K> {
     }
 }
 
-/// Writes the row of segment `number` from the block's list, if the kernel has options and there is such a
-/// segment.
+/// Writes the row of segment `number` from a warp's list, if the kernel has options and there is such a
+/// segment. The warp's memory starts at byte `front`, and has the list at byte `list`.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block that has selected call it together. `params` describes live device
-/// memory.
-#[inline(always)]
-pub unsafe fn write_of_block<K: Key, const THREADS: u32>(params: &KernelParams, number: u32) {
-    write::<K, THREADS, false>(params, number, (0, params.launch.list));
-}
-
-/// [`write_of_block`] for a warp, whose memory starts at byte `front` and has the list at byte `list`.
-///
-/// # Safety
-///
-/// As for [`write_of_block`], with the warp in place of the block.
+/// All lanes of the warp that has selected call it together. `params` describes live device memory. The
+/// shared memory from `front` up to `list` is free once all lanes are here.
 #[inline(always)]
 pub unsafe fn write_of_warp<K: Key>(params: &KernelParams, number: u32, front: u32, list: u32) {
-    write::<K, WARP, true>(params, number, (front, list));
-}
-
-/// # Safety
-///
-/// As for the callers. The shared memory from `front` up to `list` is free once all threads are here.
-#[inline(always)]
-unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
-    params: &KernelParams,
-    number: u32,
-    (front, list): (u32, u32),
-) {
     if !has_options(params) || number >= params.num_segments {
         return;
     }
@@ -70,7 +48,7 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
     // SAFETY: what is branched on is the same in the whole team.
     let whole = unsafe { Segment::<K>::whole(params, opaque(number).into()) };
     let window = Segment { list, ..whole.window() };
-    let team = Team::<THREADS, IS_WARP>::new();
+    let team = Team::new();
     let mut items = List { team, window, count: window.selected() };
     items.team.sync();
     let options = &params.options;
@@ -82,28 +60,23 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
         items.team.write_kth(&window, items.count, |at| items.index(at), |index| items.ordered(index));
     }
     if params.flags.contains(Flags::BY_INDEX) {
-        let free = front + Team::<THREADS, IS_WARP>::SCRATCH;
-        items.sort_by_index(Shared::carve(free, (list - free) / 4));
+        items.sort_by_index(Shared::carve(front, (list - front) / 4));
     }
     let row = Row { first: whole.row(), step: 1 };
     let thread_index = items.team.thread_index();
     let index_of = |nth| window.list().load(nth).wrapping_add(options.eligible.first);
-    if IS_WARP {
-        whole.write_row::<1>(row, thread_index, THREADS, Part::whole(items.count), index_of);
-    } else {
-        whole.write_row::<2>(row, thread_index, THREADS, Part::whole(items.count), index_of);
-    }
-    whole.finish_row(row, thread_index, THREADS, items.count);
+    whole.write_row::<1>(row, thread_index, WARP, Part::whole(items.count), index_of);
+    whole.finish_row(row, thread_index, WARP, items.count);
 }
 
 /// The first `count` items of a window's list. A barrier has followed the last write to it.
-struct List<'p, K, const THREADS: u32, const IS_WARP: bool> {
-    team: Team<THREADS, IS_WARP>,
+struct List<'p, K> {
+    team: Team<WARP, true>,
     window: Segment<'p, K>,
     count: u32,
 }
 
-impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WARP> {
+impl<K: Key> List<'_, K> {
     /// The index of item `at`. If keys have changed while the kernel ran, the list may hold anything.
     #[inline(always)]
     fn index(&self, at: u32) -> u32 {
@@ -125,7 +98,7 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
     /// This thread's indices.
     #[inline(always)]
     fn own_indices(&self) -> impl Iterator<Item = u32> {
-        strided(self.team.thread_index(), self.count, THREADS).map(|at| self.index(at))
+        strided(self.team.thread_index(), self.count, WARP).map(|at| self.index(at))
     }
 
     /// The worst ordered key.
@@ -139,7 +112,7 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
     #[inline(always)]
     fn drop_absent(&mut self) {
         let (list, mut kept) = (self.window.list(), 0);
-        for first in strided(0, self.count, THREADS) {
+        for first in strided(0, self.count, WARP) {
             let at = first + self.team.thread_index();
             let index = (at < self.count)
                 .then(|| self.index(at))
@@ -163,7 +136,7 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
         let (window, wanted) = (&self.window, self.window.selected() - self.count);
         let is_reversed = Preference::of(window.flags(), window.len()).is_reversed();
         let lines = window.len().div_ceil(WARP);
-        let share = lines.div_ceil(THREADS);
+        let share = lines.div_ceil(WARP);
         // This thread's keys in the order of their preference, as long as `act` says so.
         let each = |act: &mut dyn FnMut(u32) -> bool| {
             for line in strided(
@@ -215,15 +188,15 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
                 list.store(high, one.max(other));
             };
             // SAFETY: the promise made with the team.
-            return unsafe { sort::<THREADS>(self.count, exchange) };
+            return unsafe { sort::<WARP>(self.count, exchange) };
         }
-        strided(thread_index, words, THREADS).for_each(|word| free.store(word, 0));
+        strided(thread_index, words, WARP).for_each(|word| free.store(word, 0));
         self.team.sync();
         // Indices differ, so the sum sets a bit.
         self.own_indices().for_each(|index| free.add(index / 32, 1 << (index % 32)));
         self.team.sync();
         // An odd number, so that the lanes use different banks.
-        let share = words.div_ceil(THREADS) | 1;
+        let share = words.div_ceil(WARP) | 1;
         let own_words = || strided(thread_index * share, words.min((thread_index + 1) * share), 1);
         let (mut at, _) = self.team.sums(own_words().map(|word| free.load(word).count_ones()).sum());
         for word in own_words() {

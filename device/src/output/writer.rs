@@ -56,7 +56,7 @@ impl<K: Key> Segment<'_, K> {
 
     /// Writes the item of key `index`, which is loaded again if `known` does not give it.
     #[inline(always)]
-    fn write_known(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
+    pub fn write_known(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
         if has_options(self.params) {
             return self.list().store(offset, index);
         }

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
 //! | its length and its indices, on a GPU only | `numbers`, `translation` |
-//! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
+//! | its keys | [`ordered_key`], their [`signs`], the [`interval`] that holds the k-th, [`ties`] |
 //! | the k-th of the values in a warp's registers | `warp_bound`, `warp_tile` |
 //! | sorting | [`items`], [`records`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`interpolation_sort`] |
 //! | shared memory | a [`region`] of it |
@@ -33,6 +33,7 @@ pub mod region;
 mod scan;
 pub mod segment;
 pub mod set;
+pub mod signs;
 pub mod sort;
 mod strided;
 pub mod subwarp;

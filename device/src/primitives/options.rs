@@ -8,7 +8,7 @@ use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Vec16, warp};
+use crate::arch::warp;
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
 /// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have
@@ -138,26 +138,6 @@ impl<K: Key> Segment<'_, K> {
             self.seen_each(&mut keys, |_| !self.mask.is_there || self.mask.bit(index));
         }
         keys[0]
-    }
-
-    /// Vectors as the kernel sees them, each with the index of its first key. Any thread.
-    #[inline(always)]
-    pub fn seen_vectors<const N: usize>(&self, vectors: [Vec16; N], indices: [u32; N]) -> [Vec16; N] {
-        let mut vectors = vectors;
-        if self.rewrites() {
-            vectors = vectors
-                .map(|vector| Vec16::gather(|lane| self.params.options.rewrite.apply(vector.get::<K>(lane))));
-        }
-        if self.mask.is_there {
-            let (bits, worst) = (
-                indices.map(|index| self.mask.bits(index, K::PER_VEC16 as u32)),
-                KeyOrder::<K>::of(self.params).worst(),
-            );
-            for (vector, bits) in vectors.iter_mut().zip(&bits) {
-                *vector = Vec16::gather(|lane| if bits >> lane & 1 != 0 { vector.get(lane) } else { worst });
-            }
-        }
-        vectors
     }
 
     /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of the lanes are adjacent

@@ -66,7 +66,7 @@ pub struct Segment<'p, K> {
     pub(crate) row_len: u32,
     /// None, unless it is a window.
     pub(crate) mask: Mask,
-    /// Where its items are listed in shared memory, if the kernel has options.
+    /// Where its items are listed in shared memory, if the kernel has options. That kernel sets it.
     pub(crate) list: u32,
 }
 
@@ -121,7 +121,7 @@ impl<'p, K: Key> Segment<'p, K> {
         };
         let range = sanitize::segment_range(params, segment, size, begin, end);
         let row_len = sanitize::row_len(params, read(&params.k, segment));
-        Self { params, keys, range, number: segment, row_len, mask: Mask::none(), list: params.launch.list }
+        Self { params, keys, range, number: segment, row_len, mask: Mask::none(), list: 0 }
     }
 
     /// [`whole`](Self::whole) for the kernels that serve options around a plain one.
@@ -164,7 +164,7 @@ impl<'p, K: Key> Segment<'p, K> {
             number: segment,
             row_len: params.k.immediate as u32,
             mask: Mask::none(),
-            list: params.launch.list,
+            list: 0,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
+use crate::primitives::signs::Signs;
 use cluster_topk_abi::scrambled;
 
 /// A vector in registers.
@@ -33,6 +34,7 @@ pub struct Keys<'p, K: Key, const THREADS: u32> {
     aligned: Global<K>,
     /// The map to ordered keys.
     pub key_order: KeyOrder<K>,
+    signs: Signs,
     /// Keys in front of the first vector.
     head: u32,
     /// Vectors of the segment.
@@ -52,7 +54,14 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         let head = aligned.min(segment.len());
         let vectors = (segment.len() - head) / Self::PER_VECTOR;
         let aligned = segment.keys().slice(head.into(), (segment.len() - head).into());
-        Self { segment: *segment, aligned, key_order, head, vectors, rank, members, is_shuffled: false }
+        let (segment, signs) = (*segment, Signs::KEPT);
+        Self { segment, aligned, key_order, signs, head, vectors, rank, members, is_shuffled: false }
+    }
+
+    /// The same keys, which are loaded with or without their signs.
+    #[inline(always)]
+    pub fn with_signs(self, signs: Signs) -> Self {
+        Self { signs, ..self }
     }
 
     /// The part of the same member if the order of the turns changes, so that no period of the keys puts the
@@ -78,15 +87,15 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     /// Any thread.
     #[inline(always)]
     pub fn load<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
-        if self.segment.is_contiguous() {
+        let vectors = if self.segment.is_contiguous() {
             let first = |number: u32| u64::from(number) * const { K::PER_VEC16 as u64 };
-            let vectors = numbers.map(|number| self.aligned.load16_once(first(number)));
-            self.segment.seen_vectors(vectors, numbers.map(|number| self.index_of(number)))
+            numbers.map(|number| self.aligned.load16_once(first(number)))
         } else {
             numbers.map(|number| {
                 Vec16::gather(|lane| self.segment.load_key(self.index_of(number) + lane as u32))
             })
-        }
+        };
+        self.signs.of_vectors::<K, N>(vectors)
     }
 
     /// The number of this thread's first vector.
@@ -145,7 +154,7 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     /// indexed by constants.) Any thread.
     #[inline(always)]
     pub fn ordered(&self, index: u32) -> K::Ordered {
-        self.key_order.ordered(self.segment.load_key(index))
+        self.key_order.ordered(self.signs.of_key(self.segment.load_key(index)))
     }
 
     /// Asks for a part of the segment to be brought to the L2 cache: block `rank` of the group for the
@@ -169,7 +178,7 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         let thread = thread::index();
         let index = if thread < self.head { thread } else { thread + self.vectors * Self::PER_VECTOR };
         if self.rank == 0 && index < self.segment.len() && thread < 2 * Self::PER_VECTOR {
-            each(self.key_order.ordered(self.segment.load_key(index)), index);
+            each(self.ordered(index), index);
         }
     }
 }

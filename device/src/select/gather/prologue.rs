@@ -57,13 +57,13 @@ impl Member {
 /// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the
 /// parameters to local memory.
 macro_rules! segment_or_return {
-    ($member:expr, $params:expr, $fills:expr $(, $otherwise:expr)?) => {{
+    ($member:expr, $params:expr, $fills:expr) => {{
         if $member.number >= $params.num_segments {
-            return $($otherwise)?;
+            return;
         }
         let segment = $member.segment::<K, THREADS>($params, $fills);
         if segment.selected() == 0 {
-            return $($otherwise)?;
+            return;
         }
         segment
     }};

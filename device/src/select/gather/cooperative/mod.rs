@@ -15,7 +15,12 @@
 //! them if the bound was wrong, or if a block has more candidates than fit its buffer.
 //!
 //! If a segment is short, one block of the group selects from it alone.
+//!
+//! A second kernel, which `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. Much of a call's
+//! time goes into fetching code that runs once, so in one kernel plain calls would pay even for what they
+//! skip.
 
+mod kth;
 mod partition;
 mod steps;
 
@@ -23,18 +28,17 @@ use super::find::find;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, opaque};
 use crate::group::{Grid, Group};
-use crate::output::list::write_of_block;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
+use crate::primitives::signs::Signs;
 use crate::primitives::ties::Preference;
 use crate::source::Keys;
 use crate::stages::refine::{Search, refine};
 use crate::stages::select::{BucketSelect, Outcome};
-use cluster_topk_abi::params::KernelParams;
+use cluster_topk_abi::params::{Flags, KernelParams, ValueKind};
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use core::ops::ControlFlow;
-use steps::Gathered;
 
 /// The most keys for each thread of a block in segments that one block of a group selects from alone.
 const SHORT: u32 = 16;
@@ -48,11 +52,14 @@ const SHORT: u32 = 16;
 ///
 /// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks
 /// of `THREADS` threads as [`KernelParams`] says, and the dynamic shared memory of [`GridMemory`];
-/// cooperatively if groups have several members. `params` describes live device memory, and the part of
-/// the workspace that [`GridWorkspace`] names is zero.
+/// cooperatively if groups have several members, which are at most `THREADS / 2`. A block has room for at
+/// least `THREADS` candidates. `params` describes live device memory, and the part of the workspace that
+/// [`GridWorkspace`] names is zero.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
-    let mut worker = Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members);
+pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>(
+    params: &KernelParams,
+) {
+    let mut worker = Worker::<K, THREADS, BUCKETS, HAS_OPTIONS>::new(params, params.launch.members);
     // SAFETY: the whole group is here.
     unsafe { worker.run() };
 }
@@ -61,7 +68,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Kerne
 ///
 /// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler
 /// computes them in advance and keeps them in registers.
-struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
+struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool> {
     params: &'p KernelParams,
     grid: Grid<THREADS, BUCKETS>,
     /// The number of its group.
@@ -69,7 +76,9 @@ struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
     of: core::marker::PhantomData<K>,
 }
 
-impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, BUCKETS> {
+impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
+    Worker<'p, K, THREADS, BUCKETS, HAS_OPTIONS>
+{
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
 
     /// This block, in a group of `members`.
@@ -105,6 +114,18 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         (unsafe { Items::carve(memory.candidates, memory.indices, capacity) }, capacity)
     }
 
+    /// What becomes of the signs of the keys.
+    #[inline(always)]
+    fn signs(&self) -> Signs {
+        if HAS_OPTIONS { Signs::of(self.params) } else { Signs::KEPT }
+    }
+
+    /// The part of a segment's keys that this block reads as a member of `group`.
+    #[inline(always)]
+    fn keys<'s>(&self, segment: &Segment<'s, K>, group: &Grid<THREADS, BUCKETS>) -> Keys<'s, K, THREADS> {
+        Keys::of(segment, KeyOrder::of(self.params), group.rank(), group.size()).with_signs(self.signs())
+    }
+
     /// Selects from the group's segment, and writes its row.
     ///
     /// # Safety
@@ -112,27 +133,13 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// All threads of the group call it together, once.
     #[inline(always)]
     unsafe fn run(&mut self) {
-        if self.select() {
-            // SAFETY: the branch is the same in the whole block.
-            unsafe { write_of_block::<K, THREADS>(self.params, self.group) };
-        }
-    }
-
-    /// Selects from the group's segment. If the kernel has options, one block lists all items: returns
-    /// whether it is this one.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together, once.
-    #[inline(always)]
-    unsafe fn select(&mut self) -> bool {
         let member = Member { number: self.group, rank: self.grid.rank(), size: self.grid.size() };
         // SAFETY: the promise made with the parameters.
-        let segment = unsafe { segment_or_return!(member, self.params, true, member.rank == 0) };
+        let segment = unsafe { segment_or_return!(member, self.params, true) };
         if segment.len() <= const { SHORT * THREADS } {
             // One block alone takes less time than a barrier between several.
             if self.grid.rank() > 0 {
-                return false;
+                return;
             }
             self.grid = self.grid.alone();
         }
@@ -146,33 +153,47 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) -> bool {
+    unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) {
         let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let mut filtered = None;
         if call.launch.partitions == 0 {
-            let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
+            let keys = self.keys(segment, &self.grid);
             // SAFETY: what is branched on is the same in the whole group.
             let sampled = unsafe { self.sample(&keys, k, segment.len(), preference) };
             let (list, room) = self.candidates();
             let own = find(&self.grid.block, &keys, sampled.cutoff, preference, list, room).count;
-            let ControlFlow::Continue(gathered) = self.gather(own, k, sampled) else { return false };
+            let ControlFlow::Continue(gathered) = self.gather(own, k, sampled) else { return };
             filtered = gathered;
         }
-        let Gathered { mut group, candidates, mut search, written } = match filtered {
+        let mut gathered = match filtered {
             Some(gathered) => gathered,
             None => self.partition(segment, k),
         };
         let (memory, listed) = self.memory();
-        if group.size() == 1 && k <= listed {
+        // The single pass takes each key from its ordered key, and does not tell which is the k-th.
+        if !HAS_OPTIONS && gathered.group.size() == 1 && k <= listed {
             // SAFETY: the launch provides the memory.
             let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
             // SAFETY: each thread reads the candidates that it has written.
-            let outcome = unsafe { select.write_best(segment, key_order, &candidates) };
-            let Outcome::Declined { least, greatest } = outcome else { return true };
-            search = Search { least, greatest, has_better: false, ..search };
+            let outcome = unsafe { select.write_best(segment, key_order, &gathered.candidates) };
+            let Outcome::Declined { least, greatest } = outcome else { return };
+            gathered.search = Search { least, greatest, has_better: false, ..gathered.search };
         }
-        let cutoff = refine(&mut group, &candidates, preference, search);
-        self.write(segment, &mut group, &candidates, written, cutoff, preference)
+        let cutoff = refine(&mut gathered.group, &gathered.candidates, preference, gathered.search);
+        if HAS_OPTIONS && call.options.kth_keys | call.options.better_counts != 0 {
+            self.write_kth(segment, &mut gathered, cutoff, preference);
+        }
+        if self.writes_items() {
+            self.write(segment, gathered, cutoff, preference);
+        }
+    }
+
+    /// Whether the call has an output for the items. One for the k-th key alone has none.
+    #[inline(always)]
+    fn writes_items(&self) -> bool {
+        !HAS_OPTIONS
+            || self.params.flags.contains(Flags::WRITE_KEYS)
+            || self.params.value_kind != ValueKind::None
     }
 }

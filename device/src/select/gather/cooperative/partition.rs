@@ -13,12 +13,11 @@ use crate::arch::{Scalar, begin_stage, block, warp};
 use crate::group::{Counter, Group};
 use crate::primitives::extremes::block_extremes;
 use crate::primitives::interval::KeyInterval;
-use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::primitives::{Bucket, block_reduce_add, strided};
-use crate::source::{Candidates, Keys};
+use crate::source::Candidates;
 use crate::stages::filter::add_keys;
 use crate::stages::refine::{Search, refine};
 use cluster_topk_abi::scrambled;
@@ -52,7 +51,9 @@ impl<W: OrderedKey> Band<W> {
     }
 }
 
-impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS> {
+impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
+    Worker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
+{
     /// Leaves each block candidates that fit its buffer, and writes the items that are better than these.
     /// Items that the kernel sorts or lists stay among the candidates instead.
     ///
@@ -65,7 +66,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         segment: &Segment<'_, K>,
         k: u32,
     ) -> Gathered<K::Ordered, THREADS, BUCKETS> {
-        let keeps_better = has_options(self.params) || k <= self.params.launch.listed;
+        let keeps_better = k <= self.params.launch.listed;
         let guess = self.guess(segment, k);
         let mut band = Band::of_keys(guess, segment.len());
         let mut counts = 0;
@@ -93,7 +94,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         let written = if keeps_better { 0 } else { bucket.before };
         let (least, greatest) = band.tied.map_or((band.values.least, band.values.greatest), |key| (key, key));
         let search = Search { k: k - written, least, greatest, slack: 0, has_better: keeps_better };
-        Gathered { group: self.grid, candidates, search, written }
+        let has_written_ties = band.tied.is_some() && !keeps_better;
+        let ties_written_below = if has_written_ties { band.values.least.low().saturating_sub(1) } else { 0 };
+        Gathered { group: self.grid, candidates, search, written, ties_written_below }
     }
 
     /// Ordered keys between which the `k`-th probably lies. The leader samples a key for each thread. The
@@ -111,7 +114,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
             // A random place in this thread's part of the segment, as a fraction of 2^32.
             let place = ((u64::from(own) << 32 | u64::from(scrambled(own))) / u64::from(THREADS)) as u32;
             let index = ((u64::from(place) * u64::from(len)) >> 32) as u32;
-            let ordered = segment.ordered(index, KeyOrder::of(self.params));
+            let ordered = self.keys(segment, &self.grid).ordered(index);
             let sample = Candidates::<_, THREADS> { items: self.candidates().0, count: THREADS };
             sample.items.set(own, ordered, own);
             let (least, greatest) =
@@ -162,9 +165,15 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         for start in strided(first_tile * const { WARP * TILE as u32 }, segment.len(), step) {
             let mut rest = *segment;
             (rest.range.first, rest.range.len) = (segment.range.element(start), segment.left(start));
-            let load = || rest.load_tile::<TILE, WARP, _>(thread::lane(), key_order, |keys| *keys);
-            let keys = segment.seen_lines(|nth| start + nth * WARP, load);
-            let (first, mut values) = (start + thread::lane(), key_order.ordered_each(&keys));
+            let keys = rest.load_tile::<TILE, WARP, _>(thread::lane(), key_order, |keys| *keys);
+            let (first, signs) = (start + thread::lane(), self.signs());
+            let mut compared = signs.of_keys(keys);
+            if signs.are_dropped && rest.len() < const { WARP * TILE as u32 } {
+                // Without its sign the worst key may be the best.
+                let is_there = |nth: usize| first + nth as u32 * WARP < segment.len();
+                compared = core::array::from_fn(|nth| if is_there(nth) { compared[nth] } else { keys[nth] });
+            }
+            let mut values = key_order.ordered_each(&compared);
             if let Some(key) = band.tied {
                 for (nth, value) in values.iter_mut().enumerate() {
                     let of_tie = preference.of_index(first + nth as u32 * WARP).saturating_add(1);
@@ -271,7 +280,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         }
         block::sync();
         self.each_tile(segment, band, |first, keys, values| {
-            if !keeps_better {
+            if !keeps_better && self.writes_items() {
                 let mut of_warp = 0;
                 let offsets = values.map(|value| {
                     let lanes = warp::ballot(warp::ALL, value < least);
@@ -299,7 +308,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         });
         block::sync();
         let count = words.load(KEPT).min(capacity);
-        add_keys(&Keys::<K, THREADS>::of(segment, KeyOrder::of(self.params), 0, 1), items, count);
+        add_keys(&self.keys(segment, &self.grid), items, count);
         Candidates { items, count }
     }
 }

@@ -3,7 +3,7 @@
 use super::Worker;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
-use crate::primitives::options::has_options;
+use crate::primitives::bucket_sort::Network;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::records::Records;
 use crate::primitives::segment::Segment;
@@ -30,9 +30,13 @@ pub(super) struct Gathered<W, const THREADS: u32, const BUCKETS: u32> {
     pub(super) search: Search<W>,
     /// The items that are in the output row already, at its front.
     pub(super) written: u32,
+    /// Those that tie with the k-th have preferences below this.
+    pub(super) ties_written_below: u32,
 }
 
-impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS> {
+impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
+    Worker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
+{
     /// Bounds the `k`-th item: by a sample that the group takes together, or by one that each block takes.
     ///
     /// # Safety
@@ -60,7 +64,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
 
     /// The one of the group's two buffers that is in use between the last barrier and the next one.
     #[inline(always)]
-    fn buffer(&self, group: &Grid<THREADS, BUCKETS>) -> Records<K::Ordered> {
+    pub(super) fn buffer(&self, group: &Grid<THREADS, BUCKETS>) -> Records<K::Ordered> {
         let (members, candidates) = (self.params.launch.members, opaque(self.params.launch.candidates));
         let layout = GridWorkspace::of(
             Self::POLICY,
@@ -129,14 +133,14 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         ControlFlow::Continue(if k <= total && overflows == 0 {
             let (least, greatest) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
             let search = Search { least, greatest: greatest.min(all.greatest), has_better: true, ..all };
-            Some(Gathered { group, candidates: Candidates { items: candidates, count }, search, written: 0 })
+            let candidates = Candidates { items: candidates, count };
+            Some(Gathered { group, candidates, search, written: 0, ties_written_below: 0 })
         } else {
             None
         })
     }
 
-    /// Writes the items within the cutoff to the segment's output row, behind those that are `written`.
-    /// Returns whether this block has written all.
+    /// Writes the candidates within the cutoff to the segment's output row, behind the items that are there.
     ///
     /// # Safety
     ///
@@ -145,43 +149,50 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
     pub(super) unsafe fn write(
         &self,
         segment: &Segment<'_, K>,
-        group: &mut Grid<THREADS, BUCKETS>,
-        source: &Candidates<K::Ordered, THREADS>,
-        written: u32,
+        Gathered { mut group, candidates, written, .. }: Gathered<K::Ordered, THREADS, BUCKETS>,
         cutoff: Cutoff<K::Ordered>,
         preference: Preference,
-    ) -> bool {
-        let key_order = KeyOrder::of(self.params);
+    ) {
+        let (key_order, signs) = (KeyOrder::<K>::of(self.params), self.signs());
+        let write = |offset, ordered, index| {
+            segment.write_known(offset, index, || key_order.key(ordered).filter(|_| !signs.are_dropped));
+        };
         let ((memory, listed), capacity) = (self.memory(), self.params.launch.candidates);
         let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
-        let buffer = self.buffer(group);
+        let buffer = self.buffer(&group);
         // SAFETY: the launch provides the memory for so many items.
         let sort = unsafe { SortBuffer::<K::Ordered, THREADS, ITEMS>::carve(memory.order, sorted) };
         let (is_sorted, is_alone, selected) = (sorted > 0, group.size() == 1, segment.selected());
-        let is_buffered = !is_alone && (is_sorted || has_options(self.params));
-        let store = |place, ordered, index| {
-            if !is_buffered {
-                sort.set_or_write(segment, key_order, written.wrapping_add(place), ordered, index);
-            } else if place < capacity {
+        let count = selected.min(sort.capacity).min(capacity);
+        // More items than selected come only if keys have changed while the kernel ran.
+        let store = |place: u32, ordered, index| {
+            if !is_sorted {
+                if written.wrapping_add(place) < selected {
+                    write(written.wrapping_add(place), ordered, index);
+                }
+            } else if place < count && is_alone {
+                sort.items.set(place, ordered, index);
+            } else if place < count {
                 buffer.set(place, ordered, index);
             }
         };
         let scratch = group.block.late_scratch();
         // SAFETY: what is branched on is the same in the whole group.
-        unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, preference, store) };
-        if is_buffered {
+        unsafe { scatter::<_, _, _, THREADS>(&mut group, &candidates, scratch, cutoff, preference, store) };
+        if !is_sorted {
+            return;
+        }
+        if !is_alone {
             if !group.sync() {
-                return false;
+                return;
             }
-            for at in strided(thread::index(), selected.min(capacity), THREADS) {
+            for at in strided(thread::index(), count, THREADS) {
                 let (ordered, index) = buffer.get(at);
-                sort.set_or_write(segment, key_order, at, ordered, index);
+                sort.items.set(at, ordered, index);
             }
         }
-        if is_sorted {
-            block::sync();
-            sort.write_sorted(segment, key_order, selected.min(sort.capacity));
-        }
-        is_alone || is_buffered
+        block::sync();
+        let (index, ordered) = (|at| sort.items.index(at), |at, _| sort.items.ordered(at));
+        sort.sort(count, segment.len().wrapping_sub(1), index, ordered, Network, write);
     }
 }
