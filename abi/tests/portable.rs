@@ -58,6 +58,7 @@ fn the_longest_segments() {
                 has_absent_keys: false,
                 by_magnitude: false,
                 has_only_orders: false,
+                has_only_grid_options: false,
                 has_fast_rows: false,
                 has_prefill_rows: false,
                 around: cluster_topk_abi::plan::Around::Nothing,
@@ -94,6 +95,7 @@ fn grids_have_an_end() {
                 has_absent_keys: false,
                 by_magnitude: false,
                 has_only_orders: false,
+                has_only_grid_options: false,
                 has_fast_rows: false,
                 has_prefill_rows: false,
                 around: cluster_topk_abi::plan::Around::Nothing,
@@ -127,6 +129,7 @@ fn a_policy_whose_chunk_does_not_fit() {
         has_absent_keys: false,
         by_magnitude: false,
         has_only_orders: false,
+        has_only_grid_options: false,
         has_fast_rows: false,
         has_prefill_rows: false,
         around: cluster_topk_abi::plan::Around::Nothing,
@@ -147,7 +150,7 @@ proptest! {
     ) {
         let policy = ClusterPolicy { max_resident_chunks, min_chunks_per_block, ..POLICY };
         prop_assert_eq!(policy.validate(), Ok(()));
-        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true }).unwrap();
+        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_only_grid_options: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true }).unwrap();
         let bytes = TileGeometry::of(&policy, key_width, 0).bytes_for_stages(plan.stages.into());
         prop_assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes);
         prop_assert!(bytes <= BUDGET);

@@ -19,7 +19,13 @@ fn is_backend_allowed(call: &Call, family: Family) -> bool {
         return true;
     }
     if call.is_backend_forced {
-        return backend == call.backend;
+        // The grid leaves most options to other launches, and these need a workspace. A block of the serving
+        // kernel needs none.
+        let stands_in = call.backend == Backend::Grid
+            && matches!(family, Family::Serving(_))
+            && call.demand.has_options
+            && !call.demand.has_only_grid_options;
+        return backend == call.backend || stands_in;
     }
     if call.is_portable && call.backend == Backend::Cluster {
         return match backend {

@@ -50,7 +50,7 @@ impl<'a> Call<'a> {
         let is_backend_forced = wanted != BackendOverride::Automatic;
         let is_portable = planner.policy.sizing == ClusterSizing::Portable;
         let is_anything_forced = is_backend_forced || is_portable || planner.forced.is_some();
-        let lengths = if demand.lengths_vary && !is_anything_forced {
+        let lengths = if demand.lengths_vary && !is_anything_forced && !has_few_long_rows(planner, demand) {
             RowLengths::MayBeShort
         } else {
             RowLengths::Full
@@ -65,6 +65,14 @@ impl<'a> Call<'a> {
     pub(super) fn forces(&self, family: Family) -> bool {
         self.planner.forced == Some(family)
     }
+}
+
+/// Whether even the widest clusters would leave most of the GPU idle, for far longer than a launch takes.
+/// Such rows count as full, and their options are worth other launches.
+pub(super) fn has_few_long_rows(planner: &Planner, demand: &Demand) -> bool {
+    const LONG: u32 = 1 << 21;
+    demand.usual_len() >= LONG
+        && demand.num_segments.saturating_mul(16) <= planner.limits.multiprocessors.into()
 }
 
 fn kind_of(planner: &Planner, demand: &Demand, wanted: BackendOverride, lengths: RowLengths) -> CallKind {

@@ -66,6 +66,9 @@ pub struct Demand {
     pub by_magnitude: bool,
     /// Whether there are options, but none beside `SortedByIndex` and the order of magnitudes.
     pub has_only_orders: bool,
+    /// Whether there are options, but none beside those that the grid kernel serves: the order of
+    /// magnitudes, the k-th key, and the number of better keys.
+    pub has_only_grid_options: bool,
     /// Whether the call has [`FastRows`](crate::params::FastRows): among other things, float keys, one `k`
     /// and no mask. No later step checks this or the next again, and the kernels' bounds rest on them.
     pub has_fast_rows: bool,
@@ -94,6 +97,7 @@ impl Demand {
             has_absent_keys: false,
             by_magnitude: false,
             has_only_orders: false,
+            has_only_grid_options: false,
             has_fast_rows: false,
             has_prefill_rows: false,
             around: Around::Nothing,

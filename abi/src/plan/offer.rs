@@ -2,7 +2,8 @@
 
 use super::family::serving;
 use super::{
-    Around, Choice, Demand, DeviceLimits, Family, GUESSED, Launch, Planner, SortLaunch, Variant, sort,
+    Around, Choice, Demand, DeviceLimits, Exclusion, Family, GUESSED, Launch, Planner, SortLaunch, Variant,
+    sort,
 };
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
@@ -24,8 +25,8 @@ impl Planner {
         let mut demand = demand_on_kernel(variant, call)?;
         let sort = self.separate_sort(variant.family, &demand);
         if sort.is_some() {
-            // The sort cannot follow a kernel that lists its items.
-            if has_list(variant.family, &demand) {
+            // The sort serves no options.
+            if demand.has_options {
                 return None;
             }
             demand.sorts = false;
@@ -65,19 +66,8 @@ impl Planner {
 
     /// The family's launch, planned for a device that has only what this call leaves it.
     fn selecting_launch(&self, variant: Variant, demand: &Demand, lengths: RowLengths) -> Option<Launch> {
-        let has_list = has_list(variant.family, demand);
-        let list_bytes = if has_list { (4 * demand.items()).next_multiple_of(16) } else { 0 };
-        let limits = DeviceLimits {
-            smem_per_block_optin_bytes: self.limits.smem_per_block_optin_bytes.checked_sub(list_bytes)?,
-            cooperative: self.limits.cooperative && lengths == RowLengths::Full,
-            ..self.limits
-        };
-        let mut launch = variant.launch(&Self { limits, ..*self }, demand)?;
-        if has_list {
-            launch.params.list = launch.shape.shared_bytes.next_multiple_of(16);
-            launch.shape.shared_bytes = launch.params.list + list_bytes;
-        }
-        Some(launch)
+        let cooperative = self.limits.cooperative && lengths == RowLengths::Full;
+        variant.launch(&Self { limits: DeviceLimits { cooperative, ..self.limits }, ..*self }, demand)
     }
 
     /// The family's estimate, corrected by guesses for what it does not know of.
@@ -91,9 +81,6 @@ impl Planner {
             // The general path's time for mixed lengths is a rough guess, and counts for a quarter.
             RowLengths::MayBeShort => launch.time.midpoint(launch.time.midpoint(launch.mixed_time)),
         };
-        if has_list(launch.family, demand) {
-            time = percent_of(time, GUESSED.options_percent);
-        }
         if choice.warps.is_some() {
             time = percent_of(time, GUESSED.behind_warps_percent);
         }
@@ -110,6 +97,7 @@ fn demand_on_kernel(variant: Variant, call: &Demand) -> Option<Demand> {
             has_absent_keys: false,
             by_magnitude: false,
             has_only_orders: false,
+            has_only_grid_options: false,
             ..*call
         });
     }
@@ -124,13 +112,11 @@ fn serves_options(family: Family, call: &Demand) -> bool {
     if family == Family::Network {
         return call.has_only_orders;
     }
+    if family == Family::SampledCooperative {
+        return call.has_only_grid_options && call.exclusion() != Some(Exclusion::KeyWidth);
+    }
     let has_kernel = if call.by_magnitude { family.is_serving() } else { family.has_options_form() };
     has_kernel && call.can_be_listed()
-}
-
-/// With options a block of the grid backend lists its items behind all else in its shared memory.
-fn has_list(family: Family, demand: &Demand) -> bool {
-    demand.has_options && family.backend() == Backend::Grid
 }
 
 const fn time_around(around: Around) -> u64 {

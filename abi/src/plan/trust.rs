@@ -7,7 +7,7 @@
 //! The rules that bar a family by the shape of a call all stand between the guessed costs of warps and blocks
 //! and the fitted ones of other families. Fitted families compete by their estimates alone.
 
-use super::call::{Call, CallKind};
+use super::call::{Call, CallKind, has_few_long_rows};
 use super::family::{network, prefill, selects_by_sorting};
 use super::{Demand, Family, Launch, Variant};
 use crate::params::{ServingPlan, Start};
@@ -68,11 +68,13 @@ fn yields_to_serving(call: &Call, family: Family) -> bool {
 }
 
 /// Options that the serving kernel has are not worth other launches, unless these let a warp replace a block:
-/// no warp orders by magnitude itself.
+/// no warp orders by magnitude itself. Or unless they let the grid serve the call.
 fn has_needless_launches(call: &Call, variant: Variant) -> bool {
     let demand = call.demand;
     let spares_a_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
-    variant.options_in_other_launches && demand.can_be_listed() && !spares_a_block
+    let fills_the_gpu = variant.family == Family::SampledCooperative
+        && (call.is_backend_forced || has_few_long_rows(call.planner, demand));
+    variant.options_in_other_launches && demand.can_be_listed() && !spares_a_block && !fills_the_gpu
 }
 
 /// The serving kernel competes for a plain call only if every row takes the fast path.

@@ -157,7 +157,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_only_grid_options: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true });
     }
 }
 
@@ -181,6 +181,7 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         has_absent_keys: false,
         by_magnitude: false,
         has_only_orders: false,
+        has_only_grid_options: false,
         has_fast_rows: false,
         has_prefill_rows: false,
         around: cluster_topk_abi::plan::Around::Nothing,
@@ -205,6 +206,7 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         has_absent_keys: false,
         by_magnitude: false,
         has_only_orders: false,
+        has_only_grid_options: false,
         has_fast_rows: false,
         has_prefill_rows: false,
         around: cluster_topk_abi::plan::Around::Nothing,
@@ -263,6 +265,7 @@ fn what_was_measured() {
             has_absent_keys: false,
             by_magnitude: false,
             has_only_orders: false,
+            has_only_grid_options: false,
             has_fast_rows: false,
             has_prefill_rows: false,
             around: cluster_topk_abi::plan::Around::Nothing,
@@ -338,6 +341,7 @@ fn grids_have_an_end() {
         has_absent_keys: false,
         by_magnitude: false,
         has_only_orders: false,
+        has_only_grid_options: false,
         has_fast_rows: false,
         has_prefill_rows: false,
         around: cluster_topk_abi::plan::Around::Nothing,
@@ -376,6 +380,7 @@ fn no_plan() {
         has_absent_keys: false,
         by_magnitude: false,
         has_only_orders: false,
+        has_only_grid_options: false,
         has_fast_rows: false,
         has_prefill_rows: false,
         around: cluster_topk_abi::plan::Around::Nothing,

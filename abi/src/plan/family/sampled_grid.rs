@@ -16,7 +16,9 @@ pub(super) fn launch(form: Form, demand: &Demand, limits: &DeviceLimits) -> Laun
     let groups = demand.num_segments.clamp(1, i32::MAX as u64) as u32;
     // In a round each thread reads a vector of 16 bytes.
     let rounds = segment_bytes(demand).div_ceil(16 * u64::from(POLICY.threads));
-    let members = u64::from(limits.cooperating_blocks(groups.into())).min(rounds).max(1) as u32;
+    // To find the k-th key, each member takes two places of a buffer that has one for each thread.
+    let most = limits.cooperating_blocks(groups.into()).min(POLICY.threads / 2);
+    let members = u64::from(most).min(rounds).max(1) as u32;
     let buffers = Buffers::of(demand, limits);
     let Buffers { candidates, listed, .. } = buffers;
 
@@ -97,9 +99,8 @@ impl Buffers {
         // best key of each thread.
         let wanted = (3 * kept).min(len.into());
         let granted = wanted.min(room(demand, listed, limits)) as u32;
-        // Items that one block sorts or lists pass through the buffer of the candidates.
-        let passing = if demand.has_options { k } else { demand.sorted() };
-        let candidates = granted.max(passing).max(POLICY.threads);
+        // Items that one block sorts pass through the buffer of the candidates.
+        let candidates = granted.max(demand.sorted()).max(POLICY.threads);
         Self { candidates, listed, lists_all, kept }
     }
 }

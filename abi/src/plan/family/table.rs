@@ -23,7 +23,7 @@ pub(in crate::plan) struct Traits {
     pub widths: &'static [u32],
     /// The forms of each width, the usual one first.
     pub forms: &'static [Form],
-    /// Whether it has kernels that serve options.
+    /// Whether it has kernels that serve masks and translate indices, among other options.
     has_options_form: bool,
     /// The calls for which its estimates hold.
     pub trusted_for: &'static [CallKind],
@@ -83,10 +83,8 @@ impl Family {
             Self::ClusterRadix => {
                 &Traits { widths: &CLUSTER_WIDTHS, forms: &[Form::Usual, Form::Half], ..CLUSTER }
             }
-            // Without its options form a call that forces this backend would need a workspace.
             Self::SampledCooperative => &Traits {
                 forms: &[Form::Usual, Form::Partition],
-                has_options_form: true,
                 trusted_for: &[Plain, FastRows, Options],
                 ..GRID
             },
@@ -147,7 +145,7 @@ impl Family {
         self.traits().backend
     }
 
-    /// Whether it has kernels that serve options.
+    /// Whether it has kernels that serve masks and translate indices, among other options.
     pub const fn has_options_form(self) -> bool {
         self.traits().has_options_form
     }

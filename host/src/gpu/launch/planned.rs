@@ -223,6 +223,7 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLa
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
         has_only_orders: has_options && has_only_orders(call),
+        has_only_grid_options: has_options && has_only_grid_options(call),
         has_fast_rows: call.obstacle_to_fast_path(shape).is_none(),
         has_prefill_rows: call.obstacle_to_prefill(shape).is_none(),
         around,
@@ -236,6 +237,16 @@ fn has_only_orders(call: &DeviceCall) -> bool {
     call.eligible.keeps_indices()
         && call.kth == KthRegions::NONE
         && call.indexer == Indexer::NONE
+        && !call.maps_indices()
+}
+
+/// Whether a call has no option beside the order of magnitudes and what is told of the k-th key. Like every
+/// plain kernel, the grid's takes the starts of rows.
+fn has_only_grid_options(call: &DeviceCall) -> bool {
+    call.eligible.keeps_indices()
+        && !call.contract.is_by_index()
+        && !call.indexer.derives_lengths()
+        && !call.indexer.writes()
         && !call.maps_indices()
 }
 

@@ -78,7 +78,10 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
                     );
                     let kernel = built(launch.kernel);
                     assert_eq!(kernel.max_threads, launch.shape.threads, "{demand:?} {launch:?}");
-                    assert!(kernel.is_serving || kernel.has_options == has_options, "{demand:?} {launch:?}");
+                    assert!(
+                        kernel.is_serving || kernel.module.contains("_options") == has_options,
+                        "{demand:?} {launch:?}"
+                    );
                 }
             }
         }

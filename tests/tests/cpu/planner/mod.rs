@@ -59,6 +59,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                     let demand = Demand {
                         sorts,
                         has_options,
+                        has_only_grid_options: has_options && sorts,
                         by_index: has_options && !sorts,
                         has_fast_rows: has_options && !sorts,
                         has_prefill_rows: has_options && !sorts,

@@ -190,6 +190,10 @@ impl GpuRunner {
         match (self.backend, &gpu.cluster) {
             (BackendOverride::Automatic, _) => {}
             (BackendOverride::ForceBaseline, None) => assert_eq!(gpu.grid, None, "{plan}"),
+            // The serving kernel stands in for options that the grid lacks.
+            (BackendOverride::ForceGrid, None) if gpu.kernel.starts_with("serving") => {
+                assert_eq!(gpu.grid, None)
+            }
             (BackendOverride::ForceGrid, None) => {
                 let grid = gpu.grid.as_ref().expect("the plan says how the grid backend works");
                 assert_eq!(
