@@ -28,7 +28,7 @@ fn in_each_kernel(gpu: &Gpu) {
             (&forced(Family::Serving(T256)), [7, 2000, 100], "serving_32"),
             (&forced(Family::ServingCluster(T256)), [3, 12_000, 100], "serving_cluster"),
             (&forced(Family::Prefill(PrefillSize::T64)), [7, 2000, 100], "prefill_32"),
-            (&forced(Family::SampledCooperative), [2, 20_000, 30], "sampled_cooperative_options"),
+            (&forced(Family::SampledCooperative), [2, 20_000, 30], "sampled_cooperative"),
             // Clusters take the long rows, which they know by their lengths.
             (&few, [4, 40_000, 30], "serving"),
         ] {

@@ -56,6 +56,7 @@ const LONG: &[&str] = &[
     "small::ascending_in_every_kernel",
     "small::draws_without_a_sort",
     "small::fast_rows",
+    "small::grid_options_of_every_key",
     "small::many_filters",
     "small::many_short_segments",
     "small::many_split_rows",

@@ -64,7 +64,7 @@ fn every_kernel(device: &'static Device) -> Outcome {
         .iter()
         .filter(|kernel| kernel.selects_or_sorts)
         // The tests of options run these.
-        .filter(|kernel| !kernel.has_options && !kernel.entry.ends_with("_by_length"))
+        .filter(|kernel| !kernel.module.contains("_options") && !kernel.entry.ends_with("_by_length"))
         .map(|kernel| kernel.entry)
         .filter(|entry| !launched.contains(entry))
         .collect();

@@ -3,7 +3,9 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
-use super::{columns, every_kernel, jobs, kernels, mutated, network, partition, sharded, sparse};
+use super::{
+    columns, every_kernel, grid_options, jobs, kernels, mutated, network, partition, sharded, sparse,
+};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
@@ -85,6 +87,9 @@ fn barriers(file: &str) {
     if is_chosen("sampled_cooperative_32") {
         partition::much_of_a_row::<f32>(gpu, 2..3);
     }
+    if is_chosen("sampled_cooperative_options_32") {
+        grid_options::with_items::<f32>(gpu, 0..4);
+    }
     (0..12).for_each(|seed| jobs(gpu, seed));
     jobs::merge_several_spans(gpu);
     columns::in_one_launch(gpu);
@@ -121,6 +126,9 @@ fn keys_change() {
     if is_chosen("sampled_cooperative_32") {
         partition::much_of_a_row::<f32>(gpu, 0..9);
         partition::much_of_a_row::<bf16>(gpu, 22..25);
+    }
+    if is_chosen("sampled_cooperative_options_32") {
+        grid_options::with_items::<f32>(gpu, 0..7);
     }
     select::<f32>(gpu, 1..some(24));
     select::<bf16>(gpu, 6..6 + some(12));

@@ -33,6 +33,7 @@ mod faults;
 mod fuzz;
 mod gpus;
 mod graphs;
+mod grid_options;
 mod hard_keys;
 mod harness;
 mod host_memory;
@@ -106,6 +107,7 @@ fn main() -> ExitCode {
     ties::add(&mut tests);
     skewed::add(&mut tests);
     partition::add(&mut tests);
+    grid_options::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);

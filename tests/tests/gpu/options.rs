@@ -59,7 +59,6 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         (Family::ServingCluster(T256), 9000..=20_000),
         (Family::ServingCluster(T512), 9000..=20_000),
         (Family::ServingCluster(T1024), 16_500..=20_000),
-        (Family::SampledCooperative, 16_500..=20_000),
     ];
     let forced = |family| device.runner.gpu().clone().with_variant(family);
     let usual = families.map(|(family, lengths)| (forced(family), family, lengths));

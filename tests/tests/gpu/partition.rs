@@ -3,7 +3,7 @@
 use super::eligible::run_case;
 use super::harness::Tests;
 use super::jobs::captured;
-use super::kernels::{plain, with_options};
+use super::kernels::plain;
 use cluster_topk::Direction::Largest;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
@@ -41,7 +41,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
-fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
+pub(crate) fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
     gpu.clone().with_max_multiprocessors(multiprocessors).unwrap().with_variant(Family::SampledCooperative)
 }
 
@@ -86,13 +86,14 @@ fn wrong_guesses(gpu: &Gpu) {
 }
 
 /// The best keys lie in the lines that the filter samples, so that too few are within its bound. Items that
-/// the kernel sorts, or lists for its options, must then all become candidates.
+/// the kernel sorts must then all become candidates.
 fn wrong_bounds<K: TestKey>(gpu: &Gpu) {
     const LEN: usize = 1 << 15;
     let is_sampled = |index: usize| index / 32 % 2 == (index / 64 + 1) * 0x9e37_79b9 / (1 << 31) % 2;
     for seed in 0..6 {
         let shape = Shape { segments: 1, row: LEN, k: 2000 };
-        let mut case = if seed < 2 { plain::<K>(seed, shape) } else { with_options(seed, shape) };
+        let mut case = plain::<K>(seed, shape);
+        case.request.options.tells_kth = seed >= 2;
         let score = |(index, normal): (usize, f32)| normal + if is_sampled(index) { 20.0 } else { 0.0 };
         case.keys = Vec::from_iter(normal(seed, LEN).into_iter().enumerate().map(score).map(of_score));
         case.request.direction = Direction::Largest;

@@ -11,6 +11,7 @@ mod options;
 mod partition;
 mod paths;
 mod prefill;
+mod pruning;
 mod short_rows;
 mod sorts;
 
@@ -44,6 +45,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(partition::much_of_a_row_has_no_cliffs, "1");
     add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
     add!(sorts::no_number_of_ties_is_a_cliff, "1");
+    add!(pruning::few_long_rows_get_the_whole_gpu, "132");
     add!(paths::the_fast_path, "132");
     add!(paths::plain_calls_take_the_fast_path, "132");
     add!(paths::the_longest_path, "132");

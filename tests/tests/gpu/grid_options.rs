@@ -1,0 +1,92 @@
+//! The options that the grid kernel serves itself: magnitudes, and the k-th key.
+
+use super::eligible::run_case;
+use super::harness::Tests;
+use super::kernels::plain;
+use super::partition::grid;
+use cluster_topk::prelude::*;
+use cluster_topk::requirement::{Contract, TieBreak};
+use cluster_topk::{Gpu, NanOrder, kth_largest};
+use cluster_topk_tests::cover::PAIRS;
+use cluster_topk_tests::generators::{Shape, normal};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Options, Order, Requirement};
+use cluster_topk_tests::runner::gpu::of_gpu;
+use half::{bf16, f16};
+use std::ops::Range;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("small::grid_options_of_floats", |device| with_items::<f32>(device.runner.gpu(), 0..7));
+    tests.add("small::grid_options_of_every_key", |device| {
+        let gpu = device.runner.gpu();
+        with_items::<f32>(gpu, 7..21);
+        with_items::<bf16>(gpu, 21..35);
+        with_items::<f16>(gpu, 35..42);
+        with_items::<i16>(gpu, 42..49);
+        with_items::<i32>(gpu, 49..56);
+    });
+    tests.add("small::grid_options_without_items", |device| the_kth_key_alone(device.runner.gpu()));
+}
+
+/// Seven seeds in a row take the filter and the partition, with sorted and other items.
+pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
+    for seed in seeds {
+        let nth = seed as usize;
+        let blocks = [2, 1, 2, 3, 2][nth % 5];
+        let row = 17_001 * blocks + nth;
+        let k = [row / 2, 50, 2000, row, 1, row / 5, 5000][nth % 7];
+        let mut case = plain::<K>(seed, Shape { segments: 1, row, k });
+        let order = if k <= 2000 && nth % 4 < 3 { Order::StableSorted } else { Order::Unsorted };
+        let pairs = PAIRS[nth % PAIRS.len()];
+        case.request.requirement = Requirement::of(pairs, order);
+        case.request.options = Options {
+            by_magnitude: nth % 3 < 2,
+            tells_kth: nth % 3 != 1,
+            nans: NanOrder::ALL[nth / 2 % 4],
+            ..Options::NONE
+        };
+        let kernel = run_case(&grid(gpu, blocks as u32), &case);
+        assert!(kernel.starts_with("sampled_cooperative_options"), "{kernel}");
+    }
+}
+
+/// Keys that tie by magnitude differ in their signs. The k-th key is the first of those that are selected.
+fn the_kth_key_alone(gpu: &Gpu) {
+    const LEN: usize = 70_001;
+    // No block has room for its ones, so some of these count as better than the candidates.
+    let mostly_ones = |normal: f32| if normal.abs() < 2.0 { normal.signum() } else { normal };
+    let kinds: [(&dyn Fn(f32) -> f32, usize); 3] =
+        [(&mostly_ones, LEN / 2), (&|normal| (8.0 * normal).round(), 700), (&|normal| normal, LEN / 2)];
+    let (gpu, stream) = (grid(gpu, 2), gpu.stream());
+    for (seed, (key, k)) in (0..).zip(kinds) {
+        for tie_break in [TieBreak::PreferSmallerIndex, TieBreak::PreferLargerIndex] {
+            let mut keys = Vec::from_iter(normal(seed, LEN).into_iter().map(key));
+            let mut best = Vec::from_iter(0..LEN);
+            if tie_break == TieBreak::PreferLargerIndex {
+                best.reverse();
+            }
+            best.sort_by(|&one, &other| keys[other].abs().total_cmp(&keys[one].abs()));
+            let kth = keys[best[k - 1]].abs();
+            let better = best.partition_point(|&index| keys[index].abs() > kth);
+            // Only the right one is negative.
+            best[better..k].iter().for_each(|&index| keys[index] = kth);
+            keys[*best[better..k].iter().min().unwrap()] = -kth;
+
+            let on_device = stream.clone_htod(&keys).unwrap();
+            let (mut found, mut count) =
+                (stream.alloc_zeros::<f32>(1).unwrap(), stream.alloc_zeros::<u32>(1).unwrap());
+            let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
+            let env =
+                Env::gpu(gpu.clone()).require_contract(Contract { tie_break, ..Contract::DEFAULT }).unwrap();
+            let request = kth_largest(&on_device, k, &mut found)
+                .by_magnitude()
+                .better_counts(&mut count)
+                .workspace(&mut workspace);
+            let plan = request.plan(&env).unwrap();
+            assert!(of_gpu(&plan).further_kernels.is_empty(), "{plan}");
+            request.run(&env).unwrap();
+            let found = (stream.clone_dtoh(&found).unwrap()[0], stream.clone_dtoh(&count).unwrap()[0]);
+            assert_eq!(found, (-kth, better as u32), "{seed}, {tie_break:?}");
+        }
+    }
+}
