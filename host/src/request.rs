@@ -104,7 +104,9 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and
     /// they need no workspace. The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an
     /// axis other than the last. Keys of 8 bits need none for `by_magnitude` and `SortedByIndex` alone in
-    /// rows of up to 256 keys, if the host knows length and `k`.
+    /// rows of up to 256 keys, if the host knows length and `k`. A few long rows of keys of 16 or 32 bits
+    /// need no copy for `by_magnitude`, `kth_keys` and `better_counts` alone, unless more than 2,048
+    /// items are sorted. For their other options they may ask for one, but also work without.
     ///
     /// A few segments of up to 512 keys along an axis need none, unless the call has a mask, `always_first`,
     /// `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.

@@ -188,7 +188,8 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
 
     /// Overrides the selector's choice of a GPU backend.
     ///
-    /// A forced backend is never replaced by another GPU backend. If it cannot serve the request, a strict
+    /// A forced backend is never replaced by another GPU backend, except that the grid may leave options such
+    /// as a mask to the serving kernel. If the backend cannot serve the request, a strict
     /// environment does not compile with the tokens [`ForceBaseline`], [`ForceCluster`] and
     /// [`ForceGrid`]. With a [`BackendOverride`], which is a choice at run time, the call returns an
     /// error, except that with [`best_available`](Env::best_available) the CPU engine runs it.

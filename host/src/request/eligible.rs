@@ -82,7 +82,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///
     /// The GPU engine must copy the keys to the [workspace](Self::workspace_bytes) where it must for a
     /// [`mask`](Self::mask): for `k` above 4,096, and keys of 8 or 64 bits. It also does so for many rows
-    /// of up to 1,024 keys, if it has a workspace and expects to be faster.
+    /// of up to 1,024 keys, if it has a workspace and expects to be faster. A few long rows of keys of 16 or
+    /// 32 bits need no copy, unless the call has further options or sorts more than 2,048 items.
     pub fn by_magnitude(mut self) -> Self {
         self.call.eligible.by_magnitude = true;
         self

@@ -30,7 +30,8 @@ def sparsify(
     With torch the gradient flows to the elements that are kept. Arguments that are not listed here are as for `topk`.
 
     The CPU needs little memory beyond the result for long rows, however many elements they keep. A GPU's workspace
-    holds the elements that are kept, and their indices.
+    holds the elements that are kept, and their indices. With a `mask` it may hold a copy of `x` too, and so it may with
+    `by_magnitude` unless the rows are few and long, and the dtype has 16 or 32 bits.
 
     >>> import numpy as np
     >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2).tolist()
