@@ -7,6 +7,7 @@ use super::partition::grid;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Gpu, NanOrder, kth_largest};
+use cluster_topk_abi::plan::{Family, Variant};
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Shape, normal};
 use cluster_topk_tests::key::TestKey;
@@ -28,7 +29,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::grid_options_without_items", |device| the_kth_key_alone(device.runner.gpu()));
 }
 
-/// Seven seeds in a row take the filter and the partition, with sorted and other items.
+/// The first seven seeds filter for a small `k` and partition for a large one, and the next seven do the
+/// reverse.
 pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
     for seed in seeds {
         let nth = seed as usize;
@@ -45,7 +47,8 @@ pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
             nans: NanOrder::ALL[nth / 2 % 4],
             ..Options::NONE
         };
-        let kernel = run_case(&grid(gpu, blocks as u32), &case);
+        let variant = Variant::of(Family::SampledCooperative).nth((nth / 7 + usize::from(k > 2000)) % 2);
+        let kernel = run_case(&grid(gpu, blocks as u32).with_variant(variant.unwrap()), &case);
         assert!(kernel.starts_with("sampled_cooperative_options"), "{kernel}");
     }
 }

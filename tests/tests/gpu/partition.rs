@@ -9,7 +9,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::{Family, Variant};
 use cluster_topk_abi::scrambled;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, keys, normal, of_score, rng};
@@ -29,6 +29,7 @@ pub(crate) fn add(tests: &mut Tests) {
         much_of_a_row::<f64>(gpu, 44..55);
         much_of_a_row::<i64>(gpu, 55..66);
     });
+    tests.add("small::partitions_and_filters_of_any_k", |device| either_form(device.runner.gpu()));
     tests.add("small::partitions_after_wrong_samples", |device| {
         wrong_guesses(device.runner.gpu());
         wrong_bounds::<f32>(device.runner.gpu());
@@ -43,6 +44,22 @@ pub(crate) fn add(tests: &mut Tests) {
 
 pub(crate) fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
     gpu.clone().with_max_multiprocessors(multiprocessors).unwrap().with_variant(Family::SampledCooperative)
+}
+
+/// The planner may give any call to the filter, or to the partition.
+fn either_form(gpu: &Gpu) {
+    let shapes = [(2, 1), (33, 32), (1500, 7), (9000, 9000), (40_001, 1), (40_001, 2048), (40_001, 4096)];
+    let shapes = shapes.into_iter().chain([(70_000, 35_000), (70_000, 70_000)]);
+    for (seed, (row, k)) in (0..).step_by(4).zip(shapes) {
+        for variant in Variant::of(Family::SampledCooperative) {
+            // Even seeds are unsorted, and odd ones sorted.
+            for seed in seed..seed + if k <= 4096 { 4 } else { 1 } {
+                let case = plain::<f32>(seed, Shape { segments: 1, row, k });
+                let gpu = grid(gpu, 1 + seed as u32 / 2 % 3).with_variant(variant);
+                assert_eq!(run_case(&gpu, &case), "sampled_cooperative_32");
+            }
+        }
+    }
 }
 
 /// Each block has more keys than its buffer holds, so that ties take further counts.
