@@ -138,5 +138,5 @@ pub use launch::{KernelName, Launch, LaunchShape};
 pub use offer::RowLengths;
 pub use planner::Planner;
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
-pub use sort::SortLaunch;
+pub use sort::{SortLaunch, SortRest};
 pub use variant::{Form, Variant};

@@ -7,6 +7,9 @@ use crate::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, SortMemory, Wor
 /// Items that make it worth while to have another block.
 const ITEMS_PER_BLOCK: u32 = 512;
 
+/// A further launch takes as long as a block does for so many items.
+const ITEMS_PER_LAUNCH: u32 = 10_000;
+
 /// A launch that sorts. The selecting kernel leaves the indices of the items at the front of the workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortLaunch {
@@ -24,6 +27,22 @@ pub struct SortLaunch {
     pub exchange: u64,
     /// Where it ends.
     pub workspace_bytes: u64,
+    /// A second launch, if this one leaves it the last segments.
+    pub rest: Option<SortRest>,
+}
+
+/// The segments that a first launch of a sort has no blocks left for. They get a cooperative launch of the
+/// same kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SortRest {
+    /// The number of the first.
+    pub first: u32,
+    /// The shape of their launch.
+    pub shape: LaunchShape,
+    /// Blocks that sort one of them together.
+    pub members: u32,
+    /// Where the exchange of these blocks starts in the workspace.
+    pub exchange: u64,
 }
 
 impl SortLaunch {
@@ -78,24 +97,61 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> SortLaunch {
             rows,
             exchange: bytes,
             workspace_bytes: bytes,
+            rest: None,
         };
     }
     let (group, word) = (GridPolicy::DEFAULT, word_bytes(demand.key_width));
     // More segments than that are refused with the selecting launch.
     let segments = demand.num_segments.min(u32::MAX.into()) as u32;
-    // Each member gets a few buckets.
-    let members =
-        limits.cooperating_blocks(segments.into()).min(items / ITEMS_PER_BLOCK).min(group.buckets / 4).max(1);
+    let first = segments_of_first_launch(segments, items, limits);
+    let members = members_of(first, items, limits);
     let start = GroupOrderMemory::of(group, word).sort;
     let held = group.threads * SortMemory::items_per_thread(word);
     let fitting = SortMemory::greatest_capacity(word, start, limits.smem_per_block_optin_bytes);
     // If not even a warp's items fit, the driver refuses the launch.
     let capacity = fitting.clamp(SortMemory::capacity_for(word, 1), held);
-    let shape = LaunchShape::of(segments * members, group.threads, SortMemory::of(word, start, capacity).end);
+    let shape_of = |blocks| LaunchShape::of(blocks, group.threads, SortMemory::of(word, start, capacity).end);
     let rows = Workspace::with_halves(word, items.into());
     let exchange = rows.bytes(demand.num_segments);
-    let exchanges = if members > 1 { segments } else { 0 };
-    let workspace_bytes = exchange + u64::from(4 * GridWorkspace::exchange_words(group.buckets) * exchanges);
+    let behind_exchanges =
+        |count: u32| exchange + u64::from(4 * GridWorkspace::exchange_words(group.buckets) * count);
+    let workspace_bytes = behind_exchanges(if members > 1 { segments } else { 0 });
+    let rest = (first < segments).then(|| {
+        let members = members_of(segments - first, items, limits);
+        SortRest {
+            first,
+            shape: shape_of((segments - first) * members),
+            members,
+            exchange: behind_exchanges(first),
+        }
+    });
     let kernel = kernel_for!(demand.key_width, "sort_grid");
-    SortLaunch { kernel, shape, members, capacity, rows, exchange, workspace_bytes }
+    SortLaunch {
+        kernel,
+        shape: shape_of(first * members),
+        members,
+        capacity,
+        rows,
+        exchange,
+        workspace_bytes,
+        rest,
+    }
+}
+
+/// The blocks that each of the `segments` of a launch gets, for so many `items`. Each has a few buckets.
+fn members_of(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
+    let most = (items / ITEMS_PER_BLOCK).min(GridPolicy::DEFAULT.buckets / 4);
+    limits.cooperating_blocks(segments.into()).min(most).max(1)
+}
+
+/// Equal shares can leave nearly half of the multiprocessors idle. Then as many segments as fit get one block
+/// more, and the others share the GPU afterwards.
+fn segments_of_first_launch(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
+    let first = limits.multiprocessors / (members_of(segments, items, limits) + 1);
+    if first == 0 || first >= segments || segments > limits.multiprocessors {
+        return segments;
+    }
+    let items_of_block = |segments| items / members_of(segments, items, limits);
+    let in_two_launches = items_of_block(first) + items_of_block(segments - first) + ITEMS_PER_LAUNCH;
+    if in_two_launches < items_of_block(segments) { first } else { segments }
 }

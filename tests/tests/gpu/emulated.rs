@@ -63,6 +63,7 @@ const LONG: &[&str] = &[
     "small::options_in_every_kernel",
     "small::partitions_",
     "small::rows_by_length",
+    "small::sorts_in_two_launches",
     "small::sparse_and_packed_rows",
     "small::whole_rows_with_",
     "streamed::",

@@ -6,10 +6,10 @@ use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::PAIRS;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, deferred_sizes, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
+use cluster_topk_tests::request::{Form, IndexType, Int, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::bf16;
 
@@ -33,6 +33,7 @@ pub(crate) fn add(tests: &mut Tests) {
         beyond_a_block(&on(3), &keys::<f32>(&mut rng(0), Distribution::Boundary, 18_000), 17_000);
         beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
     });
+    tests.add("small::sorts_in_two_launches", in_two_launches);
     tests.add_skippable("small::sorts_whose_sample_misleads", |device| {
         device.has_clusters()?;
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
@@ -58,6 +59,29 @@ fn whole_segments<K: TestKey>(device: &Device, first_seed: u64) {
         };
         run(&runner, &request, &keys::<K>(&mut rng(seed), distribution, 2 * len));
     }
+}
+
+/// Two of three segments get two blocks each, and the last one then gets all four.
+fn in_two_launches(device: &Device) {
+    const LEN: usize = 41_000;
+    let gpu = device.runner.gpu().clone().with_max_multiprocessors(4).unwrap();
+    let runner = device.runner.with(gpu.with_variant(Family::SampledCooperative));
+    let lengths = [300, 7, LEN - 1];
+    let padded = Form::Rows { count: 3, size: deferred_sizes(&lengths, LEN), pitch: None };
+    let offsets = vec![0, 300, 307, 306 + LEN as i128];
+    let ragged = Form::Ragged { offsets, int: Int::I64, max_length: Some(LEN as i64) };
+    let (narrow, wide) = (Written::KeysAndIndices(IndexType::U32), Written::Indices(IndexType::I64));
+    for (nth, written) in [Written::Pairs(3), narrow, wide].into_iter().enumerate() {
+        let form = [&padded, &ragged][nth % 2].clone();
+        let request =
+            Request { requirement: Requirement::DEFAULT, form, written, ..Request::single(LEN - 5) };
+        run(&runner, &request, &keys::<f32>(&mut rng(nth as u64), Distribution::Runs, 3 * LEN));
+    }
+
+    let (stream, env) = (device.stream(), Env::gpu(runner.gpu().clone()));
+    let [keys, mut best] = [(); 2].map(|()| stream.alloc_zeros::<f32>(3 * LEN).unwrap());
+    let plan = max_keys(Segments::rows(&keys, 3, LEN), LEN - 5, &mut best).plan(&env).unwrap();
+    assert_eq!(of_gpu(&plan).further_kernels, ["sort_grid_32"], "{plan}");
 }
 
 /// Compares the stable order of the `k` largest keys with that of the standard library.

@@ -71,7 +71,7 @@ impl Job {
             Self::CountKth => for_each_segment(layout.blocks_per_segment, CollectMemory::of_kth(threads)),
             Self::Write | Self::WriteKeys => {
                 let in_whole_groups = shape.num_segments.next_multiple_of(1 << side_by_side_log2(shape));
-                map_indices::of_items(in_whole_groups, shape.output_len).shape
+                map_indices::of_items(in_whole_groups, items_at_once(shape)).shape
             }
         };
         Some((self.kernel(call.key_type.width(), threads), launch))
@@ -139,6 +139,13 @@ fn tile_of(layout: &WorkspaceLayout, shape: &DeviceShape) -> TransposeTile {
 /// See [`WriteParams::side_by_side_log2`]. The items of a warp fill whole sectors even if they have one byte.
 fn side_by_side_log2(shape: &DeviceShape) -> u32 {
     shape.axis.inner.clamp(1, 32).next_power_of_two().ilog2()
+}
+
+/// The items of a segment that are written at a time, each by a thread. To start a thread takes longer than
+/// to write an item, so very many items get only as many threads as about fill a GPU.
+fn items_at_once(shape: &DeviceShape) -> u64 {
+    let share_of_gpu = (1 << 17) / shape.num_segments.max(1);
+    shape.output_len.min(share_of_gpu.max(1 << 15))
 }
 
 /// What the parameters of all jobs are made of.
@@ -276,7 +283,7 @@ impl Compaction<'_> {
             from: self.collected(),
             selected: self.address(places),
             selected_pitch: layout.selected_pitch,
-            threads_log2: map_indices::of_items(shape.num_segments, shape.output_len).threads_log2,
+            threads_log2: map_indices::of_items(shape.num_segments, items_at_once(shape)).threads_log2,
             side_by_side_log2: side_by_side_log2(shape),
             magnitude: Magnitude::NONE,
             sorts: 0,

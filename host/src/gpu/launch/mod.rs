@@ -18,4 +18,5 @@ mod run;
 pub(super) mod search;
 pub(super) mod shard_candidates;
 mod short_columns;
+mod sort;
 mod steps;

@@ -1,8 +1,8 @@
 //! The parameters of each launch of a call.
 
-use super::map_indices;
 use super::planned::{Planned, Selection};
 use super::steps::{Job, Part};
+use super::{map_indices, sort};
 use crate::error::Error;
 use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
@@ -75,16 +75,11 @@ impl<'p> LoweredCall<'p> {
             }
             Job::Sort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                let sort = choice.sort?;
-                // The kernel of one block reads only the first field, `order`.
-                Params::Sort(GroupOrderParams {
-                    order: OrderParams::of(
-                        KernelParams { launch: sort.params(), ..call },
-                        sort.rows,
-                        address,
-                    ),
-                    exchange: address + sort.exchange,
-                })
+                Params::Sort(sort::params(call, &choice.sort?, address))
+            }
+            Job::SortRest(part) => {
+                let (Selection { choice, .. }, call) = self.selection(part)?;
+                Params::Sort(sort::params_of_rest(call, &choice.sort?, address)?)
             }
             Job::Compact(job) => job.params(compact.as_ref()?, numbers, shape, &self.whole),
             Job::ShortColumns => Params::Write(self.planned.short_columns?.params(shape, self.whole.params)),

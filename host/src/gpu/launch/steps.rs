@@ -4,7 +4,7 @@ use super::planned::Planned;
 use super::{compact, map_indices};
 use crate::gpu::lower::compact::WorkspaceLayout;
 use arrayvec::ArrayVec;
-use cluster_topk_abi::plan::{Around, Choice, KernelName, Launch, LaunchShape, SortLaunch};
+use cluster_topk_abi::plan::{Around, Choice, KernelName, Launch, LaunchShape, SortLaunch, SortRest};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
@@ -38,6 +38,8 @@ pub(super) enum Job {
     SelectShort(Part),
     /// Sorts what has been selected.
     Sort(Part),
+    /// Sorts the [rest](SortLaunch::rest) of the segments.
+    SortRest(Part),
     Compact(compact::Job),
     MapIndices,
     /// Selects from short segments along an axis, and writes their items.
@@ -156,4 +158,8 @@ fn add_sort(steps: &mut Steps, part: Part, sort: SortLaunch, start: u64) {
     steps.fill(span(start.saturating_add(exchange), workspace_bytes - exchange), 0);
     let work = Work::Launch { job: Job::Sort(part), kernel, shape, is_cooperative: members > 1 };
     steps.0.push(Step { work, workspace: span(start, workspace_bytes) });
+    if let Some(SortRest { shape, .. }) = sort.rest {
+        let work = Work::Launch { job: Job::SortRest(part), kernel, shape, is_cooperative: true };
+        steps.0.push(Step { work, workspace: span(start, workspace_bytes) });
+    }
 }

@@ -19,7 +19,12 @@ fn on(multiprocessors: u32, width: KeyWidth, segments: u64, items: u64, sorts: b
             && sort.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes,
         "{sort:?}"
     );
-    assert_eq!((sort.shape.blocks, sort.shape.cluster_width), (segments as u32 * sort.members, 1));
+    let first = sort.rest.map_or(segments as u32, |rest| rest.first);
+    assert_eq!((sort.shape.blocks, sort.shape.cluster_width), (first * sort.members, 1));
+    if let Some(rest) = sort.rest {
+        assert_eq!(rest.shape.blocks, (segments as u32 - first) * rest.members);
+        assert!(sort.shape.blocks.max(rest.shape.blocks) <= multiprocessors, "{sort:?}");
+    }
     Some(sort)
 }
 
@@ -46,7 +51,9 @@ fn groups_are_as_large_as_it_pays() {
             (1, 100_000, 132, 132),
             (3, 100_000, 132, 44),
             (66, 100_000, 132, 2),
-            (67, 100_000, 132, 1),
+            (67, 100_000, 132, 2),
+            (67, 17_000, 132, 1),
+            (120, 100_000, 132, 1),
             (7, FEW, 132, 1),
             (1, 4096, 132, 1),
             (1, 8192, 132, 1),

@@ -1,0 +1,63 @@
+//! The parameters of the launches that sort the selected items.
+
+use cluster_topk_abi::params::{
+    GroupOrderParams, KernelParams, LaunchParams, OrderParams, ScalarForm, ScalarSource, SegmentForm,
+    ValueKind,
+};
+use cluster_topk_abi::plan::SortLaunch;
+
+/// Those of the first launch, whose workspace starts at `address`. The kernel of one block reads only the
+/// first field, `order`.
+pub(super) const fn params(call: KernelParams, sort: &SortLaunch, address: u64) -> GroupOrderParams {
+    let order = OrderParams::of(KernelParams { launch: sort.params(), ..call }, sort.rows, address);
+    GroupOrderParams { order, exchange: address + sort.exchange }
+}
+
+/// Those of the launch for the [rest](SortLaunch::rest), to which the segments look like a call of their own.
+pub(super) fn params_of_rest(
+    call: KernelParams,
+    sort: &SortLaunch,
+    address: u64,
+) -> Option<GroupOrderParams> {
+    let rest = sort.rest?;
+    let launch = LaunchParams { members: rest.members, ..sort.params() };
+    let call = KernelParams { launch, ..without_first_segments(call, rest.first) };
+    let order = OrderParams::of(call, sort.rows, address + sort.rows.bytes(rest.first.into()));
+    Some(GroupOrderParams { order, exchange: address + rest.exchange })
+}
+
+/// A plain call without its first `count` segments. It reaches no memory that the whole call does not.
+fn without_first_segments(call: KernelParams, count: u32) -> KernelParams {
+    let segments = u64::from(count);
+    let numbers = |source: ScalarSource| match source.form {
+        ScalarForm::Immediate | ScalarForm::Deferred => source,
+        ScalarForm::DeferredSequence => ScalarSource {
+            address: source.address + segments * u64::from(source.scalar.bytes()),
+            len: source.len.saturating_sub(segments),
+            ..source
+        },
+    };
+    let keys = match call.segment_form {
+        // Rows whose lengths are on the device may begin behind the buffer, and are then empty.
+        SegmentForm::Strided => segments.saturating_mul(call.segment_stride).min(call.keys_len),
+        SegmentForm::Offsets | SegmentForm::Windows => 0,
+    };
+    let (items, key_bytes) = (segments * call.output_pitch, u64::from(call.key_type.width().bytes()));
+    let value_bytes = match call.value_kind {
+        ValueKind::None | ValueKind::Payload => call.payload_bytes.into(),
+        ValueKind::IndexU32 | ValueKind::IndexI32 => 4,
+        ValueKind::IndexI64 => 8,
+    };
+    KernelParams {
+        keys_in: call.keys_in + keys * key_bytes,
+        values_in: call.values_in + keys * u64::from(call.payload_bytes),
+        keys_len: call.keys_len - keys,
+        keys_out: call.keys_out + items * key_bytes,
+        values_out: call.values_out + items * value_bytes,
+        size: numbers(call.size),
+        k: numbers(call.k),
+        offsets: numbers(call.offsets),
+        num_segments: call.num_segments - count,
+        ..call
+    }
+}
