@@ -166,7 +166,6 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
     any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
-    any "serving_divided" "_t256", 256: serving::divided::run::<K, 256>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
     any "serving_divided" "_t512", 512: serving::divided::run::<K, 512>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     any "serving_divided" "_t1024", 1024: serving::divided::run::<K, 1024>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
     cluster "serving_cluster" "_t256", 256: serving::run::<K, 256, true>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;

@@ -59,6 +59,13 @@ const GRID: Traits = Traits {
     ..BASELINE
 };
 
+const SERVING: Traits = Traits {
+    forms: &[Form::Usual, Form::Late],
+    has_options_form: true,
+    trusted_for: &[FastRows, Options, Lengths],
+    ..BASELINE
+};
+
 impl Family {
     pub(in crate::plan) const fn traits(self) -> &'static Traits {
         match self {
@@ -88,12 +95,8 @@ impl Family {
                 trusted_for: &[Plain, FastRows, Options],
                 ..GRID
             },
-            Self::Serving(_) => &Traits {
-                forms: &[Form::Usual, Form::Late, Form::Divided],
-                has_options_form: true,
-                trusted_for: &[FastRows, Options, Lengths],
-                ..BASELINE
-            },
+            Self::Serving(BlockSize::T256) => &SERVING,
+            Self::Serving(_) => &Traits { forms: &[Form::Usual, Form::Late, Form::Divided], ..SERVING },
             Self::ServingCluster(_) => &Traits {
                 widths: &[2, 4, 8, 16],
                 forms: &[Form::Usual, Form::Late],
