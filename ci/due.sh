@@ -81,8 +81,3 @@ print_renewal() { # print_renewal COMMIT
     echo "To record this run, push its commit, and then commit the result of:"
     echo "sed -E -i \"/^($rows) +[|]/ s/[|][^|]*[|]/| $1 |/\" ci/second-level.txt"
 }
-
-# `cargo xtask results` records the hashes of those that have.
-modules_that_have_not_passed_on_a_gpu() {
-    (cd host/prebuilt/modules && sha256sum -- *) | awk 'FILENAME != "-" { passed[$0]; next } !($0 in passed) { print $2 }' benches/results/passed.txt -
-}

@@ -51,12 +51,13 @@ chose() { ran "long tests" && for test; do is_chosen "$test" || fail "\`$test\` 
 # shellcheck disable=SC2016 # the programs expand these
 {
     for name in cargo rustc micromamba; do program "$work/bin/$name" true; done
-    mkdir -p "$work"/checkout/{.ci,ci,host/prebuilt/modules,benches/results}
+    mkdir -p "$work"/checkout/{.ci,ci,host/prebuilt/modules}
     cd "$work/checkout"
     for name in "$root"/{ci,python}/*.sh; do program "${name#"$root"/}" true; done
     cp "$root/.ci/run" .ci
     cp "$root"/ci/{due.sh,step.sh,second-level.txt} ci
-    program ci/long-tests.sh 'echo "pattern $1"; echo "kernels [$CLUSTER_TOPK_KERNELS]"'
+    program ci/long-tests.sh 'echo "pattern $1"'
+    program python/ci.sh 'echo "options $*"'
     sed -n 's/^\([a-z0-9_]*\)() [({].*/\1() { true; }/p' "$root/ci/checks.sh" >ci/checks.sh
     echo 'installed() { [[ ${MISSING-} != "$1" ]]; }' >>ci/checks.sh
     echo 'packages() { [[ ${MISSING-} != rust ]] || skip "Rust 1.0" "rustup lacks it"; }' >>ci/checks.sh
@@ -67,8 +68,7 @@ while read -r path; do
     mkdir -p "./$(dirname "$path")"
     [[ -e $path ]] || touch "$path"
 done < <(sed -n '/^[^#]/ s/.*|//p' $table | tr ' *' '\nx' | sed '/^$/d' | sort -u)
-touch host/prebuilt/modules/{draw_32,sort_grid_32}.zst
-(cd host/prebuilt/modules && sha256sum -- *) >benches/results/passed.txt
+touch host/prebuilt/modules/draw_32.zst
 echo /target >.gitignore
 git init --quiet --initial-branch main
 git config maintenance.auto false
@@ -80,17 +80,20 @@ commit 30
 run 0 "nothing has changed"
 ran lint
 due_count 0
-not_printed "long tests|To record"
+ran "device code against its record"
+printed '^options --newest --transformers$'
+not_printed "long tests|compiled anew|To record"
 
 echo new >host/prebuilt/modules/draw_32.zst
-run 0 "a module of the sampler has changed"
-chose "gpu small::whole_rows_with_ties" "gpu gpus::whole_rows_on_L4" "gpu any::name" "emulated any"
-printed '^kernels \[draw\]'
+run 0 "a module has changed"
+chose "gpu any::name" "emulated any"
+ran "device code compiled anew"
+due_count 2
 
-echo new | tee host/prebuilt/modules/{draw_32,sort_grid_32}.zst >/dev/null
-run 0 "a sort has changed, too"
-chose "gpu any::name"
-printed '^kernels \[\]'
+touch python/new
+run 0 "the Python package has a new file"
+printed '^options .*--adapters'
+due_count 1
 
 for folder in abi/src/{plan,policy,partition} benches/src; do
     echo new >$folder/file
