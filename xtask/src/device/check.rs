@@ -1,6 +1,6 @@
 //! `device check`: prints what every kernel uses, and fails with its faults.
 
-use super::cubins::{Folder, IN_GIT, IN_WHEELS};
+use super::cubins::{Folder, IN_WHEELS};
 use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_fault};
@@ -22,11 +22,11 @@ pub(crate) struct Check {
     /// stopped goes on where it was.
     #[arg(long)]
     bless: bool,
-    /// Also examine the cubins for sm_100 and sm_120, as a release does before it adds them to the wheels.
-    #[arg(long)]
-    wheels: bool,
-    /// The same, and look for abandoned barriers in what ptxas 12.8, 12.9, 13.0 and 13.5 make of the PTX, as
-    /// a driver does if no cubin runs.
+    /// Has no effect: every check covers the cubins of the wheels.
+    #[arg(long = "wheels", hide = true)]
+    _wheels: bool,
+    /// Also look for abandoned barriers in what ptxas 12.8, 12.9, 13.0 and 13.5 make of the PTX, as a driver
+    /// does if no cubin runs.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
@@ -48,11 +48,7 @@ pub(crate) struct Check {
 
 impl Check {
     const fn extent(&self) -> Extent {
-        match (self.all, self.wheels) {
-            (true, _) => Extent::All,
-            (false, true) => Extent::Shipped,
-            (false, false) => Extent::InGit,
-        }
+        if self.all { Extent::All } else { Extent::Shipped }
     }
 
     fn covers(&self, module: &str) -> bool {
@@ -63,7 +59,7 @@ impl Check {
 
 /// Makes the cubins that only the wheels of a release have, in `out`, and examines them.
 pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
-    let (manifest, record) = check(&Check { wheels: true, trust_record: true, ..Check::default() })?;
+    let (manifest, record) = check(&Check { trust_record: true, ..Check::default() })?;
     for arch in IN_WHEELS {
         let folder = Folder { path: out.join(arch), arch };
         folder.renew(&manifest)?;
@@ -172,8 +168,7 @@ fn completed_record(arguments: &Check, jobs: &[Job<'_>], faults: &mut Vec<String
             faults.push(format!("{assembly}: the record is wrong; `--reassemble --bless` renews it"));
         }
         // Only its diff shows a change of the spills.
-        let is_in_git = job.ships() && IN_GIT.contains(&assembly.arch.as_str());
-        if is_in_git && !arguments.bless && !recorded.contains_key(assembly) {
+        if job.ships() && !arguments.bless && !recorded.contains_key(assembly) {
             faults.push(format!("{assembly}: the record lacks it; `--bless` adds it"));
         }
     }

@@ -21,8 +21,8 @@ impl Assembler {
     pub(crate) const V13_0: Self = Self { package: "nvidia-cuda-nvcc", version: "13.0.88" };
     pub(crate) const V13_5: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
 
-    /// The one that makes the cubins for `arch`. The bound on spills is for it, and the library's
-    /// `driver/machine.rs` says which drivers load its output.
+    /// The one that makes the cubins for `arch`. The library's `driver/machine.rs` says which drivers load
+    /// its output.
     pub(crate) fn shipped_for(arch: &str) -> Self {
         match arch {
             // The last whose output loads on every driver for CUDA 12.

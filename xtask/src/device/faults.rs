@@ -1,5 +1,5 @@
-//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, spills beyond a
-//! bound, and harmful abandoned barriers.
+//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, and harmful
+//! abandoned barriers.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
@@ -44,21 +44,12 @@ fn has_instruction(code: &str, operation: &str, of_type: &str) -> bool {
     })
 }
 
-/// The most bytes that a kernel may spill, in loads and stores together. For the cubins in git the diff of
-/// `device/assembled.csv` shows every change below that. For those of the wheels this is the only check.
-const MOST_SPILLS: u32 = 2000;
-
-/// The fault that ptxas reports.
+/// The fault that ptxas reports. Spills are none: the diff of `device/assembled.csv` shows every change of
+/// them.
 pub(super) fn usage_fault(name: &str, arch: &str, usage: Usage) -> Option<String> {
     let Usage { stack, spill_stores, spill_loads, .. } = usage;
-    let spills = spill_stores + spill_loads;
-    if spills > MOST_SPILLS {
-        Some(format!("{name} ({arch}): spills {spill_stores} + {spill_loads} bytes, more than {MOST_SPILLS}"))
-    } else if spills == 0 && stack > 0 {
-        Some(format!("{name} ({arch}): a stack frame of {stack} bytes that holds no spills"))
-    } else {
-        None
-    }
+    (spill_stores + spill_loads == 0 && stack > 0)
+        .then(|| format!("{name} ({arch}): a stack frame of {stack} bytes that holds no spills"))
 }
 
 /// The fault that shows in the machine code of the kernel `name`.
@@ -71,17 +62,16 @@ pub(super) fn convergence_fault(name: &str, assembly: &Assembly, verdict: &Verdi
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_SPILLS, Usage, text_faults, usage_fault};
+    use super::{Usage, text_faults, usage_fault};
 
     #[test]
-    fn spills_beyond_the_bound_and_other_stack_frames_are_faults() {
+    fn a_stack_frame_without_spills_is_a_fault() {
         let is_fault = |stack, spill_stores, spill_loads| {
             let usage = Usage { stack, spill_stores, spill_loads, ..Usage::default() };
             usage_fault("k", "sm_120", usage).is_some()
         };
         assert!(!is_fault(0, 0, 0));
-        assert!(!is_fault(8, 4, MOST_SPILLS - 4));
-        assert!(is_fault(8, 8, MOST_SPILLS - 4));
+        assert!(!is_fault(8, 4, 4));
         assert!(is_fault(8, 0, 0));
     }
 

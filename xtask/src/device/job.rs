@@ -1,6 +1,5 @@
 //! What is assembled: which module, for which architecture, by which ptxas.
 
-use super::cubins::IN_GIT;
 use super::cuda_tools::{Assembler, CudaTools};
 use super::form;
 use super::manifest::Module;
@@ -16,9 +15,7 @@ use std::path::PathBuf;
 /// How much is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// The cubins that are in git.
-    InGit,
-    /// Also those that a release adds to the wheels.
+    /// The cubins that are in git, and those that a release adds to the wheels.
     Shipped,
     /// Also what drivers make of the PTX.
     All,
@@ -55,7 +52,7 @@ impl<'a> Job<'a> {
         cases.map(|(assembler, arch)| Self::of(module, stored, assembler, arch)).collect()
     }
 
-    /// Whether its cubin ships. The bound on spills applies to these.
+    /// Whether its cubin ships. The record must have these.
     pub(super) fn ships(&self) -> bool {
         self.assembler == Assembler::shipped_for(&self.assembly.arch)
     }
@@ -91,7 +88,7 @@ impl<'a> Job<'a> {
 fn cases(module: &Module, extent: Extent) -> Result<Vec<(Assembler, &'static str)>> {
     let target = TARGETS.iter().find(|target| target.name == module.target);
     let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
-    let archs = target.assembled_for.iter().filter(|arch| extent != Extent::InGit || IN_GIT.contains(arch));
+    let archs = target.assembled_for.iter();
     let mut cases = Vec::from_iter(archs.clone().map(|&arch| (Assembler::shipped_for(arch), arch)));
     if extent == Extent::All {
         for assembler in OF_DRIVERS {
@@ -116,7 +113,6 @@ mod tests {
     #[test]
     fn each_module_is_assembled_where_it_can_run() {
         let from_sm_90 = "12.9/sm_90 13.5/sm_100 13.5/sm_120";
-        assert_eq!(listed("sm_80", Extent::InGit), "12.9/sm_80 12.9/sm_90");
         assert_eq!(listed("sm_80", Extent::Shipped), format!("12.9/sm_80 {from_sm_90}"));
         assert_eq!(listed("sm_90", Extent::Shipped), from_sm_90);
         let of_drivers = "12.8/sm_90 12.8/sm_100 12.8/sm_120 12.9/sm_100 12.9/sm_120 \

@@ -67,9 +67,9 @@ pub(crate) enum Command {
     /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules
     /// that `device/assembled.csv` lacks.
     ///
-    /// Fails if `host/prebuilt` or `cubins` holds other modules, and on many spills, local memory, a panic
-    /// path or trap, a harmful abandoned convergence barrier, or a count of barrier sites that
-    /// `device/expected-barriers.toml` does not have.
+    /// Fails if `host/prebuilt` or `cubins` holds other modules, if the record lacks one, and on local
+    /// memory, a panic path or trap, a harmful abandoned convergence barrier, or a count of barrier sites
+    /// that `device/expected-barriers.toml` does not have.
     Check(check::Check),
     /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names
     /// and labels.
