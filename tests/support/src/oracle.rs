@@ -158,18 +158,6 @@ pub fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, tie: Tie
     Selection::of(&Request { direction, requirement, ..Request::single(k) }, 0, keys, k).best
 }
 
-/// The `k` largest keys by `total_cmp`, the largest first. Unlike the contract it tells the zeros apart.
-#[must_use]
-pub fn largest(keys: &[f32], k: usize) -> Vec<f32> {
-    let mut keys = keys.to_vec();
-    if k < keys.len() {
-        keys.select_nth_unstable_by(k, |l, r| r.total_cmp(l));
-        keys.truncate(k);
-    }
-    keys.sort_unstable_by(|l, r| r.total_cmp(l));
-    keys
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,13 +186,6 @@ mod tests {
             sorted.sort_by_key(|&index| (keys[index], index));
             assert_eq!(selected(&keys, k, Direction::Smallest, tie), sorted, "{k}, {tie:?}");
         }
-    }
-
-    #[test]
-    fn the_largest_keys() {
-        let keys = [1.0, 4.0, -2.0, 4.0, 3.0];
-        assert_eq!(largest(&keys, 3), [4.0, 4.0, 3.0]);
-        assert_eq!(largest(&keys, 9), [4.0, 4.0, 3.0, 1.0, -2.0]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
-use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided, reached};
+use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided_if_any, reached};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
@@ -83,9 +83,9 @@ fn of<K: TestKey>(device: &Device) {
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Ascending) {
             let ascending = Requirement::of(Pair::Smaller, Order::SortedByIndex);
             select::<K>(&forced, (1, row), k, ascending);
-            if matches!(family, Family::Serving(_)) {
+            if let Some(divided) = divided_if_any(family) {
                 // Only a row that no block holds can be split.
-                let dividing = forced.with(forced.gpu().clone().with_variant(divided(family)));
+                let dividing = forced.with(forced.gpu().clone().with_variant(divided));
                 select::<K>(&dividing, (1, 30_000), k, SERVED);
                 select::<K>(&dividing, (1, 30_000), k, ascending);
             }

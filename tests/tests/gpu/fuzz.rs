@@ -7,7 +7,7 @@ use super::device::Device;
 use super::eligible::{run_anywhere, run_case};
 use super::harness::{Tests, quietly};
 use super::jobs;
-use super::kernels::divided;
+use super::kernels::divided_if_any;
 use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
@@ -359,7 +359,12 @@ impl Recipe {
         let gpu = if self.has_counters { unsafe { gpu.with_counters(counters) }.unwrap() } else { gpu };
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_variant);
-        let gpu = self.forced.filter(|_| self.divides).map(divided).into_iter().fold(gpu, Gpu::with_variant);
+        let gpu = self
+            .forced
+            .filter(|_| self.divides)
+            .and_then(divided_if_any)
+            .into_iter()
+            .fold(gpu, Gpu::with_variant);
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
             (Job::Draw, _) => {

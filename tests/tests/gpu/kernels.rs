@@ -120,9 +120,14 @@ fn of_indexer<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
-/// The divided launch of a family. An engine ignores it if the family has none.
-pub(crate) const fn divided(family: Family) -> Variant {
-    Variant { family, width: 1, form: Form::Divided, options_in_other_launches: false }
+/// The divided launch of a family, if it has one.
+pub(crate) fn divided_if_any(family: Family) -> Option<Variant> {
+    Variant::of(family).find(|variant| variant.form == Form::Divided)
+}
+
+/// The same of a family that must have one.
+pub(crate) fn divided(family: Family) -> Variant {
+    divided_if_any(family).expect("the family divides rows")
 }
 
 /// Which of a family's kernels are meant.
@@ -226,15 +231,17 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
                 call(gpu.clone().with_variant(Forced::Width(2)), 1, in_registers + 2000, Kind::LongRow),
             ];
             if width == 1 {
-                let dividing = |count| with_multiprocessors(count).with_variant(divided(launch.family));
-                let entry = divided_entry(launch.kernel);
-                let divided_calls = [
-                    call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
-                    call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
-                    call(dividing(1), 12, 40_000, Kind::Ragged),
-                ];
                 calls.push(call(with_multiprocessors(2), 100, 40_000, Kind::Ragged));
-                calls.extend(divided_calls.map(|call| Call { entry, ..call }));
+                if let Some(divided) = divided_if_any(launch.family) {
+                    let dividing = |count| with_multiprocessors(count).with_variant(divided);
+                    let entry = divided_entry(launch.kernel);
+                    let divided_calls = [
+                        call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
+                        call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
+                        call(dividing(1), 12, 40_000, Kind::Ragged),
+                    ];
+                    calls.extend(divided_calls.map(|call| Call { entry, ..call }));
+                }
                 if form != KernelForm::Ascending {
                     // With a selected key for each thread, a short row has another end.
                     let mut many_items = call(gpu.clone(), 2, in_registers, Kind::Indexer);

@@ -11,7 +11,7 @@ use cluster_topk::env::BestAvailable;
 use cluster_topk::gpu::Counters;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,7 +194,7 @@ fn counters_dropped() {
         let stream = stream(&context);
         let keys = stream.clone_htod(&Vec::from_iter((0..LENGTH).map(|key| key as f32))).unwrap();
         let mut out = stream.alloc_zeros::<u32>(K).unwrap();
-        let plain = Gpu::on(stream.clone()).unwrap().with_variant(divided(Family::Serving(T256)));
+        let plain = Gpu::on(stream.clone()).unwrap().with_variant(divided(Family::Serving(T512)));
         let counters = Counters::new(&plain).unwrap();
         // SAFETY: there is only one call.
         let gpu = unsafe { plain.clone().with_counters(&counters) }.unwrap();

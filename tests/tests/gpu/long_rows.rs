@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests, quietly};
-use super::kernels::divided;
+use super::kernels::{divided, divided_if_any};
 use cluster_topk::gpu::Forced;
 use cluster_topk::{Gpu, NanOrder};
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
@@ -102,19 +102,19 @@ fn of_any_key(gpu: &Gpu, seed: u64, shape: Shape) {
     }
 }
 
-/// A block, a cluster and a divided launch.
-fn small_launches(gpu: &Gpu) -> [Gpu; 3] {
+/// A block, a cluster and a divided launch, each with a row that its blocks stream.
+fn small_launches(gpu: &Gpu) -> [(Gpu, usize); 3] {
     let gpu = gpu.clone().with_max_multiprocessors(2).unwrap();
-    let blocks = gpu.clone().with_variant(Family::Serving(T256));
-    let clusters = gpu.with_variant(Family::ServingCluster(T256)).with_variant(Forced::Width(2));
-    let dividing = blocks.clone().with_variant(divided(Family::Serving(T256)));
-    [blocks, clusters, dividing]
+    let blocks = |size| gpu.clone().with_variant(Family::Serving(size));
+    let clusters = gpu.clone().with_variant(Family::ServingCluster(T256)).with_variant(Forced::Width(2));
+    let dividing = blocks(T512).with_variant(divided(Family::Serving(T512)));
+    [(blocks(T256), 12_000), (clusters, 12_000), (dividing, 24_000)]
 }
 
 fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
-    for (first, gpu) in (0..).step_by(1001).zip(small_launches(gpu)) {
+    for (first, (gpu, row)) in (0..).step_by(1001).zip(small_launches(gpu)) {
         for seed in seeds.clone() {
-            of_any_key(&gpu, first + seed, Shape { segments: 1, row: 12_000, k: 600 });
+            of_any_key(&gpu, first + seed, Shape { segments: 1, row, k: 600 });
         }
     }
 }
@@ -124,8 +124,10 @@ fn in_every_launch(gpu: &Gpu, seeds: Range<u64>) {
         let blocks = gpu.clone().with_variant(Family::Serving(size));
         let clusters =
             |width| gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width));
-        let dividing = blocks.clone().with_variant(divided(Family::Serving(size)));
-        for (first, gpu) in (0..).step_by(1002).zip([blocks, clusters(2), clusters(16), dividing]) {
+        let dividing =
+            divided_if_any(Family::Serving(size)).map(|divided| blocks.clone().with_variant(divided));
+        let launches = [blocks, clusters(2), clusters(16)].into_iter().chain(dividing);
+        for (first, gpu) in (0..).step_by(1002).zip(launches) {
             for seed in seeds.clone() {
                 let k = [2048, 512, 4096, 1, 2047][seed as usize % 5];
                 of_any_key(&gpu, first + seed, Shape { segments: 3, row, k });
@@ -149,8 +151,8 @@ fn skewed(gpu: &Gpu) {
         |_, z| z.round(),
     ];
     let mut seed = 0;
-    for (gpu, short) in small_launches(gpu).iter().zip([4000, 8000, 4096]) {
-        for (score, row) in scores.into_iter().flat_map(|score| [(score, short), (score, 12_000)]) {
+    for ((gpu, long), short) in small_launches(gpu).iter().zip([4000, 8000, 8192]) {
+        for (score, row) in scores.into_iter().flat_map(|score| [(score, short), (score, *long)]) {
             seed += 1;
             let shape = Shape { segments: 1, row, k: [600, 1024, 333][seed as usize % 3] };
             if seed % 5 == 0 {
@@ -171,13 +173,13 @@ fn under_dependent_launch(device: &'static Device) -> Outcome {
 
 /// A row whose only NaN has its sign set, and is the best key. It is the last one, behind the last four
 /// aligned keys, where no sample reaches. So only the filter can find it.
-fn case_with_nan<K: TestKey>(direction: Direction, order: Order) -> Case<K> {
-    const LEN: usize = 12_003;
-    let row = LEN.next_multiple_of(8);
+fn case_with_nan<K: TestKey>(aligned: usize, direction: Direction, order: Order) -> Case<K> {
+    let len = aligned + 3;
+    let row = len.next_multiple_of(8);
     let mut case = Case::<K>::of_full_rows(0, Shape { segments: 1, row, k: 600 });
-    case.set_sizes(deferred_sizes(&[LEN], row));
+    case.set_sizes(deferred_sizes(&[len], row));
     case.keys = normal(0, row).into_iter().map(of_score).collect();
-    case.keys[LEN - 1] = K::from_bits64(u64::MAX);
+    case.keys[len - 1] = K::from_bits64(u64::MAX);
     let request = &mut case.request;
     request.direction = direction;
     request.requirement = Requirement::of(Pair::Smaller, order);
@@ -191,12 +193,12 @@ fn case_with_nan<K: TestKey>(direction: Direction, order: Order) -> Case<K> {
 
 /// The filter reads the sign of an `fma`, and a NaN passes only if that clears it. PTX does not promise so.
 fn nan_behind_the_sample(device: &Device) {
-    for gpu in small_launches(device.runner.gpu()) {
+    for (gpu, row) in small_launches(device.runner.gpu()) {
         for order in [Order::Unsorted, Order::SortedByIndex] {
             for direction in [Direction::Largest, Direction::Smallest] {
-                assert!(run_case(&gpu, &case_with_nan::<f32>(direction, order)).starts_with("serving"));
-                assert!(run_case(&gpu, &case_with_nan::<bf16>(direction, order)).starts_with("serving"));
-                assert!(run_case(&gpu, &case_with_nan::<f16>(direction, order)).starts_with("serving"));
+                assert!(run_case(&gpu, &case_with_nan::<f32>(row, direction, order)).starts_with("serving"));
+                assert!(run_case(&gpu, &case_with_nan::<bf16>(row, direction, order)).starts_with("serving"));
+                assert!(run_case(&gpu, &case_with_nan::<f16>(row, direction, order)).starts_with("serving"));
             }
         }
     }
@@ -206,8 +208,8 @@ fn nan_behind_the_sample(device: &Device) {
 fn nan_with_another_fma(device: &Device) {
     // SAFETY: only the value of a NaN changes, and the kernels stay within their buffers for any keys.
     let edited = unsafe { device.runner.gpu().clone().with_edited_ptx(keeping_nans) };
-    for gpu in small_launches(&edited) {
-        let mut case = case_with_nan::<f32>(Direction::Largest, Order::Unsorted);
+    for (gpu, row) in small_launches(&edited) {
+        let mut case = case_with_nan::<f32>(row, Direction::Largest, Order::Unsorted);
         assert!(quietly(|| run_case(&gpu, &case)).is_err(), "the NaN was found without the filter");
         case.keys.iter_mut().filter(|key| key.is_nan()).for_each(|key| *key = key.abs());
         run_case(&gpu, &case);

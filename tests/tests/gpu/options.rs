@@ -62,7 +62,7 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
     ];
     let forced = |family| device.runner.gpu().clone().with_variant(family);
     let usual = families.map(|(family, lengths)| (forced(family), family, lengths));
-    let dividing = [T256, T512, T1024]
+    let dividing = [T512, T1024]
         .map(Family::Serving)
         .map(|family| (forced(family).with_variant(divided(family)), family, 25_000..=28_000));
     for (number, (gpu, family, lengths)) in (0..).zip(usual.into_iter().chain(dividing)) {

@@ -9,7 +9,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::{Family, Variant};
+use cluster_topk_abi::plan::{Family, Form, Variant};
 use cluster_topk_abi::scrambled;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, keys, normal, of_score, rng};
@@ -44,6 +44,11 @@ pub(crate) fn add(tests: &mut Tests) {
 
 pub(crate) fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
     gpu.clone().with_max_multiprocessors(multiprocessors).unwrap().with_variant(Family::SampledCooperative)
+}
+
+/// The launch of the grid that tries no filter.
+pub(crate) fn partition() -> Variant {
+    Variant::of(Family::SampledCooperative).find(|variant| variant.form == Form::Partition).unwrap()
 }
 
 /// The planner may give any call to the filter, or to the partition.
@@ -85,7 +90,8 @@ pub(crate) fn much_of_a_row<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
             case.request.stride = 2;
             case.keys = keys(&mut rng(seed), distribution, 2 * case.keys.len());
         }
-        assert!(run_case(&grid(gpu, blocks as u32), &case).starts_with("sampled_cooperative"));
+        let gpu = grid(gpu, blocks as u32).with_variant(partition());
+        assert!(run_case(&gpu, &case).starts_with("sampled_cooperative"));
     }
 }
 
@@ -98,7 +104,7 @@ fn wrong_guesses(gpu: &Gpu) {
     }
     for direction in [Direction::Largest, Direction::Smallest] {
         let case = Case { request: Request { direction, ..Request::single(LEN / 2) }, keys: keys.clone() };
-        run_case(&grid(gpu, 2), &case);
+        run_case(&grid(gpu, 2).with_variant(partition()), &case);
     }
 }
 
@@ -114,7 +120,8 @@ fn wrong_bounds<K: TestKey>(gpu: &Gpu) {
         let score = |(index, normal): (usize, f32)| normal + if is_sampled(index) { 20.0 } else { 0.0 };
         case.keys = Vec::from_iter(normal(seed, LEN).into_iter().enumerate().map(score).map(of_score));
         case.request.direction = Direction::Largest;
-        run_case(&grid(gpu, [2, 2, 1][seed as usize % 3]), &case);
+        let filter = Variant::of(Family::SampledCooperative).next().unwrap();
+        run_case(&grid(gpu, [2, 2, 1][seed as usize % 3]).with_variant(filter), &case);
     }
 }
 

@@ -7,7 +7,7 @@ use super::harness::Tests;
 use super::kernels::divided;
 use super::long_rows::of_scores;
 use cluster_topk::Gpu;
-use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_abi::scrambled;
 use cluster_topk_tests::generators::{Case, Shape};
@@ -22,8 +22,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::split_rows_with_all_candidates_in_one_block", in_one_block);
 }
 
-/// With these numbers blocks of 256 threads sample one run of 32 keys in every 1,024.
-pub(crate) const SHAPE: Shape = Shape { segments: 1, row: 32_768, k: 100 };
+/// With these numbers blocks of 512 threads sample one run of 32 keys in every 1,024.
+pub(crate) const SHAPE: Shape = Shape { segments: 1, row: 65_536, k: 100 };
 
 /// One of `0..count`, by the high bits of a hash.
 fn drawn(hash: u32, count: usize) -> usize {
@@ -52,9 +52,9 @@ pub(crate) const TROUBLES: [(&str, Keys); 7] = [
     ("NaNs under a mask", |i, z| with_nan(i, if z > 3.0 { z } else { f32::NEG_INFINITY })),
 ];
 
-/// A divided launch with four blocks for each of so many multiprocessors.
+/// A divided launch with two blocks for each of so many multiprocessors.
 fn dividing(gpu: &Gpu, multiprocessors: u32) -> Gpu {
-    let family = Family::Serving(T256);
+    let family = Family::Serving(T512);
     gpu.clone()
         .with_max_multiprocessors(multiprocessors)
         .unwrap()
@@ -76,11 +76,11 @@ fn in_trouble(gpu: &Gpu, rounds: Range<u64>) {
         let mut case = case::<K>(seed, SHAPE, key);
         case.request.options.skips_negative_infinity = seed % 4 < 2;
         let case = if seed % 5 == 4 { case.into_prefill(SHAPE) } else { case };
-        assert!(run_case(gpu, &case).starts_with("serving"));
+        assert!(run_case(gpu, &case).starts_with("serving_divided"));
     }
     for round in rounds {
         let mode = if round % 3 == 1 { ServingMode::General } else { ServingMode::Usual };
-        let gpu = &dividing(gpu, 1).with_variant(mode);
+        let gpu = &dividing(gpu, 2).with_variant(mode);
         for (seed, (_, key)) in (round * 101..).zip(TROUBLES) {
             match (seed + round) % 4 {
                 1 => select::<bf16>(gpu, seed, key),
@@ -100,7 +100,7 @@ fn good_in_first_block(index: usize, normal: f32) -> f32 {
 
 /// No sample prevents that. Here the general path has a mask, keys outside its vectors, or no vectors at all.
 fn in_one_block(device: &Device) {
-    let gpu = &dividing(device.runner.gpu(), 2).with_variant(ServingMode::General);
+    let gpu = &dividing(device.runner.gpu(), 4).with_variant(ServingMode::General);
     let shape = Shape { row: 65_539, k: 3000, ..SHAPE };
     for seed in 0..2 {
         let is_edge = |index: usize| index < 4 || index + 4 >= shape.row;

@@ -255,6 +255,8 @@ fn an_entry_counts_where_it_was_measured() {
         (&report.winner().unwrap().name, "block-pipelined", "another build"),
         (&report.winner().unwrap().name, "block-pipelined-around", "another build"),
         (&report.winner().unwrap().name, "serving-t512-streamed", "another build"),
+        (&report.winner().unwrap().name, "serving-t256-divided", "another build"),
+        (&report.winner().unwrap().name, "serving-t256-divided-around", "another build"),
     ] {
         fs::write(&file, saved.replace(from, to)).unwrap();
         let plan = call.plan(&gpu.clone().with_tuning(&Table::load(&file).unwrap()));
@@ -371,7 +373,7 @@ fn untried_variants_that_are_gone_do_not_keep_a_class_open() {
     let (mut call, file) = (Call::new(&gpu), folder.path().join("table.json"));
     let report = call.of(K).tune_among(&Env::gpu(gpu.clone()), Duration::MAX, Some(&[])).unwrap();
     table_of(&report).save(&file).unwrap();
-    let untried = r#""untried":["block-pipelined","block-around","serving-t1024"]"#;
+    let untried = r#""untried":["block-pipelined","block-around","serving-t256-divided","serving-t1024"]"#;
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""untried":[]"#, untried)).unwrap();
 
     let mut table = Table::load(&file).unwrap();

@@ -6,7 +6,7 @@ use super::harness::Tests;
 use super::kernels::divided;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, PageTable};
-use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::BlockSize::{T256, T512};
 use cluster_topk_abi::plan::{Family, PrefillSize};
 
 const FAR: i64 = 1 << 32;
@@ -16,7 +16,7 @@ const PAGE: usize = 64;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::numbers_beyond_32_bits", |device| {
         for (gpu, kernel) in launches(device) {
-            for pitch in [640, 9600] {
+            for pitch in [640, 19_200] {
                 lengths(&gpu, kernel, pitch);
                 ends(&gpu, kernel, pitch);
             }
@@ -27,10 +27,10 @@ pub(crate) fn add(tests: &mut Tests) {
 /// Each with how the name of its kernel begins.
 fn launches(device: &Device) -> [(Gpu, &'static str); 4] {
     let gpu = device.runner.gpu().clone().with_max_multiprocessors(4).unwrap();
-    let blocks = gpu.clone().with_variant(Family::Serving(T256));
+    let blocks = |size| gpu.clone().with_variant(Family::Serving(size));
     [
-        (blocks.clone(), "serving"),
-        (blocks.with_variant(divided(Family::Serving(T256))), "serving"),
+        (blocks(T256), "serving"),
+        (blocks(T512).with_variant(divided(Family::Serving(T512))), "serving"),
         (gpu.clone().with_variant(Family::ServingCluster(T256)), "serving"),
         (gpu.with_variant(Family::Prefill(PrefillSize::T64)), "prefill"),
     ]

@@ -6,9 +6,9 @@ use cluster_topk::cudarc::driver::{CudaSlice, CudaStream};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
-use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_abi::plan::{Family, ServingMode, Variant};
+use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::{rng, standard_normal};
-use cluster_topk_tests::oracle::largest;
 use std::sync::Arc;
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -22,18 +22,29 @@ pub(super) struct Call<'a> {
     pub(super) options: &'a [&'a str],
     /// The family that is forced, and the number of multiprocessors that the planner counts on.
     pub(super) forced: Option<(Family, u32)>,
+    /// The launch that is forced.
+    pub(super) variant: Option<Variant>,
     pub(super) mode: ServingMode,
 }
 
 impl Call<'_> {
     pub(super) const fn plain(rows: usize, pitch: usize, k: usize) -> Self {
-        Self { rows, pitch, k, length: None, options: &[], forced: None, mode: ServingMode::Usual }
+        Self {
+            rows,
+            pitch,
+            k,
+            length: None,
+            options: &[],
+            forced: None,
+            variant: None,
+            mode: ServingMode::Usual,
+        }
     }
 
     /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it
     /// checks the result.
     pub(super) fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
-        let Self { rows, pitch, k, length, options, forced, mode } = self;
+        let Self { rows, pitch, k, length, options, forced, variant, mode } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
         let mut normal = || standard_normal(rng);
         let mut host = vec![0.0; rows * pitch];
@@ -81,19 +92,14 @@ impl Call<'_> {
         }
         let force =
             |gpu: Gpu, (family, most)| gpu.with_variant(family).with_max_multiprocessors(most).unwrap();
-        let env = Env::gpu(forced.into_iter().fold(counting(stream).with_variant(mode), force))
-            .require_contract(contract)
-            .unwrap();
+        let gpu = variant.into_iter().fold(counting(stream).with_variant(mode), Gpu::with_variant);
+        let env = Env::gpu(forced.into_iter().fold(gpu, force)).require_contract(contract).unwrap();
         let bytes = request.workspace_bytes(&env).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
 
         let indices = stream.clone_dtoh(&indices).unwrap();
         for (row, indices) in host.chunks(pitch).zip(indices.chunks(k)).filter(|_| options.is_empty()) {
-            let mut indices = indices[..k.min(len)].to_vec();
-            indices.sort_unstable();
-            indices.dedup();
-            let found = Vec::from_iter(indices.iter().map(|&index| row[index as usize]));
-            assert_eq!(largest(&found, k), largest(&row[..len], k), "{self:?}");
+            assert_are_best(&row[..len], &indices[..k.min(len)]);
         }
         Work { workspace: bytes, ..work }
     }

@@ -2,6 +2,7 @@
 
 use super::call::{Call, logits};
 use super::counts::{Work, counted, counting, stream};
+use super::hard_keys::Keys;
 use super::indexer::Indexer;
 use crate::kernels::divided;
 use cluster_topk::args::DeferredSequence;
@@ -12,7 +13,6 @@ use cluster_topk::{Gpu, NanOrder, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
 use half::{bf16, f16};
-use std::cell::Cell;
 
 /// A block for each row, a cluster of two, and a divided launch.
 fn launches() -> [Option<Variant>; 3] {
@@ -48,24 +48,22 @@ pub(super) fn usual_calls_take_the_fast_path() {
 /// Some mislead the sample, and the last two crowd the splitter.
 pub(super) fn structured_keys_stay_on_the_fast_path() {
     const LEN: usize = 65_536;
-    let sum = Cell::new(0.0);
-    type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
-    let all: [(&str, Keys<'_>); 10] = [
-        ("sorted keys", &|i, _| i as f32),
-        ("reversed keys", &|i, _| -(i as f32)),
-        ("a running sum", &|_, z| sum.replace(sum.get() + z)),
-        ("a period of 64", &|i, z| if i % 64 == 37 { z + 10.0 } else { z }),
-        ("a period of 520", &|i, z| if i % 520 < 8 { z + 10.0 } else { z }),
-        ("a period of 1,024", &|i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
-        ("a period of 4,096", &|i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
-        ("a window", &|i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
-        ("outliers", &|i, z| if i % 200 == 0 { 60.0 } else { z }),
-        ("coarse scores", &|_, z| bf16::from_f32(z + 40.0).to_f32()),
+    let all = [
+        "ascending keys",
+        "descending keys",
+        "a running sum",
+        "a period of 64",
+        "a period of 520",
+        "a period of 1,024",
+        "the front of 4,096",
+        "a narrow window",
+        "equal outliers",
+        "coarse scores",
     ];
     for forced in launches() {
-        for (name, key) in all {
-            let work =
-                Indexer { forced, ordering: SortedByIndex, ..Indexer::of(&[LEN], LEN, 2048) }.work(key);
+        for name in all {
+            let call = Indexer { forced, ordering: SortedByIndex, ..Indexer::of(&[LEN], LEN, 2048) };
+            let work = call.work(Keys::named(name).in_row(LEN));
             assert_eq!(paths(&work), [true, false], "{name}, {forced:?}: {work:?}");
             assert!(name != "coarse scores" || work.stages.contains("narrow"), "{forced:?}: {work:?}");
         }
@@ -121,19 +119,13 @@ pub(super) fn usual_forms_take_the_fast_path() {
 /// split row may take two.
 pub(super) fn fast_path_takes_long_plateaus() {
     const LEN: usize = 1 << 17;
-    type Keys = fn(usize, f32) -> f32;
-    let all: [(&str, Keys); 5] = [
-        ("masked keys", |_, z| if z > 3.0 { z } else { f32::NEG_INFINITY }),
-        ("a ReLU", |_, z| if z > 3.0 { z } else { 0.0 }),
-        ("padding", |i, z| if i < LEN / 128 { z } else { f32::NEG_INFINITY }),
-        ("equal keys", |_, _| 1.0),
-        ("four keys", |_, z| (z.to_bits() >> 3 & 3) as f32),
-    ];
+    let all = ["a mask", "a ReLU", "padding behind 1,000 keys", "one key", "four keys"];
     for forced in launches() {
-        for ((name, key), (k, ordering)) in
+        for (name, (k, ordering)) in
             all.into_iter().flat_map(|one| [(one, (2048, SortedByIndex)), (one, (50, Unsorted))])
         {
-            let work = Indexer { forced, ordering, ..Indexer::of(&[LEN], LEN, k) }.work(key);
+            let call = Indexer { forced, ordering, ..Indexer::of(&[LEN], LEN, k) };
+            let work = call.work(Keys::named(name).in_row(LEN));
             // For a second sample each thread loads four keys, even if that repeats the last one.
             let sixteenths = if work.stages.contains("recount") { 25 } else { 24 };
             let is_read_once = work.read <= 4 * LEN * sixteenths / 16;

@@ -1,6 +1,7 @@
 //! What calls cost, as the emulated driver counts it: launches, workspace, bytes read and instructions.
 
 mod call;
+mod cliffs;
 mod counts;
 mod fast;
 mod hard_keys;
@@ -12,6 +13,7 @@ mod partition;
 mod paths;
 mod prefill;
 mod pruning;
+mod serving;
 mod short_rows;
 mod sorts;
 
@@ -33,16 +35,16 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(lengths::counters_spare_the_fill, "8");
     add!(lengths::short_rows_in_wide_buffers, "132");
     add!(lengths::ragged_segments_by_their_mean, "2");
-    add!(hard_keys::no_keys_are_slow, "132");
-    add!(hard_keys::no_keys_are_a_cliff_for_a_block, "8");
-    add!(hard_keys::no_keys_are_a_cliff_for_a_cluster, "8");
-    add!(hard_keys::no_keys_are_a_cliff_for_a_divided_launch, "32");
-    add!(hard_keys::a_sample_of_single_keys_is_sparse, "32");
-    add!(hard_keys::rows_in_trouble_are_rescued, "1");
+    add!(serving::no_keys_are_a_cliff_for_a_sampled_cluster, "8");
+    add!(serving::no_keys_are_a_cliff_for_a_block, "8");
+    add!(serving::no_keys_are_a_cliff_for_a_cluster, "132");
+    add!(serving::no_keys_are_a_cliff_for_a_divided_launch, "32");
+    add!(serving::a_sample_of_single_keys_is_sparse, "32");
+    add!(serving::rows_in_trouble_are_rescued, "2");
     add!(short_rows::no_keys_are_a_cliff_for_the_network, "1");
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
     add!(short_rows::the_network_selects_for_other_jobs, "8");
-    add!(partition::much_of_a_row_has_no_cliffs, "1");
+    add!(partition::no_keys_are_a_cliff_for_a_partition, "1");
     add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
     add!(sorts::no_number_of_ties_is_a_cliff, "1");
     add!(pruning::few_long_rows_get_the_whole_gpu, "132");
@@ -55,6 +57,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(fast::fast_path_takes_long_plateaus, "8");
     add!(fast::structured_keys_stay_on_the_fast_path, "8");
     add!(fast::hopeless_rows_are_left_before_they_are_read, "8");
+    add!(prefill::no_keys_are_a_cliff_for_a_prefill, "8");
     add!(prefill::a_prefill_reads_its_rows_once_or_twice, "8");
     add!(prefill::a_prefill_ends_although_its_samples_mislead, "8");
     add!(prefill::a_prefill_takes_no_wide_bucket_for_ties, "8");

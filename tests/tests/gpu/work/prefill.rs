@@ -1,18 +1,17 @@
 //! How often the prefill kernel reads a row, and what the further passes cost.
 
+use super::cliffs::Cliffs;
 use super::counts::Work;
+use super::hard_keys::Keys;
 use super::indexer::Indexer;
 use cluster_topk::requirement::OutputOrdering::SortedByIndex;
 use cluster_topk_abi::plan::{Family, PrefillSize, Variant};
 use cluster_topk_tests::generators::misleading_key;
-use std::cell::Cell;
 
 const LEN: usize = 8192;
 const K: usize = 2048;
 
-type Keys<'k> = &'k dyn Fn(usize, f32) -> f32;
-
-fn work(key: Keys<'_>) -> Work {
+fn work(key: &dyn Fn(usize, f32) -> f32) -> Work {
     let forced = Variant::of(Family::Prefill(PrefillSize::T128)).next();
     Indexer { forced, ordering: SortedByIndex, ..Indexer::of(&[LEN], LEN, K) }.work(key)
 }
@@ -22,26 +21,20 @@ fn passes(work: &Work) -> usize {
     work.read / (4 * LEN)
 }
 
+pub(super) fn no_keys_are_a_cliff_for_a_prefill() {
+    let mut cliffs = Cliffs::of("prefill", 2.0);
+    cliffs.count(&format!("{K} of {LEN}"), Keys::NORMAL, |keys| work(&keys.in_row(LEN)));
+    cliffs.judge();
+}
+
 pub(super) fn a_prefill_reads_its_rows_once_or_twice() {
-    let sum = Cell::new(0.0);
-    let normal = work(&|_, z| z);
-    let all: [(&str, usize, Keys<'_>); 10] = [
-        ("normal keys", 1, &|_, z| z),
-        ("sorted keys", 1, &|i, _| i as f32),
-        ("a running sum", 1, &|_, z| sum.replace(sum.get() + z)),
-        ("a period of 64", 1, &|i, z| if i % 64 == 37 { z + 10.0 } else { z }),
-        ("a few masked keys", 1, &|i, z| if i % 5 == 0 { -1e9 } else { z }),
-        ("equal keys", 2, &|_, _| 1.0),
-        ("a few values", 2, &|_, z| z.round()),
-        ("a plateau", 2, &|_, z| if z > 3.0 { z } else { 0.0 }),
-        ("padding", 2, &|i, z| if i < 64 { z } else { f32::NEG_INFINITY }),
-        ("heavy tails", 2, &|_, z| (6.0 * z).exp()),
-    ];
-    for (name, expected, key) in all {
-        let work = work(key);
+    let once = ["ascending keys", "a running sum", "a period of 64", "a finite mask of one key in five"];
+    let twice = ["one key", "whole numbers", "a ReLU", "padding", "heavy tails"];
+    let all = [(Keys::NORMAL, 1)].into_iter().chain(once.map(|name| (Keys::named(name), 1)));
+    for (keys, expected) in all.chain(twice.map(|name| (Keys::named(name), 2))) {
+        let work = work(&keys.in_row(LEN));
         assert_eq!(work.steps, ["prefill_32_t128"]);
-        assert_eq!(passes(&work), expected, "{name}: {work:?}");
-        assert!(work.busiest < 2.0 * normal.busiest, "{name}: {work:?} against {normal:?}");
+        assert_eq!(passes(&work), expected, "{}: {work:?}", keys.name);
     }
 }
 

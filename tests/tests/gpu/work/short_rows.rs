@@ -1,34 +1,30 @@
 //! Rows of up to 256 keys.
 
 use super::call::{Call, logits};
+use super::cliffs::Cliffs;
 use super::counts::{counted, counting, stream};
+use super::hard_keys::Keys;
 use cluster_topk::Direction::Largest;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 /// No keys take the network more than two sorts.
 pub(super) fn no_keys_are_a_cliff_for_the_network() {
-    let stream = &stream();
-    type KeyOf = fn(usize, f32) -> f32;
-    let hard_keys: [(&str, KeyOf); 6] = [
-        ("whole numbers", |_, normal| (4.0 * normal).round()),
-        ("small integers", |index, _| f32::from_bits((index * 7919 % 200) as u32)),
-        ("near 1,000", |_, normal| 1000.0 + normal / 1000.0),
-        ("plateau", |index, normal| if index % 16 == 0 { normal } else { f32::NEG_INFINITY }),
-        ("ascending", |index, _| index as f32),
-        ("descending", |index, _| -(index as f32)),
-    ];
+    const KEYS: usize = 8192;
+    let (stream, mut cliffs) = (&stream(), Cliffs::of("network", 2.0));
     for (len, k) in [(4, 2), (19, 16), (64, 32), (256, 128)] {
-        let call = Call::plain(32_768 / len, len, k);
-        // Keys that the first sort tells apart. The busiest block of normal keys often needs the second.
-        let easy = call.work(stream, |index, _| (index * 7919 % 257) as f32);
-        assert_eq!(easy.steps, ["network_32"], "{call:?}");
-        for (name, key) in hard_keys {
-            let ratio = call.work(stream, key).busiest / easy.busiest;
-            assert!(ratio <= 2.0, "{call:?}, {name}: {ratio}");
-        }
+        let call = Call { forced: Some((Family::Network, 1)), ..Call::plain(KEYS / len, len, k) };
+        // The first sort tells these apart. The busiest block of normal keys often needs the second.
+        cliffs.count(&format!("{k} of {len}"), Keys::DISTINCT, |keys| {
+            let mut keys = keys.row(KEYS).into_iter();
+            let work = call.work(stream, |_, _| keys.next().unwrap());
+            assert_eq!(work.steps, ["network_32"], "{call:?}");
+            work
+        });
     }
+    cliffs.judge();
 }
 
 pub(super) fn the_network_orders_by_magnitude_and_index_itself() {
