@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2164
 # What the steps of `.ci/run` do. Each runs in the root of the checkout, in a shell of its own with `set -e`.
 
-# Builds programs with the libraries that README's test command has built. With the workspace and any test, cargo chooses the same features.
+# Builds programs with the libraries that the workspace's tests have built. With the workspace and any test, cargo chooses the same features.
 build_as_tested() { cargo build --quiet --locked --profile test --workspace --test key_order "$@"; }
 
-# All that README's test command builds, and the tools. To list the GPU tests puts the emulated driver into `target/tmp/emulated-driver`.
+# All that the workspace's tests need, and the tools. To list the GPU tests puts the emulated driver into `target/tmp/emulated-driver`.
 build_tests() {
     cargo test --locked --workspace --no-run
     cargo test --quiet --locked --workspace --test gpu -- --emulated --list >/dev/null
@@ -98,6 +98,12 @@ readme_command() { # readme_command LINE [FURTHER_OPTION]
     bash -xeuo pipefail -c "${lines[$1 - 1]} ${2-}"
 }
 
+# README's command runs a part of these, so it only has to find its tests.
+test_workspace() {
+    readme_command 2 "-- --list" >/dev/null
+    cargo test --locked --workspace --no-fail-fast
+}
+
 examples() {
     local example out
     build_tests
@@ -105,7 +111,7 @@ examples() {
         example=$(basename "$example" .rs)
         [[ $example != 05_* ]] || continue
         printf '\n$ example %s\n' "$example"
-        # README's test command has built those that have no package of their own.
+        # `build_tests` has built those that have no package of their own.
         if [[ $example == 09_* ]]; then
             cargo run --quiet --release --locked --package cluster-topk --example "$example"
         else
