@@ -63,7 +63,7 @@ fn whole_segments<K: TestKey>(device: &Device, first_seed: u64) {
 
 /// Two of three segments get two blocks each, and the last one then gets all four.
 fn in_two_launches(device: &Device) {
-    const LEN: usize = 41_000;
+    const LEN: usize = 66_000;
     let gpu = device.runner.gpu().clone().with_max_multiprocessors(4).unwrap();
     let runner = device.runner.with(gpu.with_variant(Family::SampledCooperative));
     let lengths = [300, 7, LEN - 1];
