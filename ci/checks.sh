@@ -2,7 +2,7 @@
 # What the steps of `.ci/run` do. Each runs in the root of the checkout, in a shell of its own with `set -e`.
 
 # Builds programs with the libraries that README's test command has built. With the workspace and any test, cargo chooses the same features.
-build_as_tested() { cargo build --quiet --locked --profile test --workspace --test key_order "$@"; }
+build_as_tested() { cargo build --quiet --locked --profile test --workspace --test abi "$@"; }
 
 # All that README's test command builds, and the tools. To list the GPU tests puts the emulated driver into `target/tmp/emulated-driver`.
 build_tests() {

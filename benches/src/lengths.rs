@@ -4,7 +4,7 @@ use crate::shape::Shape;
 use clap::ValueEnum;
 
 /// How long the segments of a shape are. They lie as far apart as full ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub enum Lengths {
     /// All as long as the shape says, which the host knows. The others are read on the device.
     Full,

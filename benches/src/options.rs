@@ -61,7 +61,7 @@ const NAMES: [(Extra, &str); 16] = [
 ];
 
 /// The options of one call: `none`, `all`, or names joined by `+`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Options(u16);
 
 impl Options {

@@ -1,10 +1,10 @@
 //! The planner's cost model.
 
 use crate::{process, workspace};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Subcommand;
 use std::fs;
-use std::process::{Command as Process, Stdio};
+use std::process::Stdio;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -18,15 +18,12 @@ const MODEL: &str = "abi/src/plan/cost/h200.rs";
 
 pub(crate) fn run(Command::Fit: &Command) -> Result<()> {
     let mut cargo = process::cargo();
-    cargo.args(["run", "--quiet", "--release", "--package", "cluster-topk-benches"]);
-    cargo.args(["--bin", "fit", "--", "benches/fit/h200.csv"]);
+    cargo.args(["run", "--quiet", "--profile", "test", "--package", "cluster-topk-benches", "--bin", "fit"]);
     // The choices go to the terminal.
     let model = process::stdout(cargo.stderr(Stdio::inherit()))?;
-    let path = workspace::root().join(MODEL);
-    let text = fs::read_to_string(&path)?;
-    let (head, _) = text.split_once("CostModel {").context("the file holds no model")?;
-    fs::write(&path, format!("{head}{};\n", model.trim()))?;
-    process::run(Process::new("rustfmt").args(["--edition", "2024"]).arg(&path))?;
-    println!("wrote {MODEL}; `BLESS=1 cargo test --test map_of_plans` shows what it changes");
+    fs::write(workspace::root().join(MODEL), format!("{}\n", model.trim()))?;
+    println!(
+        "wrote {MODEL}; `BLESS=1 cargo test --package cluster-topk-abi map_of_plans` shows what it changes"
+    );
     Ok(())
 }

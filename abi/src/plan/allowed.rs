@@ -1,55 +1,121 @@
 //! Which variants the caller allows, by the backend, the caps and the options of a call.
 
-use super::call::Call;
-use super::{Family, Form, Variant};
-use crate::selector::Backend;
+use crate::plan::demand::Demand;
+use crate::plan::planner::Planner;
+use crate::plan::variant::{Family, Form, Variant};
+use crate::policy::{ClusterPolicy, ClusterSizing};
+use crate::selector::{Backend, BackendOverride, Unsupported, select};
 
-/// Whether no rule bars the variant. Its family may still have no launch for the call.
-pub(super) fn is_allowed(call: &Call, variant: Variant) -> bool {
-    is_backend_allowed(call, variant.family)
-        && is_width_allowed(call, variant)
-        && is_form_allowed(call, variant.form)
-        && are_other_launches_allowed(call, variant)
+/// What an estimate assumes of the rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowLengths {
+    /// All are as long as they may be.
+    Full,
+    /// They may be full, or most of them much shorter.
+    MayBeShort,
 }
 
-/// A forced backend bars the others, and so do portable clusters. A forced family overrules both.
-fn is_backend_allowed(call: &Call, family: Family) -> bool {
-    let backend = family.backend();
-    if call.forces(family) {
-        return true;
+/// A demand on a device, with the facts that the rules ask for of each variant.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub(super) planner: &'a Planner,
+    pub(super) demand: &'a Demand,
+    /// The backend that the caller forces, or else the one for segments of this length on this device.
+    pub(super) backend: Backend,
+    pub(super) is_backend_forced: bool,
+    pub(super) has_caps: bool,
+    /// Whether the caller's caps ask for the portable launch of clusters.
+    pub(super) is_portable: bool,
+    pub(super) lengths: RowLengths,
+}
+
+impl<'a> Call<'a> {
+    /// An error if no backend serves the demand, or not the one that is forced.
+    pub(super) fn of(
+        planner: &'a Planner,
+        demand: &'a Demand,
+        wanted: BackendOverride,
+    ) -> Result<Self, Unsupported> {
+        let backend = select(planner.capability, demand.max_segment_size, wanted)?;
+        let is_backend_forced = wanted != BackendOverride::Automatic;
+        let is_portable = planner.policy.sizing == ClusterSizing::Portable;
+        let is_anything_forced = is_backend_forced || is_portable || planner.forced.is_some();
+        let may_be_short = demand.lengths_vary && !is_anything_forced;
+        let lengths = if may_be_short { RowLengths::MayBeShort } else { RowLengths::Full };
+        let has_caps = planner.policy != ClusterPolicy::DEFAULT;
+        Ok(Self { planner, demand, backend, is_backend_forced, has_caps, is_portable, lengths })
     }
-    if call.is_backend_forced {
-        // The grid leaves most options to other launches, and these need a workspace. A block of the serving
-        // kernel needs none.
-        let stands_in = call.backend == Backend::Grid
-            && matches!(family, Family::Serving(_))
-            && call.demand.has_options
-            && !call.demand.has_only_grid_options;
-        return backend == call.backend || stands_in;
+
+    /// Whether a test or a measurement forces this family.
+    pub(super) fn forces(&self, family: Family) -> bool {
+        self.planner.forced == Some(family)
     }
-    if call.is_portable && call.backend == Backend::Cluster {
-        return match backend {
-            Backend::Cluster => true,
-            Backend::Grid => false,
-            // No portable cluster serves options, and a block of the serving kernel does.
-            Backend::Baseline => call.demand.has_options,
+
+    /// Whether no rule bars the variant. Its family may still have no launch for the call.
+    pub(super) fn allows(&self, variant: Variant) -> bool {
+        // Only a call that has options can leave them to other launches.
+        (self.demand.has_options || !variant.options_in_other_launches)
+            && self.allows_backend_of(variant.family)
+            // A measurement may force the width of clusters.
+            && (variant.family.backend() != Backend::Cluster || self.planner.policy.tries_width(variant.width))
+            // A divided launch takes the whole device and a workspace, which a caller who forces a backend or
+            // portable clusters has not asked for.
+            && (variant.form != Form::Divided || !(self.is_backend_forced || self.is_portable))
+    }
+
+    /// A forced backend bars the others, and so do portable clusters. A forced family overrules both.
+    fn allows_backend_of(&self, family: Family) -> bool {
+        let backend = family.backend();
+        if self.forces(family) {
+            return true;
+        }
+        if self.is_backend_forced {
+            // The grid leaves most options to other launches, and these need a workspace. A block of the
+            // serving kernel needs none.
+            let stands_in = self.backend == Backend::Grid
+                && matches!(family, Family::Serving(_))
+                && self.demand.has_options
+                && !self.demand.has_only_grid_options;
+            return backend == self.backend || stands_in;
+        }
+        if self.is_portable && self.backend == Backend::Cluster {
+            return match backend {
+                Backend::Cluster => true,
+                Backend::Grid => false,
+                // No portable cluster serves options, and a block of the serving kernel does.
+                Backend::Baseline => self.demand.has_options,
+            };
+        }
+        true
+    }
+
+    /// Whether the variant competes. The others run only if none of these serves the call, or if a tuner
+    /// names them.
+    pub(super) fn wants(&self, variant: Variant) -> bool {
+        let is_plain = !self.demand.has_options && self.lengths == RowLengths::Full;
+        // A caller who chooses a backend or shapes its clusters asks for the plain kernels.
+        let is_asked_for = match variant.family {
+            family if family.is_serving() => !(is_plain && (self.has_caps || self.is_backend_forced)),
+            family => !(family.is_prefill() && self.has_caps),
         };
+        is_asked_for && variant.form != Form::Late && !self.leaves_to_serving(variant)
     }
-    true
-}
 
-/// A measurement may force the width of clusters.
-fn is_width_allowed(call: &Call, variant: Variant) -> bool {
-    variant.family.backend() != Backend::Cluster || call.planner.policy.tries_width(variant.width)
-}
-
-/// A divided launch takes the whole device and a workspace, which a caller who forces a backend or portable
-/// clusters has not asked for.
-fn is_form_allowed(call: &Call, form: Form) -> bool {
-    form != Form::Divided || !(call.is_backend_forced || call.is_portable)
-}
-
-/// Only a call that has options can leave them to other launches.
-fn are_other_launches_allowed(call: &Call, variant: Variant) -> bool {
-    call.demand.has_options || !variant.options_in_other_launches
+    /// The serving kernel takes lengths and options in one launch, whose time follows each row's length.
+    /// Short rows under a bound of 131,072 take it 4.5 µs in `benches/results/h200-lengths.csv`, so one
+    /// more launch would nearly double their time. No other family has been timed with such lengths.
+    fn leaves_to_serving(&self, variant: Variant) -> bool {
+        /// From this length on, a row takes far longer than a launch.
+        const LONG: u32 = 1 << 21;
+        let is_around = variant.options_in_other_launches;
+        if !self.demand.can_be_listed() || !(is_around || self.lengths == RowLengths::MayBeShort) {
+            return false;
+        }
+        match variant.family {
+            Family::SampledCooperative => self.demand.usual_len() < LONG && !self.is_backend_forced,
+            // No warp orders by magnitude itself.
+            Family::Subwarp | Family::Warp => is_around && !self.demand.by_magnitude,
+            family => is_around || !(family.is_serving() || family.is_prefill()),
+        }
+    }
 }

@@ -1,6 +1,9 @@
 //! The planner's answer.
 
-use super::{Around, Demand, Launch, SortLaunch, Variant};
+use crate::plan::demand::{Around, Demand};
+use crate::plan::launch::Launch;
+use crate::plan::sort::SortLaunch;
+use crate::plan::variant::Variant;
 use crate::selector::Backend;
 
 /// All launches with which a variant serves a call, and their time.
@@ -17,11 +20,9 @@ pub struct Choice {
     pub warps: Option<Launch>,
     /// The launch that sorts its items.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of the selection in nanoseconds. If lengths vary, it is a mean of full rows and
+    /// The estimated time of all launches in nanoseconds. If lengths vary, it is a mean of full rows and
     /// mixed lengths.
     pub time: u64,
-    /// Whether that estimate holds for such a call.
-    pub is_trusted: bool,
     /// Why its backend was chosen.
     pub why: &'static str,
     /// Bytes of a workspace with which a faster family would serve the call.
@@ -36,7 +37,7 @@ impl Choice {
 
     /// Bytes of workspace that the whole call needs.
     pub fn whole_workspace(&self) -> u64 {
-        let around = if let Around::Compaction(bytes) = self.demand.around { bytes } else { 0 };
+        let around = if let Around::Compaction { bytes, .. } = self.demand.around { bytes } else { 0 };
         self.workspace_bytes().saturating_add(around)
     }
 

@@ -1,11 +1,14 @@
-//! Which variant serves a call: list the variants, drop those that cannot serve it, take the best.
+//! Which variant serves a call: list the variants, drop those that cannot serve it, take the fastest.
 
-use super::allowed::is_allowed;
-use super::call::Call;
-use super::rank::Score;
-use super::reason::reason;
-use super::trust::{is_trusted, may_be_trusted};
-use super::{Choice, Demand, Family, Form, GUESSED, Launch, NoPlan, Planner, RowLengths, Variant};
+use crate::plan::allowed::Call;
+use crate::plan::choice::Choice;
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::Launch;
+use crate::plan::planner::Planner;
+use crate::plan::reason::reason;
+use crate::plan::report::NoPlan;
+use crate::plan::variant::{Family, Form, Variant};
 use crate::selector::{Backend, BackendOverride};
 
 impl Planner {
@@ -22,16 +25,23 @@ impl Planner {
         workspace: u64,
     ) -> Result<Choice, NoPlan> {
         let call = Call::of(self, demand, backend).map_err(NoPlan::Unsupported)?;
-        let Some(Winners { best, best_that_fits }) = winners(call, workspace) else {
+        let Some(Winners { fastest, fastest_that_fits }) = winners(&call, workspace) else {
             return Err(why_none_serves(&call));
         };
-        if best.whole_workspace() <= workspace {
-            return Ok(best);
-        }
-        match best_that_fits.or_else(|| lone_blocks(&call, &best, workspace)) {
-            Some(substitute) => Ok(Choice { wanted_workspace: Some(best.whole_workspace()), ..substitute }),
-            None => Ok(best),
-        }
+        let wanted = fastest.whole_workspace();
+        let choice = match fastest_that_fits.or_else(|| lone_blocks(&call, &fastest, workspace)) {
+            Some(substitute) if wanted > workspace => Choice { wanted_workspace: Some(wanted), ..substitute },
+            _ => fastest,
+        };
+        Ok(explained(&call, &choice))
+    }
+
+    /// The variants among which [`choose`](Self::choose) looks first if nothing is forced.
+    pub fn rivals<'a>(&'a self, demand: &'a Demand) -> impl Iterator<Item = Choice> {
+        let call = Call::of(self, demand, BackendOverride::Automatic).ok();
+        call.into_iter().flat_map(|call| {
+            Variant::all().filter(move |&one| call.wants(one)).filter_map(move |one| offer(&call, one))
+        })
     }
 
     /// Every variant that can serve a call within the caps and the backend. Of two with the same launch only
@@ -42,34 +52,34 @@ impl Planner {
         backend: BackendOverride,
     ) -> impl Iterator<Item = Choice> {
         let call = Call::of(self, demand, backend).ok();
-        call.into_iter().flat_map(|call| those_that_serve(call, Variant::all()))
+        let choices = call.into_iter().flat_map(|call| {
+            Variant::all().filter_map(move |one| Some(explained(&call, &offer(&call, one)?)))
+        });
+        without_repeats(choices)
     }
 
     /// One of them, even if its launch is the usual one's.
     pub fn variant(&self, wanted: Variant, demand: &Demand, backend: BackendOverride) -> Option<Choice> {
         let call = Call::of(self, demand, backend).ok()?;
-        those_that_serve(call, Variant::all().filter(|&variant| variant == wanted)).next()
+        let choice = offer(&call, Variant::all().find(|&variant| variant == wanted)?)?;
+        Some(explained(&call, &choice))
+    }
+
+    /// Whether the prefill kernel would take a call of this shape, if no argument ruled it out.
+    pub fn has_shape_of_prefill(&self, demand: &Demand) -> bool {
+        let demand = Demand { has_prefill_rows: true, sorts: false, ..*demand };
+        let choice = self.choose(&demand, BackendOverride::Automatic, u64::MAX);
+        choice.is_ok_and(|choice| choice.variant.family.is_prefill())
     }
 }
 
-/// Drops the variants that cannot serve the call, and gives the others their launches and their times.
-fn those_that_serve(call: Call, variants: impl Iterator<Item = Variant>) -> impl Iterator<Item = Choice> {
-    let allowed = variants.filter(move |&variant| is_allowed(&call, variant));
-    let choices = allowed.filter_map(move |variant| choice_of(&call, variant));
-    without_repeats(choices)
+/// None if the caller does not allow the variant, or if it has no launch for the call.
+fn offer(call: &Call, variant: Variant) -> Option<Choice> {
+    if call.allows(variant) { call.planner.offer(variant, call.demand, call.lengths) } else { None }
 }
 
-/// None if the variant has no launch for the call.
-fn choice_of(call: &Call, variant: Variant) -> Option<Choice> {
-    let mut choice = call.planner.offer(variant, call.demand, call.lengths)?;
-    // The timings of divided launches lack the fill of their counters. Servers spare it by keeping counters
-    // for their calls with lengths, but other calls mostly have it.
-    if variant.form == Form::Divided && !call.demand.lengths_vary {
-        choice.time = choice.time.saturating_add(GUESSED.launch);
-    }
-    choice.is_trusted = is_trusted(call, variant, &choice.launch);
-    choice.why = reason(call, &choice);
-    Some(choice)
+fn explained(call: &Call, choice: &Choice) -> Choice {
+    Choice { why: reason(call, choice), ..*choice }
 }
 
 /// Drops each form whose launch is that of its usual form, which is listed before it. The tuner would time
@@ -87,46 +97,40 @@ fn without_repeats(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item 
     })
 }
 
-/// The variants with the lowest [`Score`]. Of equals the first one wins.
+/// The variants with the least time. Of equals the first one wins.
 struct Winners {
-    best: Choice,
-    /// The best of those of its rank for which the workspace suffices.
-    best_that_fits: Option<Choice>,
+    fastest: Choice,
+    /// Of those for which the workspace suffices.
+    fastest_that_fits: Option<Choice>,
 }
 
-/// The winners among all variants. To make their launches takes the host's time, so the variants that would
-/// outrank all others are tried first.
-fn winners(call: Call, workspace: u64) -> Option<Winners> {
-    if let Some(family) = call.planner.forced {
-        let forced = Variant::all().filter(|variant| variant.family == family);
-        if let Some(winners) = winners_among(call, forced, workspace) {
-            return Some(winners);
-        }
-    }
-    let promising = Variant::all().filter(|&variant| may_be_trusted(&call, variant));
-    match winners_among(call, promising, workspace) {
-        Some(winners) if winners.best.is_trusted => Some(winners),
-        _ => winners_among(call, Variant::all(), workspace),
-    }
+/// A forced family goes before all others, first with its own kernel for the options. A test that forces it
+/// gets an undivided launch, whatever the rows.
+fn winners(call: &Call, workspace: u64) -> Option<Winners> {
+    let of_forced_family = |options_in_other_launches| {
+        let undivided = Variant::of(call.planner.forced?).filter(|variant| variant.form != Form::Divided);
+        winners_among(call, undivided.map(|one| Variant { options_in_other_launches, ..one }), workspace)
+    };
+    of_forced_family(false)
+        .or_else(|| of_forced_family(true))
+        .or_else(|| winners_among(call, Variant::all().filter(|&one| call.wants(one)), workspace))
+        .or_else(|| winners_among(call, Variant::all(), workspace))
 }
 
-fn winners_among(call: Call, variants: impl Iterator<Item = Variant>, workspace: u64) -> Option<Winners> {
-    let mut best = None;
-    let mut best_that_fits = None;
-    for choice in those_that_serve(call, variants) {
-        keep_better(&call, &mut best, &choice);
+fn winners_among(call: &Call, variants: impl Iterator<Item = Variant>, workspace: u64) -> Option<Winners> {
+    let mut fastest = None;
+    let mut fastest_that_fits = None;
+    for choice in variants.filter_map(|variant| offer(call, variant)) {
+        keep_faster(&mut fastest, &choice);
         if choice.whole_workspace() <= workspace {
-            keep_better(&call, &mut best_that_fits, &choice);
+            keep_faster(&mut fastest_that_fits, &choice);
         }
     }
-    let best = best?;
-    let rank = Score::of(&call, &best).rank;
-    let best_that_fits = best_that_fits.filter(|choice| Score::of(&call, choice).rank == rank);
-    Some(Winners { best, best_that_fits })
+    Some(Winners { fastest: fastest?, fastest_that_fits })
 }
 
-fn keep_better(call: &Call, kept: &mut Option<Choice>, rival: &Choice) {
-    if kept.as_ref().is_none_or(|kept| Score::of(call, rival) < Score::of(call, kept)) {
+fn keep_faster(kept: &mut Option<Choice>, rival: &Choice) {
+    if kept.as_ref().is_none_or(|kept| rival.time < kept.time) {
         *kept = Some(*rival);
     }
 }
@@ -134,22 +138,18 @@ fn keep_better(call: &Call, kept: &mut Option<Choice>, rival: &Choice) {
 /// A block for each segment, in place of a launch of the grid backend that needs more workspace than the call
 /// has. Programs rely on needing none for many segments. For few, such blocks leave most of the GPU idle, and
 /// the call asks for its workspace instead.
-fn lone_blocks(call: &Call, best: &Choice, workspace: u64) -> Option<Choice> {
+fn lone_blocks(call: &Call, fastest: &Choice, workspace: u64) -> Option<Choice> {
     const MOST_SLOWDOWN: u64 = 2;
-    let family = best.variant.family;
+    let Variant { family, options_in_other_launches, .. } = fastest.variant;
     if call.forces(family) || family.backend() != Backend::Grid {
         return None;
     }
-    let variants = Variant::of(Family::SampledCooperative)
-        .map(|variant| Variant { options_in_other_launches: call.demand.has_options, ..variant });
-    // Rows that may be short get no cooperative launch, and so one block each.
-    let offers =
-        variants.filter_map(|variant| call.planner.offer(variant, call.demand, RowLengths::MayBeShort));
-    let lone = offers.min_by_key(|choice| Score::within_family(&choice.launch))?;
-    if lone.time > best.time.saturating_mul(MOST_SLOWDOWN) || lone.whole_workspace() > workspace {
-        return None;
-    }
-    Some(Choice { why: best.why, ..lone })
+    let planner =
+        Planner { limits: DeviceLimits { cooperative: false, ..call.planner.limits }, ..*call.planner };
+    let variants =
+        Variant::of(Family::SampledCooperative).map(|one| Variant { options_in_other_launches, ..one });
+    let lone = winners_among(&Call { planner: &planner, ..*call }, variants, workspace)?.fastest_that_fits?;
+    (lone.time <= fastest.time.saturating_mul(MOST_SLOWDOWN)).then_some(lone)
 }
 
 /// Cluster radix serves all that clusters can, so it knows what is in their way.

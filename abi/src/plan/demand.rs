@@ -30,8 +30,15 @@ pub enum Around {
     Nothing,
     /// One behind it translates the indices.
     MapIndices,
-    /// The items go through so many bytes of the workspace. Its selections are calls of their own.
-    Compaction(u64),
+    /// The items go through the workspace. Its selections are calls of their own.
+    Compaction {
+        /// What it takes of the workspace.
+        bytes: u64,
+        /// Whether the eligible keys are collected there first. Only the device then knows their number.
+        collects: bool,
+        /// Whether a second selection sorts the items by index.
+        orders: bool,
+    },
 }
 
 /// What a launch is planned for.
@@ -135,11 +142,6 @@ impl Demand {
         let items = self.items().next_power_of_two();
         let items = arith::min(items as u64, policy.order().capacity() as u64) as u32;
         OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
-    }
-
-    /// Whether the serving kernel and the forms with options take it: they list their items.
-    pub(super) const fn can_be_listed(&self) -> bool {
-        self.exclusion().is_none()
     }
 
     /// The length that launches are sized and estimated for, if they serve longer segments, too.

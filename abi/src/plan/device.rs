@@ -1,6 +1,5 @@
 //! What a device allows.
 
-use super::CostModel;
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::arith;
 use crate::policy::ClusterShape;
@@ -8,7 +7,7 @@ use crate::policy::ClusterShape;
 /// Shared memory of a multiprocessor that each block takes beyond its own, in bytes.
 pub const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
 
-/// What the device allows, and how long it takes.
+/// What the device allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceLimits {
     /// Most dynamic shared memory of one thread block after an opt-in, in bytes.
@@ -22,8 +21,6 @@ pub struct DeviceLimits {
     pub multiprocessors: u32,
     /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
     pub cooperative: bool,
-    /// What launches are estimated by.
-    pub costs: CostModel,
 }
 
 impl DeviceLimits {
@@ -48,7 +45,6 @@ impl DeviceLimits {
         clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
         multiprocessors: 132,
         cooperative: true,
-        costs: CostModel::H200,
     };
 
     /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for
@@ -81,6 +77,13 @@ impl DeviceLimits {
         let blocks = if self.have_room(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
         // Unlike `clusters_of`, this is 0 if the driver runs none.
         self.clusters_by_driver(width, blocks).min(self.clusters_of(width, blocks))
+    }
+
+    /// How many blocks with so many `bytes` of shared memory a multiprocessor runs at once, if their
+    /// registers allow the `most`: at least 1.
+    pub(super) fn resident_blocks(&self, most: u32, bytes: u32) -> u32 {
+        let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
+        (all / (bytes + SMEM_RESERVED_PER_BLOCK)).min(most).max(1)
     }
 
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic

@@ -1,8 +1,9 @@
 //! What keeps the serving kernel from a call, apart from its rows. The planner acts on it, and a plan names
 //! it.
 
-use super::{Demand, Planner};
 use crate::key_order::KeyWidth;
+use crate::plan::demand::Demand;
+use crate::plan::planner::Planner;
 use crate::policy::{ClusterPolicy, GridPolicy};
 use crate::selector::BackendOverride;
 
@@ -29,6 +30,11 @@ impl Demand {
         } else {
             None
         }
+    }
+
+    /// Whether the serving kernel and the forms with options take it: they list their items.
+    pub(super) const fn can_be_listed(&self) -> bool {
+        self.exclusion().is_none()
     }
 }
 

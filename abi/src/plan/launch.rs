@@ -1,8 +1,9 @@
 //! A launch of a selecting kernel.
 
-use super::{ClusterPlan, Family};
 use crate::params::{LaunchParams, ServingPlan};
-use crate::policy::PrefillMemory;
+use crate::plan::report::{Waves, WidthReason};
+use crate::plan::variant::Family;
+use crate::policy::{ClusterShape, PrefillMemory};
 
 /// A kernel, by its module and its entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +63,54 @@ impl LaunchShape {
     }
 }
 
+/// What the search of cluster radix has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterPlan {
+    /// Cluster width and dynamic shared memory per block.
+    pub shape: ClusterShape,
+    /// Stages of one block: at least 1.
+    pub stages: u32,
+    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its
+    /// stages, a ring of at most [`pipeline_stages`](ClusterPolicy::pipeline_stages).
+    /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
+    /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
+    /// global memory.
+    pub streams: bool,
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent
+    /// keys, where k is too large for delegates to bound the k-th key and the selected items do not fit
+    /// the candidate buffers. Short segments that one block takes alone are excepted.
+    pub large_k: bool,
+    /// The most chunks that a block owns of any segment.
+    pub chunks_per_rank: u32,
+    /// The waves in which the segments are served; unknown under
+    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable).
+    pub waves: Option<Waves>,
+    /// Why this width.
+    pub reason: WidthReason,
+}
+
+impl ClusterPlan {
+    /// Chunks that stay in shared memory, of the [`chunks_per_rank`](Self::chunks_per_rank).
+    #[must_use]
+    pub const fn resident_chunks_per_rank(&self) -> u32 {
+        if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
+    }
+
+    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from
+    /// global memory. There is one such pass if the resident chunks bound the k-th key well, and more
+    /// otherwise.
+    #[must_use]
+    pub const fn reread_chunks_per_rank(&self) -> u32 {
+        self.chunks_per_rank.saturating_sub(self.stages)
+    }
+
+    /// Whether every segment stays in shared memory once it is read.
+    #[must_use]
+    pub const fn is_resident(&self) -> bool {
+        self.reread_chunks_per_rank() == 0
+    }
+}
+
 /// How a family serves a demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Launch {
@@ -82,13 +131,6 @@ pub struct Launch {
     pub workspace_bytes: u64,
     /// How many at the front of these must be zero when it starts.
     pub zeroed_bytes: u64,
-    /// The estimated time in nanoseconds.
-    pub time: u64,
-    /// The same if most rows are much shorter than they may be.
-    pub mixed_time: u64,
-    /// Whether that holds as well as the family's other estimates. If not, only the tuner chooses this
-    /// launch before them.
-    pub has_sound_estimate: bool,
     /// What the search of [`Family::ClusterRadix`] has found.
     pub radix: Option<ClusterPlan>,
     /// What the serving kernel is told.
@@ -105,7 +147,6 @@ impl Launch {
         shape: LaunchShape,
         params: LaunchParams,
         block_keys: u32,
-        time: u64,
     ) -> Self {
         Self {
             family,
@@ -116,9 +157,6 @@ impl Launch {
             is_cooperative: false,
             workspace_bytes: 0,
             zeroed_bytes: 0,
-            time,
-            mixed_time: time,
-            has_sound_estimate: true,
             radix: None,
             serving: None,
             prefill: None,

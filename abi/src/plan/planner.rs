@@ -1,8 +1,26 @@
 //! What a choice depends on, beside the call.
 
-use super::{Demand, DeviceLimits, Family, ServingMode};
 use crate::arch::ComputeCapability;
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::variant::Family;
 use crate::policy::ClusterPolicy;
+
+/// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
+/// first two leave out the fast path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServingMode {
+    /// What the library does.
+    Usual,
+    /// No key is loaded before the length of its row is known.
+    AfterLength,
+    /// The general path as it is.
+    General,
+    /// A block streams more than 8,192 keys, even if it could hold them.
+    Streams,
+    /// The same, with a sample that misleads in every other attempt. For tests.
+    Misled,
+}
 
 /// A device and the caller's settings. It [chooses](Self::choose) the kernels of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

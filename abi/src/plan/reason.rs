@@ -1,7 +1,8 @@
 //! The words in which a plan says why it has its backend.
 
-use super::call::Call;
-use super::{Choice, Family};
+use crate::plan::allowed::Call;
+use crate::plan::choice::Choice;
+use crate::plan::variant::Family;
 use crate::selector::Backend;
 
 /// The [`why`](Choice::why) of a choice, should it be taken.
@@ -24,7 +25,7 @@ pub(super) fn reason(call: &Call, choice: &Choice) -> &'static str {
 const fn reason_of_plain_call(by_length: Backend, chosen: Backend) -> &'static str {
     match (by_length, chosen) {
         (_, Backend::Baseline) => "the baseline covers the longest segment",
-        (Backend::Baseline, _) => "more items than the baseline sorts by buckets",
+        (Backend::Baseline, _) => "expected to be faster than the baseline",
         (Backend::Cluster, Backend::Grid) => "expected to be faster than clusters",
         _ => "longer segments than the baseline covers",
     }

@@ -1,7 +1,10 @@
 //! The launch that sorts more items than the selecting kernel does.
 
-use super::{Demand, DeviceLimits, KernelName, LaunchShape, SMEM_RESERVED_PER_BLOCK};
 use crate::params::LaunchParams;
+use crate::plan::cost::{BlockWork, Load, Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{KernelName, LaunchShape};
 use crate::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, SortMemory, Workspace, word_bytes};
 
 /// Items that make it worth while to have another block.
@@ -74,8 +77,7 @@ pub(super) fn block_for_each_segment(
     // Threads that hold no items still help to rank and write them. So the blocks of a multiprocessor share
     // all its threads, up to one for each item.
     let segments = u32::try_from(demand.num_segments).unwrap_or(u32::MAX);
-    let by_memory =
-        (limits.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK) / (bytes + SMEM_RESERVED_PER_BLOCK);
+    let by_memory = limits.resident_blocks(u32::MAX, bytes);
     let blocks = segments.div_ceil(limits.multiprocessors).clamp(1, by_memory);
     let share = (DeviceLimits::THREADS_AT_ONCE / blocks / 32 * 32).min(capacity);
     let threads = share.max(capacity / SortMemory::items_per_thread(word));
@@ -154,4 +156,26 @@ fn segments_of_first_launch(segments: u32, items: u32, limits: &DeviceLimits) ->
     let items_of_block = |segments| items / members_of(segments, items, limits);
     let in_two_launches = items_of_block(first) + items_of_block(segments - first) + ITEMS_PER_LAUNCH;
     if in_two_launches < items_of_block(segments) { first } else { segments }
+}
+
+/// What the time of a launch depends on.
+pub(super) fn work(sort: &SortLaunch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let share_of = |members: u32| f64::from(rows.items) / f64::from(members);
+    let share = share_of(sort.members) + sort.rest.map_or(0.0, |rest| share_of(rest.members));
+    let block = BlockWork {
+        threads: sort.shape.threads.into(),
+        peers: (sort.members - 1).into(),
+        slots: sort.capacity.into(),
+        items: share,
+        ..BlockWork::default()
+    };
+    let model = if sort.rows.items <= sort.capacity { Model::ItemSort } else { Model::GridSort };
+    let load = load(sort.shape, sort.shape.blocks.into(), limits);
+    Work::of(model, (block, load), Rows { len: rows.items, ..rows }, demand, limits)
+}
+
+/// How so many `blocks` of a sorting kernel follow each other.
+pub(super) fn load(shape: LaunchShape, blocks: u64, limits: &DeviceLimits) -> Load {
+    let resident = limits.resident_blocks(DeviceLimits::THREADS_AT_ONCE / shape.threads, shape.shared_bytes);
+    Load::of(blocks, 1, resident, limits)
 }

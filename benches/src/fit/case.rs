@@ -6,8 +6,7 @@ use crate::options::{Extra, Options};
 use crate::results::{Name, Row};
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Around, CostModel, Demand, DeviceLimits, Planner, RowLengths, Variant};
-use cluster_topk_abi::selector::BackendOverride::Automatic;
+use cluster_topk_abi::plan::{Around, Costs, Demand, Estimate, Planner, RowLengths, Variant};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -33,8 +32,19 @@ pub enum Kind {
     Lengths,
     /// Full rows with sorted output, as Python's `topk` has by default.
     Sorted,
-    /// Full rows with an option. The fit does not use these.
+    /// Full rows with an option.
     Options,
+}
+
+/// Where the times of a call are from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// An H200 has measured them.
+    Gpu,
+    /// A model of that GPU has computed them from the machine code.
+    Model,
+    /// It has none, but one launch: that which an earlier planner chose.
+    Incumbent,
 }
 
 /// A call, and what was measured of it.
@@ -46,6 +56,10 @@ pub struct Case {
     pub options: Options,
     /// How long the rows were.
     pub lengths: Lengths,
+    /// Whether its engine kept counters, which spare a divided launch its fill.
+    pub has_counters: bool,
+    /// Where its times are from.
+    pub source: Source,
     /// The launches, and how many microseconds each took.
     pub measured: Vec<(Variant, f64)>,
 }
@@ -55,9 +69,10 @@ impl Case {
     #[must_use]
     pub fn all(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
+        let mut places = HashMap::new();
         for new in rows.iter().filter_map(Self::of_row) {
-            let call = |case: &Self| (case.lengths, case.options, case.demand);
-            match cases.iter_mut().rfind(|case| call(case) == call(&new)) {
+            let place = *places.entry((new.lengths, new.options, new.demand)).or_insert(cases.len());
+            match cases.get_mut(place) {
                 Some(case) => case.measured.extend(new.measured),
                 None => cases.push(new),
             }
@@ -69,9 +84,14 @@ impl Case {
         let variant = variant_of(&row.name)?;
         let Name { options, contract, .. } = Name::parse(&row.name)?;
         let sorts = contract.order != Order::Unsorted;
-        let lengths = Lengths::from_str(&row.lengths, false).ok()?;
+        // Only incumbents are ragged. Their length is the mean.
+        let is_ragged = row.lengths == "ragged";
+        let lengths =
+            if is_ragged { Lengths::Uniform } else { Lengths::from_str(&row.lengths, false).ok()? };
+        let bound = if is_ragged { (row.segments * row.length).min(1 << 30) } else { row.length };
         let (key_width, is_float) = match &*row.dtype {
             "u8" => (KeyWidth::W8, false),
+            "i16" => (KeyWidth::W16, false),
             "f16" | "bf16" => (KeyWidth::W16, true),
             "f32" => (KeyWidth::W32, true),
             "i32" => (KeyWidth::W32, false),
@@ -81,14 +101,14 @@ impl Case {
         let copies_keys = [Extra::Kth, Extra::Mask, Extra::Magnitude].into_iter().any(|one| options.has(one));
         let around = if copies_keys || options.has(Extra::ByIndex) {
             // The fit has any workspace.
-            Around::Compaction(0)
+            Around::Compaction { bytes: 0, collects: copies_keys, orders: options.has(Extra::ByIndex) }
         } else if options.has(Extra::Pages) {
             Around::MapIndices
         } else {
             Around::Nothing
         };
-        let has_only_orders = (options.has(Extra::ByIndex) || options.has(Extra::Magnitude))
-            && ![Extra::Kth, Extra::Mask, Extra::Pages].into_iter().any(|one| options.has(one));
+        let has_none_of =
+            |extras: [Extra; 3]| around != Around::Nothing && !extras.into_iter().any(|one| options.has(one));
         let demand = Demand {
             sorts,
             is_known: lengths == Lengths::Full,
@@ -97,13 +117,24 @@ impl Case {
             by_index: options.has(Extra::ByIndex),
             has_absent_keys: options.has(Extra::Mask),
             by_magnitude: options.has(Extra::Magnitude),
-            has_only_orders,
+            has_only_orders: has_none_of([Extra::Kth, Extra::Mask, Extra::Pages]),
+            has_only_grid_options: has_none_of([Extra::ByIndex, Extra::Mask, Extra::Pages]),
             has_fast_rows: is_float && !copies_keys,
             has_prefill_rows: is_float && !copies_keys && !sorts,
+            mean_length: is_ragged.then_some(row.length as u64),
             around,
-            ..Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64)
+            ..Demand::rows(key_width, row.segments as u64, bound as u64, row.k as u64)
         };
-        Some(Self { demand, options, lengths, measured: vec![(variant, row.microseconds)] })
+        // Random calls are made as from Python, whose engine has counters only for calls with lengths.
+        let has_counters = demand.lengths_vary || !contract.pins_the_set();
+        Some(Self {
+            demand,
+            options,
+            lengths,
+            has_counters,
+            source: Source::Gpu,
+            measured: vec![(variant, row.microseconds)],
+        })
     }
 
     /// Which kind of call it is.
@@ -125,28 +156,26 @@ impl Case {
         [key_width.bits().into(), max_segment_size, num_segments, max_k]
     }
 
-    /// A plain call as it is for keys that the fast path does not take. None for any other.
+    /// Whether a GPU has timed rival launches of it. Only such a call can judge a choice.
     #[must_use]
-    pub fn without_serving(&self) -> Option<Self> {
-        let mut case = Self {
-            demand: Demand { has_fast_rows: false, has_prefill_rows: false, ..self.demand },
-            ..self.clone()
-        };
-        case.measured.retain(|(variant, _)| !variant.family.is_serving() && !variant.family.is_prefill());
-        (self.kind() == Kind::Plain && !case.measured.is_empty()).then_some(case)
+    pub fn is_contest(&self) -> bool {
+        self.source == Source::Gpu && self.measured.len() > 1
     }
 
-    /// What the planner chooses on an H200.
+    /// What the planner of an H200 would choose with these coefficients.
     #[must_use]
-    pub fn chosen(&self, costs: CostModel) -> Option<Variant> {
-        Some(h200(costs).choose(&self.demand, Automatic, u64::MAX).ok()?.variant)
+    pub fn chosen(&self, costs: &Costs) -> Option<Variant> {
+        self.rivals().min_by_key(|(_, estimate)| estimate.time(costs)).map(|(variant, _)| variant)
     }
 
-    /// The same, and how long that took. None if it was not measured: the case is then *unjudged*.
-    #[must_use]
-    pub fn choice(&self, costs: CostModel) -> Option<(Variant, f64)> {
-        let chosen = self.chosen(costs)?;
-        Some((chosen, self.time_of(chosen)?))
+    /// The launches that it chooses among.
+    pub fn rivals(&self) -> impl Iterator<Item = (Variant, Estimate)> {
+        let all = Planner::H200.rivals(&self.demand);
+        all.map(|choice| (choice.variant, Estimate::of(&choice, self.row_lengths(), &Planner::H200)))
+    }
+
+    const fn row_lengths(&self) -> RowLengths {
+        if self.demand.lengths_vary { RowLengths::MayBeShort } else { RowLengths::Full }
     }
 
     /// How long a launch took, if it was measured.
@@ -166,26 +195,29 @@ impl Case {
         *fastest.expect("a case has a timing")
     }
 
-    /// The time of the planner's [choice](Self::choice) over that of the fastest launch.
+    /// The time of the [chosen](Self::chosen) launch over that of the fastest. None if it has no timing: the
+    /// case is then *unjudged*.
     #[must_use]
-    pub fn slowdown(&self, costs: CostModel) -> Option<f64> {
-        Some(self.choice(costs)?.1 / self.fastest().1)
+    pub fn slowdown(&self, costs: &Costs) -> Option<f64> {
+        Some(self.time_of(self.chosen(costs)?)? / self.fastest().1)
     }
 
-    /// The microseconds that the planner expects of a launch. None if it has no such launch, or no estimate
-    /// for such lengths.
+    /// The work of a launch as it was timed. None if the planner has no such launch.
     #[must_use]
-    pub fn estimate(&self, variant: Variant, costs: CostModel) -> Option<f64> {
-        let offer = h200(costs).offer(variant, &self.demand, RowLengths::Full)?;
-        let nanoseconds = match self.lengths {
-            Lengths::Full | Lengths::FullOnDevice => offer.time,
-            Lengths::Mixed => offer.launch.mixed_time,
-            _ => return None,
-        };
-        Some(nanoseconds as f64 / 1000.0)
+    pub fn estimate(&self, variant: Variant) -> Option<Estimate> {
+        let offer = Planner::H200.offer(variant, &self.demand, self.row_lengths())?;
+        let mut estimate = Estimate::of(&offer, self.row_lengths(), &Planner::H200);
+        estimate.fill.take_if(|_| self.has_counters);
+        Some(estimate)
     }
-}
 
-const fn h200(costs: CostModel) -> Planner {
-    Planner { limits: DeviceLimits { costs, ..DeviceLimits::H200 }, ..Planner::H200 }
+    /// What it is expected to take. None if the planner has no estimate for such lengths.
+    #[must_use]
+    pub fn microseconds(&self, estimate: &Estimate, costs: &Costs) -> Option<f64> {
+        match self.lengths {
+            Lengths::Full | Lengths::FullOnDevice => Some(estimate.with_full_rows(costs) / 1000.0),
+            Lengths::Mixed => Some(estimate.with_mixed_lengths(costs) / 1000.0),
+            _ => None,
+        }
+    }
 }

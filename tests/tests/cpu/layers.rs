@@ -45,6 +45,18 @@ const DEVICE: &[&[&str]] = &[
     &["lib"],
 ];
 
+/// Those of the planner.
+const PLANNER: &[&[&str]] = &[
+    &["variant", "demand", "device", "report"],
+    &["launch", "cost", "planner"],
+    &["sort", "exclusion", "allowed"],
+    &["family", "choice"],
+    &["estimate", "reason"],
+    &["offer"],
+    &["choose"],
+    &["mod"],
+];
+
 /// The file of the module `tune`, which `lib.rs` takes from the folder of the tuner.
 const TUNE: &str = "host/src/gpu/tuning/request.rs";
 
@@ -82,8 +94,12 @@ fn check(layers: &[&[&str]], module: &str, path: &Path, faults: &mut Vec<String>
     }
     let module = if path.ends_with(TUNE) { "tune" } else { module };
     let source = fs::read_to_string(path).expect("the file can be read");
-    let source =
-        if layers == CPU { source.replace("crate::", "").replace("cpu::", "crate::") } else { source };
+    let within = |folder| source.replace("crate::", "").replace(folder, "crate::");
+    let source = match layers {
+        CPU => within("cpu::"),
+        PLANNER => within("plan::"),
+        _ => source,
+    };
     for other in used(&source).into_iter().filter(|&other| other != module) {
         if layer(layers, other) >= layer(layers, module) {
             faults.push(format!("{} uses `{other}`", path.display()));
@@ -95,7 +111,9 @@ fn check(layers: &[&[&str]], module: &str, path: &Path, faults: &mut Vec<String>
 fn no_module_uses_one_above_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut faults = Vec::new();
-    for (layers, source) in [(LIBRARY, "host/src"), (CPU, "host/src/cpu"), (DEVICE, "device/src")] {
+    let all =
+        [(LIBRARY, "host/src"), (CPU, "host/src/cpu"), (DEVICE, "device/src"), (PLANNER, "abi/src/plan")];
+    for (layers, source) in all {
         for entry in fs::read_dir(root.join(source)).expect("there are sources") {
             let path = entry.expect("an entry").path();
             let module = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();

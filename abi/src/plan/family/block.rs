@@ -1,62 +1,40 @@
-//! A thread block for each segment of up to 16,384 keys: two families.
+//! A thread block for each segment of up to 16,384 keys. With few threads many segments share a
+//! multiprocessor, and some load while others select. More threads finish a segment sooner.
 
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile, WaveCosts, selects_by_sorting};
+use super::tiles::Tile;
 use crate::params::LaunchParams;
+use crate::plan::cost::{Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::variant::Family;
 use crate::policy::{BlockMemory, word_bytes};
 
-/// Few threads, so that many segments share a multiprocessor, and some load while others select.
-pub(super) fn of_few_threads(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    block_for_each_segment(Family::Block, GUESSED.block_wave, planner, demand)
-}
-
-/// More threads, which finish a segment sooner.
-pub(super) fn of_more_threads(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    block_for_each_segment(Family::BlockOfMoreThreads, GUESSED.more_threads_wave, planner, demand)
-}
-
-fn block_for_each_segment(family: Family, wave: u64, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(family: Family, demand: &Demand) -> Option<Launch> {
     let (tile, kernel) = Tile::smallest(family, demand, demand.max_segment_size)?;
-    let blocks = u32::try_from(demand.num_segments).ok()?;
-    let shape = LaunchShape::of(blocks, tile.threads, shared_bytes(demand, tile));
-    let waves = WaveCosts { wave, sorting: network_time(demand, tile) };
-    let time = waves.time(demand, &planner.limits, tile.threads);
-    Some(Launch::of(family, kernel.name, shape, LaunchParams::NONE, tile.capacity(), time))
-}
-
-/// The shared memory in which a block selects.
-fn shared_bytes(demand: &Demand, tile: Tile) -> u32 {
-    let memory = memory(demand, tile);
+    let memory = memory(demand, tile.threads, tile.capacity());
     let items = demand.items().min(tile.capacity());
-    if demand.sorts { memory.sorted_bytes(items) } else { memory.bytes(items) }
+    let shared_bytes = if demand.sorts { memory.sorted_bytes(items) } else { memory.bytes(items) };
+    let shape = LaunchShape::of(u32::try_from(demand.num_segments).ok()?, tile.threads, shared_bytes);
+    Some(Launch::of(family, kernel.name, shape, LaunchParams::NONE, tile.capacity()))
 }
 
-const fn memory(demand: &Demand, tile: Tile) -> BlockMemory {
-    BlockMemory::of(word_bytes(demand.key_width), tile.threads, tile.keys_per_thread)
+const fn memory(demand: &Demand, threads: u32, capacity: u32) -> BlockMemory {
+    BlockMemory::of(word_bytes(demand.key_width), threads, capacity / threads)
 }
 
-/// What a bitonic network adds to a wave, if it sorts the items.
-fn network_time(demand: &Demand, tile: Tile) -> u64 {
-    if !overflows_buckets(demand, tile) {
-        return 0;
+pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let (mut block, load) = Tile::work(launch, rows, demand, limits);
+    // Items that do not fit the bucket sort take a bitonic one.
+    let by_buckets = memory(demand, launch.shape.threads, launch.block_keys).sorted_capacity();
+    if demand.sorts && demand.len() > 1024 && rows.items > by_buckets {
+        let places = rows.items.next_power_of_two();
+        block.comparisons = (places * places.ilog2() * (places.ilog2() + 1) / 4).into();
     }
-    u64::from(demand.items().div_ceil(1024)) * GUESSED.network_kilo_item
-}
-
-/// Whether the items do not fit the bucket sort of a tile, so that a bitonic network sorts them.
-fn overflows_buckets(demand: &Demand, tile: Tile) -> bool {
-    demand.len() > 1024 && demand.sorted() > memory(demand, tile).sorted_capacity()
-}
-
-/// Whether that is so for some block that holds the segments.
-pub(super) fn overflows_some_tile(demand: &Demand) -> bool {
-    let plain = Demand { has_options: false, ..*demand };
-    [Family::Block, Family::BlockOfMoreThreads]
-        .into_iter()
-        .filter_map(|family| Tile::smallest(family, &plain, demand.max_segment_size))
-        .any(|(tile, _)| overflows_buckets(demand, tile))
-}
-
-/// Whether the baseline would sort the items by a network.
-pub(in crate::plan) fn sorts_by_network(planner: &Planner, demand: &Demand) -> bool {
-    overflows_some_tile(demand) && !selects_by_sorting(planner, &Demand { has_options: false, ..*demand })
+    // For up to 128 items the bound mostly leaves so few candidates that no radix pass is needed.
+    let model = if rows.items <= 128 { Model::Block } else { Model::BlockOfMany };
+    if model == Model::Block {
+        block.comparisons = block.items * block.items;
+    }
+    Work::of(model, (block, load), rows, demand, limits)
 }

@@ -1,37 +1,47 @@
 //! Rows of up to 256 keys, sorted whole by a network: for any k.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::key_order::KeyWidth;
 use crate::params::LaunchParams;
-use crate::plan::Around;
-use crate::plan::cost::short_rows;
+use crate::plan::cost::{BlockWork, Load, Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::variant::Family;
 use crate::policy::Network;
 
-/// Whether the kernel can serve the demand.
-pub(in crate::plan) const fn takes(demand: &Demand) -> bool {
-    demand.is_known
-        && demand.len() <= Network::MAX_LEN
-        // Keys of 64 bits would not fit the words that it sorts.
-        && !matches!(demand.key_width, KeyWidth::W64)
-        && (!demand.has_options || demand.has_only_orders)
-}
+/// The blocks that the registers of a multiprocessor allow.
+const RESIDENT_BLOCKS: u32 = 8;
 
-/// Whether its rivals take their costs from `short_rows.rs`. Within a compaction they are compared with
-/// kernels that serve the options, and the selection there is planned again.
-pub(super) const fn sets_the_costs(demand: &Demand) -> bool {
-    takes(demand) && !matches!(demand.around, Around::Compaction(_))
-}
-
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    if !takes(demand) {
+pub(super) fn launch(demand: &Demand) -> Option<Launch> {
+    // Keys of 64 bits would not fit the words that it sorts.
+    if !demand.is_known || demand.len() > Network::MAX_LEN || demand.key_width == KeyWidth::W64 {
         return None;
     }
-    let slots_log2 = Network::slots_log2(demand.len());
-    let rows_of_block = Network::WARPS * (Network::SLOTS >> slots_log2);
-    let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(rows_of_block);
+    let slots = 1 << Network::slots_log2(demand.len());
+    let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(rows_of_block(slots));
     let shared_bytes = Network::WARPS * Network::warp_bytes(demand.key_width.bytes());
     let shape = LaunchShape::of(blocks, 32 * Network::WARPS, shared_bytes);
     let kernel = kernel_for!(demand.key_width, "network");
-    let time = short_rows::network(demand).time(demand, &planner.limits);
-    Some(Launch::of(Family::Network, kernel, shape, LaunchParams::NONE, 1 << slots_log2, time))
+    Some(Launch::of(Family::Network, kernel, shape, LaunchParams::NONE, slots))
+}
+
+const fn rows_of_block(slots: u32) -> u32 {
+    Network::WARPS * (Network::SLOTS / slots)
+}
+
+pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let (rows_of_block, levels) = (rows_of_block(launch.block_keys), launch.block_keys.ilog2());
+    let slots = Network::WARPS * Network::SLOTS;
+    // The order of indices takes one more sort.
+    let sorts = if demand.only_copies() { 0 } else { 1 + u32::from(demand.by_index) };
+    let block = BlockWork {
+        threads: launch.shape.threads.into(),
+        slots: slots.into(),
+        keys: (rows_of_block * rows.len).into(),
+        items: (rows_of_block * rows.items).into(),
+        comparisons: (sorts * slots * levels * (levels + 1) / 4).into(),
+        ..BlockWork::default()
+    };
+    let load = Load::of(launch.shape.blocks.into(), 1, RESIDENT_BLOCKS, limits);
+    Work::of(Model::Network, (block, load), rows, demand, limits)
 }

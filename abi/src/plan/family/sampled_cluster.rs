@@ -1,7 +1,12 @@
 //! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, ReadLaunch};
 use crate::params::LaunchParams;
+use crate::plan::cost::{BlockWork, Load, Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::planner::Planner;
+use crate::plan::variant::Family;
 use crate::policy::{ClusterFilter, ClusterLists};
 
 /// With clusters of `width` blocks. None if a block cannot sort so many items, or if its shared memory is too
@@ -33,14 +38,24 @@ pub(super) fn launch(width: u32, planner: &Planner, demand: &Demand) -> Option<L
         selecting_bytes: lists.headers,
         ..LaunchParams::NONE
     };
-    let reading = ReadLaunch {
-        candidates: ClusterFilter::row_len(demand.key_width, k, len, 1),
-        members: width,
-        resident_blocks: 2,
-        multiprocessors: limits.usable_by(width),
+    Some(Launch::of(Family::SampledCluster, kernel, shape, params, len.div_ceil(width)))
+}
+
+/// The first block of a cluster selects from the candidates of all.
+pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let LaunchShape { threads, cluster_width: width, shared_bytes, .. } = launch.shape;
+    let block = BlockWork {
+        threads: threads.into(),
+        neighbours: (width - 1).into(),
+        peers: (width - 1).into(),
+        keys: rows.len.div_ceil(width).into(),
+        candidates: ClusterFilter::row_len(demand.key_width, rows.items, rows.len, 1).min(rows.len).into(),
+        items: rows.items.into(),
+        sorted: demand.sorted().min(rows.items).into(),
+        ..BlockWork::default()
     };
-    let time = limits.costs.of_sampled_cluster(demand.key_width).time(demand, limits, &reading);
-    Some(Launch::of(Family::SampledCluster, kernel, shape, params, len.div_ceil(width), time))
+    let load = Load::of(rows.count, width, limits.resident_blocks(2, shared_bytes), limits);
+    Work::of(Model::SampledCluster, (block, load), rows, demand, limits)
 }
 
 #[cfg(test)]

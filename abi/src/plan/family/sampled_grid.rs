@@ -1,9 +1,12 @@
 //! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a
 //! cooperative group.
 
-use super::{Demand, DeviceLimits, Family, Form, Launch, LaunchShape, ReadLaunch};
 use crate::params::LaunchParams;
-use crate::plan::GUESSED;
+use crate::plan::cost::{BlockWork, Load, Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::variant::{Family, Form};
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
 const POLICY: GridPolicy = GridPolicy::DEFAULT;
@@ -19,8 +22,7 @@ pub(super) fn launch(form: Form, demand: &Demand, limits: &DeviceLimits) -> Laun
     // To find the k-th key, each member takes two places of a buffer that has one for each thread.
     let most = limits.cooperating_blocks(groups.into()).min(POLICY.threads / 2);
     let members = u64::from(most).min(rounds).max(1) as u32;
-    let buffers = Buffers::of(demand, limits);
-    let Buffers { candidates, listed, .. } = buffers;
+    let Buffers { candidates, listed } = Buffers::of(demand, limits);
 
     let kernel = kernel_of!(demand, "sampled_cooperative");
     let shared_bytes = GridMemory::of(POLICY, word, candidates, listed).bytes;
@@ -35,31 +37,12 @@ pub(super) fn launch(form: Form, demand: &Demand, limits: &DeviceLimits) -> Laun
         ..LaunchParams::NONE
     };
     let workspace = GridWorkspace::of(POLICY, word, groups, members, candidates);
-    // Cluster radix is estimated as if ragged segments were all as long as may be. Beside that the partition
-    // would seem to gain even where it leaves most of the GPU idle, so it gets the filter's higher estimate.
-    let is_ragged = demand.mean_length.is_some();
-    let time = if !is_ragged && partitions {
-        time_of_partition(demand, limits, members)
-    } else {
-        time_of_filter(demand, limits, members, &buffers)
-    };
     Launch {
         is_cooperative: members > 1,
-        has_sound_estimate: partitions
-            == is_partition_faster(demand.items(), demand.len(), members, candidates),
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates, time)
+        ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates)
     }
-}
-
-/// Whether `members` blocks with room for so many `candidates` each do better to partition a segment at once
-/// than to try a filter. A filter leaves somewhat more than `k` candidates, which must fit. And a candidate
-/// takes about as long as 16 keys of the partition's further read.
-fn is_partition_faster(k: u32, len: u32, members: u32, candidates: u32) -> bool {
-    // The partition's barriers take as long as so many candidates of each block.
-    const FIXED: u32 = 2048;
-    k > GridPolicy::MAX_LISTED && (k + k / 2 > members * candidates || k > len / 16 + members * FIXED)
 }
 
 /// The length of a segment that the launch is sized for.
@@ -78,10 +61,6 @@ struct Buffers {
     candidates: u32,
     /// The items of its list.
     listed: u32,
-    /// Whether the list is for all items.
-    lists_all: bool,
-    /// The candidates that a sample leaves of a segment. Up to half of this number is a margin.
-    kept: u64,
 }
 
 impl Buffers {
@@ -101,7 +80,7 @@ impl Buffers {
         let granted = wanted.min(room(demand, listed, limits)) as u32;
         // Items that one block sorts pass through the buffer of the candidates.
         let candidates = granted.max(demand.sorted()).max(POLICY.threads);
-        Self { candidates, listed, lists_all, kept }
+        Self { candidates, listed }
     }
 }
 
@@ -113,34 +92,36 @@ fn room(demand: &Demand, listed: u32, limits: &DeviceLimits) -> u64 {
     u64::from(limits.smem_per_block_optin_bytes.saturating_sub(other_bytes) / candidate_bytes)
 }
 
-/// The time in nanoseconds, if `members` blocks partition each segment.
-fn time_of_partition(demand: &Demand, limits: &DeviceLimits, members: u32) -> u64 {
-    let keys = u64::from(demand.len()) * u64::from(word_bytes(demand.key_width) / 4);
-    let work = GUESSED.partition_kilo_key * keys + GUESSED.partition_kilo_item * u64::from(demand.items());
-    let wave = GUESSED.partition_wave + work / 1024 / u64::from(members);
-    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
-    waves.saturating_mul(wave).saturating_add(GUESSED.launch)
-}
-
-/// The same if they filter it.
-fn time_of_filter(demand: &Demand, limits: &DeviceLimits, members: u32, buffers: &Buffers) -> u64 {
-    let costs = &limits.costs;
-    let k = u64::from(demand.items());
-    let launch = ReadLaunch {
-        candidates: buffers.candidates / members,
-        members,
-        resident_blocks: 1,
-        multiprocessors: limits.multiprocessors,
+pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let LaunchParams { members, candidates: room, listed, partitions, .. } = launch.params;
+    let load = Load::of(rows.count.saturating_mul(members.into()), 1, 1, limits);
+    // One block takes a short row alone.
+    let members = if rows.len <= 16 * POLICY.threads { 1 } else { members };
+    let share = |count: u32| f64::from(count) / f64::from(members);
+    let of_any = BlockWork {
+        threads: POLICY.threads.into(),
+        peers: (members - 1).into(),
+        keys: share(rows.len),
+        items: share(rows.items),
+        sorted: demand.sorted().min(rows.items).into(),
+        ..BlockWork::default()
     };
-    let reading_once = costs.of_sampled_cooperative(demand.key_width).time(demand, limits, &launch);
-
-    let expected = (buffers.kept / 2).max(k);
-    let overflows = expected > u64::from(buffers.candidates) * u64::from(members);
-    let reading_again = if overflows { costs.overflow_kib * segment_bytes(demand) } else { 0 };
-    let writing_unlisted = if buffers.lists_all { 0 } else { costs.unlisted_kilo_item * k };
-    let added_to_wave = (reading_again + writing_unlisted) / 1024 / u64::from(members);
-    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
-    reading_once.saturating_add(waves.saturating_mul(added_to_wave))
+    // Up to half of what the sample may leave is a margin.
+    let kept = POLICY.candidates(demand.key_width.bytes(), rows.items, rows.len).min(rows.len);
+    let expected = (kept / 2).max(rows.items + rows.items / 4).min(rows.len);
+    let (model, block) = if partitions != 0 {
+        (Model::Partition, of_any)
+    } else if share(expected) > room.into() {
+        // The partition follows a filter whose candidates overflow.
+        (Model::Partition, BlockWork { reread: of_any.keys, ..of_any })
+    } else if rows.items > listed || expected > room {
+        (Model::FilterOfMany, BlockWork { candidates: share(expected), ..of_any })
+    } else {
+        // The last block that finishes takes the candidates of all.
+        let model = if members == 1 { Model::FilterAlone } else { Model::Filter };
+        (model, BlockWork { candidates: expected.into(), items: rows.items.into(), ..of_any })
+    };
+    Work::of(model, (block, load), rows, demand, limits)
 }
 
 #[cfg(test)]

@@ -1,7 +1,11 @@
 //! The table of tiles. A *tile* is the keys of a segment that a subwarp, a warp or a block holds in
 //! registers, and each has its own kernel.
 
-use super::{Demand, Family, KernelName};
+use crate::plan::cost::{BlockWork, Load, Rows};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{KernelName, Launch};
+use crate::plan::variant::Family;
 
 /// Calls a macro with the table of tiles: the planner makes [`TILES`] of it, and the device code its entry
 /// points. A line reads
@@ -69,7 +73,7 @@ pub(super) struct TileKernel {
     has_options: bool,
     pub(super) name: KernelName,
     /// How many of its blocks the registers of a multiprocessor allow.
-    pub(super) resident_blocks: u32,
+    resident_blocks: u32,
 }
 
 /// The kernel of a module that has a `suffix`.
@@ -127,6 +131,29 @@ impl Tile {
             }
         }
         None
+    }
+
+    /// What the blocks of a launch do that holds rows in tiles.
+    pub(super) fn work(
+        launch: &Launch,
+        rows: Rows,
+        demand: &Demand,
+        limits: &DeviceLimits,
+    ) -> (BlockWork, Load) {
+        let Launch { family, shape, block_keys, .. } = *launch;
+        let (tile, kernel) = Self::smallest(family, demand, block_keys.into()).expect("the launch has it");
+        let rows_of_block = shape.threads / tile.threads;
+        let items = f64::from(rows_of_block * rows.items);
+        let block = BlockWork {
+            threads: shape.threads.into(),
+            slots: (rows_of_block * block_keys).into(),
+            keys: (rows_of_block * rows.len).into(),
+            items,
+            sorted: if demand.sorts || demand.by_index { items } else { 0.0 },
+            ..BlockWork::default()
+        };
+        let resident = limits.resident_blocks(kernel.resident_blocks, shape.shared_bytes);
+        (block, Load::of(rows.count.div_ceil(rows_of_block.into()), 1, resident, limits))
     }
 
     fn kernel(&self, demand: &Demand) -> Option<TileKernel> {

@@ -1,47 +1,47 @@
 //! A warp for each segment of up to 1,024 keys.
 
-use super::network;
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile, WaveCosts};
+use super::tiles::Tile;
 use crate::params::{LaunchParams, ServingPlan};
-use crate::plan::cost::short_rows;
+use crate::plan::cost::{Model, Rows, Work};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::variant::Family;
 use crate::policy::{WarpMemory, word_bytes};
 
-/// The largest k that a warp selects fast.
-pub(super) const FEW_ITEMS: u32 = 128;
 const LANES: u32 = 32;
 
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(demand: &Demand) -> Option<Launch> {
     let (tile, kernel) = Tile::smallest(Family::Warp, demand, demand.max_segment_size)?;
     let warps = WarpMemory::WARPS_PER_BLOCK;
     let warp_bytes = shared_bytes(demand, tile);
     let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(warps);
     let shape = LaunchShape::of(blocks, LANES * warps, warps * warp_bytes);
     let params = LaunchParams { warp_bytes, ..LaunchParams::NONE };
-    let time = if network::sets_the_costs(demand) {
-        short_rows::warp(demand, tile.capacity()).time(demand, &planner.limits)
-    } else {
-        WaveCosts::each(wave_time(demand, tile)).time(demand, &planner.limits, LANES)
-    };
-    Some(Launch::of(Family::Warp, kernel.name, shape, params, tile.capacity(), time))
+    Some(Launch::of(Family::Warp, kernel.name, shape, params, tile.capacity()))
 }
 
 /// Warps that take the rows of up to 1,024 keys, each by the method for its length, and leave the others.
-pub(super) fn by_length(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn by_length(demand: &Demand) -> Option<Launch> {
     let short_rows = Demand { max_segment_size: ServingPlan::WARP_LEN.into(), ..*demand };
-    Some(Launch { kernel: kernel_of!(demand, "warp", "_by_length"), ..launch(planner, &short_rows)? })
+    Some(Launch { kernel: kernel_of!(demand, "warp", "_by_length"), ..launch(&short_rows)? })
 }
 
-fn wave_time(demand: &Demand, tile: Tile) -> u64 {
-    // To copy all keys, a warp does not search.
-    let plain = if demand.items() <= FEW_ITEMS || demand.only_copies() {
-        GUESSED.warp_wave
-    } else {
-        let further_items = demand.items() - FEW_ITEMS;
-        // Their cost is for rows of 1,024 keys, of which a lane holds 32.
-        let of_further_items = u64::from(further_items * tile.keys_per_thread / 32) * GUESSED.warp_item;
-        GUESSED.warp_wave_of_many_items + of_further_items
+/// The kernel finds its bound in one way for up to 16 items, in another for up to 128, and has none for more.
+/// A lane with few keys has too few delegates for more than 64.
+pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+    let (mut block, load) = Tile::work(launch, rows, demand, limits);
+    // Each candidate is compared with all others.
+    block.comparisons = block.items * f64::from(rows.items);
+    // With a mask the items are looked at again.
+    block.reread = if demand.has_absent_keys { block.items } else { 0.0 };
+    let model = match rows.items {
+        129.. => Model::WarpOfMany,
+        65.. if launch.block_keys <= 256 => Model::WarpOfMany,
+        17.. => Model::Warp,
+        _ => Model::WarpOfFew,
     };
-    if demand.has_options { plain * GUESSED.options_percent / 100 } else { plain }
+    Work::of(model, (block, load), rows, demand, limits)
 }
 
 /// The shared memory of a warp.

@@ -17,9 +17,13 @@ pub(crate) fn engine(ordinal: usize) -> Result<Gpu, Box<dyn Error>> {
     let context = CudaContext::new(ordinal)?;
     // SAFETY: everything runs on one stream, so nothing needs events; a capture could not wait for them.
     unsafe { context.disable_event_tracking() };
-    let gpu = Gpu::on(context.new_stream()?)?;
+    Ok(Gpu::on(context.new_stream()?)?)
+}
+
+/// The same engine with counters, as a server keeps them.
+pub(crate) fn with_counters(gpu: Gpu) -> Result<Gpu, Box<dyn Error>> {
     let counters = cluster_topk::gpu::Counters::new(&gpu)?;
-    // SAFETY: the benchmark launches all calls and graphs on this one stream.
+    // SAFETY: the benchmark launches all calls and graphs on the one stream of its engine.
     Ok(unsafe { gpu.with_counters(&counters) }?)
 }
 

@@ -91,7 +91,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
-    let gpu = load::engine(arguments.device)?;
+    let without_counters = load::engine(arguments.device)?;
+    let gpu = load::with_counters(without_counters.clone())?;
     if arguments.first_calls {
         load::first_calls(&gpu, arguments.dtype)?;
         measure::host_cost(&gpu)?;
@@ -114,7 +115,8 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         gpu = unsafe { clock.engine(gpu) };
     }
     let fit = arguments.fit.clone().map(FitFile::new);
-    let mut run = Run { gpu, clock, fit, variants: arguments.variants(), skipped: Skipped::default() };
+    let variants = arguments.variants();
+    let mut run = Run { gpu, without_counters, clock, fit, variants, skipped: Skipped::default() };
     for Round { settings, shapes } in arguments.rounds() {
         println!("# lengths {}", settings[0].lengths.name());
         for distribution in arguments.distributions()? {
@@ -139,6 +141,9 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
 /// What all shapes are measured with.
 struct Run {
     gpu: Gpu,
+    /// For random calls of full rows. They are made as from Python, where only calls with lengths have
+    /// counters.
+    without_counters: Gpu,
     clock: Option<StageClock>,
     /// Where the rows go, if every kernel is measured.
     fit: Option<FitFile>,
@@ -154,7 +159,8 @@ impl Run {
         distribution: Distribution,
         shape: Shape,
     ) -> Result<(), Box<dyn Error>> {
-        let gpu = &self.gpu.clone();
+        let is_random_and_full = settings[0].is_brief && settings[0].lengths == Lengths::Full;
+        let gpu = &if is_random_and_full { &self.without_counters } else { &self.gpu }.clone();
         let options = Vec::from_iter(settings.iter().map(|setting| setting.options));
         let mut input = Input::<K>::new(gpu, distribution, shape, (settings[0], &options))?;
         for &setting in settings {

@@ -6,7 +6,7 @@ use super::modules::Modules;
 use crate::error::Error;
 use crate::gpu::driver::{self, Function, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK};
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK};
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
@@ -57,7 +57,6 @@ pub(in crate::gpu) fn limits(
         clusters,
         multiprocessors,
         cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
-        costs: CostModel::H200,
     })
 }
 

@@ -288,7 +288,17 @@ pub(crate) struct Scratch {
 
 impl Scratch {
     /// No workspace: for calls that are only measured or prepared.
-    pub(crate) const NONE: Self = Self { address: 0, given: None, used: 0 };
+    pub(crate) const NONE: Self = Self::of_length(None);
+
+    /// For a call that is only planned, with the bytes of its workspace if it has one.
+    pub(crate) const fn of_length(given: Option<usize>) -> Self {
+        Self { address: 0, given, used: 0 }
+    }
+
+    /// Whether a workspace was given, and the parts so far exceed it.
+    pub(crate) fn is_too_small(&self) -> bool {
+        self.given.is_some_and(|given| given < self.used)
+    }
 
     pub(crate) fn take<T>(&mut self, count: usize) -> Part<T> {
         let address = self.address.wrapping_add(self.used as u64);
@@ -300,7 +310,7 @@ impl Scratch {
     /// Whether the workspace holds a further part of `count` elements. So it does where it is only measured.
     pub(crate) fn has_room_for<T>(mut self, count: usize) -> bool {
         self.take::<T>(count);
-        self.given.is_none_or(|given| self.used <= given)
+        !self.is_too_small()
     }
 
     /// A selection with the part that it needs as its own workspace. It takes slower kernels if only these

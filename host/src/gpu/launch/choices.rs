@@ -97,7 +97,7 @@ impl Question {
             return Ok(Chosen { choice: self.planned(self.workspace)?, overrules: false, entry });
         };
         if offer.whole_workspace() <= self.workspace {
-            let compacts = matches!(offer.demand.around, Around::Compaction(_));
+            let compacts = matches!(offer.demand.around, Around::Compaction { .. });
             let overrules = compacts && self.planned(u64::MAX)?.variant != variant;
             let choice = Choice { why: "the least time by measurement", ..offer };
             return Ok(Chosen { choice, overrules, entry: taken });

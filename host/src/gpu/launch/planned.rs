@@ -5,7 +5,7 @@ use super::short_columns::ShortColumns;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
-use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
+use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, Indexer, KthRegions, SegmentsForm};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
@@ -203,7 +203,11 @@ impl Gpu {
 
 fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Demand {
     let around = match layout {
-        Some(layout) => Around::Compaction(layout.rest_offset),
+        Some(layout) => Around::Compaction {
+            bytes: layout.rest_offset,
+            collects: layout.copy == KeyCopy::Collected,
+            orders: call.contract.is_by_index(),
+        },
         None if call.maps_indices() => Around::MapIndices,
         None => Around::Nothing,
     };

@@ -150,7 +150,7 @@ const fn path(demand: &Demand) -> &'static str {
 
 /// What makes a difference to the launches.
 fn options(demand: &Demand) -> impl Iterator<Item = &'static str> {
-    let has_others = matches!(demand.around, Around::Compaction(_));
+    let has_others = matches!(demand.around, Around::Compaction { .. });
     [
         ("mapped_indices", demand.around == Around::MapIndices),
         ("in_kernel", has_others && demand.has_options),

@@ -7,6 +7,8 @@ use cluster_topk_abi::plan::{Around, Choice, Demand, DeviceLimits, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride;
 
+const COMPACTION: Around = Around::Compaction { bytes: 1 << 20, collects: true, orders: false };
+
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
 fn calls() -> impl Iterator<Item = (Planner, Demand)> {
     let small =
@@ -32,13 +34,18 @@ fn calls() -> impl Iterator<Item = (Planner, Demand)> {
     all.into_iter()
 }
 
+/// The grid competes for these, and may leave the options to other launches.
+fn has_very_long_rows(demand: &Demand) -> bool {
+    demand.mean_length.map_or(demand.max_segment_size, |mean| 4 * mean) >= 1 << 21
+}
+
 fn steps(Choice { launch, sort, .. }: &Choice) -> usize {
     [true, launch.zeroed_bytes > 0, sort.is_some()].into_iter().filter(|&is| is).count()
 }
 
 #[test]
 fn the_selecting_kernel_serves_options() {
-    for (planner, demand) in calls() {
+    for (planner, demand) in calls().filter(|(_, demand)| !has_very_long_rows(demand)) {
         for (lengths_vary, workspace) in [(false, u64::MAX), (false, 0), (true, u64::MAX), (true, 0)] {
             let [plain, with] = [false, true].map(|has_options| {
                 let demand = Demand { has_options, lengths_vary, is_known: !lengths_vary, ..demand };
@@ -59,7 +66,7 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
         for has_options in [false, true] {
             let ragged =
                 Demand { max_segment_size: 1 << 30, mean_length: Some(demand.max_segment_size), ..demand };
-            for demand in [demand, ragged] {
+            for demand in [demand, ragged].into_iter().filter(|demand| !has_very_long_rows(demand)) {
                 let Choice { launch, warps, .. } = choice(
                     &planner,
                     &Demand {
@@ -88,15 +95,14 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
     }
 }
 
-/// The grid has no form with options for 16-bit keys, and none that sorts so many items.
 #[test]
 fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
     for (width, k, sorts) in
         [(KeyWidth::W16, 2048, false), (KeyWidth::W32, 2048, false), (KeyWidth::W32, 3000, true)]
     {
-        for around in [Around::MapIndices, Around::Compaction(1 << 20)] {
+        for around in [Around::MapIndices, COMPACTION] {
             let rows =
-                Demand { sorts, lengths_vary: true, is_known: false, ..Demand::rows(width, 1, 1 << 18, k) };
+                Demand { sorts, lengths_vary: true, is_known: false, ..Demand::rows(width, 1, 1 << 20, k) };
             let of = |bytes| {
                 AMPERE
                     .choose(&Demand { has_options: true, around, ..rows }, BackendOverride::Automatic, bytes)
@@ -132,7 +138,7 @@ fn caps_and_a_forced_grid_need_no_workspace() {
     let masked = Demand {
         has_options: true,
         has_absent_keys: true,
-        around: Around::Compaction(1 << 20),
+        around: COMPACTION,
         ..Demand::rows(KeyWidth::W32, 512, 1 << 17, 64)
     };
     let four = Planner { limits: DeviceLimits { multiprocessors: 4, ..DeviceLimits::H200 }, ..AMPERE };
@@ -187,12 +193,7 @@ fn sorted_rows_and_skipped_keys_get_the_fast_path() {
             for demand in [
                 Demand { sorts: true, ..plain },
                 Demand { sorts: true, is_known: false, lengths_vary: true, ..plain },
-                Demand {
-                    has_options: true,
-                    has_absent_keys: true,
-                    around: Around::Compaction(1 << 20),
-                    ..plain
-                },
+                Demand { has_options: true, has_absent_keys: true, around: COMPACTION, ..plain },
             ] {
                 let chosen = choice(&planner, &demand);
                 let is_usual = chosen.launch.serving.is_some_and(|plan| plan.start != Start::General);

@@ -21,10 +21,10 @@ fn plans_say_why() {
         (Planner::H200, 16_384, ForceBaseline, Backend::Baseline, "forced"),
         (Planner::H200, 16_385, Automatic, Backend::Cluster, long),
         (Planner::H200, 1, ForceCluster, Backend::Cluster, "forced"),
-        (AMPERE, 16_385, Automatic, Backend::Grid, long),
+        (AMPERE, 1 << 22, Automatic, Backend::Grid, long),
         (Planner::H200, 1, ForceGrid, Backend::Grid, "forced"),
     ] {
-        let choice = planner.choose(&demand(1, size, 1, false), forced, 0).unwrap();
+        let choice = planner.choose(&demand(1, size, 1, false), forced, u64::MAX).unwrap();
         assert_eq!((choice.launch.family.words().backend, choice.why), (backend, why));
     }
 }
@@ -38,7 +38,6 @@ fn the_grid_takes_few_long_segments() {
         (8, 1 << 24, 1024, true),
         (16, 1 << 20, 1024, true),
         (256, 1 << 17, 1024, false),
-        (128, 1 << 20, 1024, true),
         (270, 1 << 16, 256, false),
         (256, 1 << 17, 64, false),
         (512, 1 << 15, 2048, false),
@@ -123,7 +122,7 @@ fn a_portable_launch_is_an_ordinary_one() {
 #[test]
 fn a_search_becomes_a_launch() {
     let planner = Planner {
-        policy: ClusterPolicy { min_chunks_per_block: 2, ..ClusterPolicy::DEFAULT },
+        policy: ClusterPolicy { min_chunks_per_block: 2, forced_width: Some(16), ..ClusterPolicy::DEFAULT },
         ..Planner::H200
     };
     let clusters = [1, 2, 4, 8, 16].map(|width| [width * width; 2]);

@@ -2,7 +2,7 @@
 
 use super::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, LaunchShape, Loads, Planner};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, LaunchShape, Loads, Planner};
 use cluster_topk_abi::policy::WarpMemory;
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -25,7 +25,6 @@ fn the_network_takes_very_short_rows_and_large_k() {
     for (demand, entry) in [
         (many, "network_32"),
         (shaped(4, 2), "network_32"),
-        (shaped(32, 2), "network_32"),
         (shaped(64, 32), "network_32"),
         (shaped(64, 8), "subwarp_32x64"),
         (shaped(256, 8), "subwarp_32x256"),
@@ -36,10 +35,11 @@ fn the_network_takes_very_short_rows_and_large_k() {
         (by_magnitude, "network_32"),
         (Demand { max_k: 128, ..by_index }, "network_32"),
         (by_index, "warp_options_32x8"),
-        (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
-        (Demand { is_known: false, ..many }, "warp_32x8"),
     ] {
         assert_eq!(launch(&Planner::H200, &demand).unwrap().kernel.entry, entry, "{demand:?}");
+    }
+    for demand in [Demand { key_width: KeyWidth::W64, ..many }, Demand { is_known: false, ..many }] {
+        assert_eq!(Family::Network.launch(&Planner::H200, &demand), None);
     }
 }
 
@@ -54,9 +54,8 @@ fn many_short_segments_with_small_k_share_warps() {
         (Demand { max_segment_size: 128, ..many }, "subwarp_32x128"),
         (Demand { max_segment_size: 8, max_k: 100, ..many }, "subwarp_32x64"),
         (Demand { max_segment_size: 257, ..many }, "warp_32x16"),
-        (Demand { num_segments: 8447, ..many }, "warp_32x8"),
+        (Demand { num_segments: 64, ..many }, "warp_32x8"),
         (Demand { max_k: 6, ..many }, "subwarp_32x256"),
-        (Demand { max_k: 5, ..many }, "warp_32x8"),
         (Demand { max_segment_size: 128, max_k: 1, ..many }, "subwarp_32x128"),
         (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
         (Demand { max_k: 9, ..many }, "warp_32x8"),
@@ -68,50 +67,52 @@ fn many_short_segments_with_small_k_share_warps() {
     assert_eq!(of(Demand { num_segments: 8449, ..many }).shape, shape);
 }
 
-/// One warp takes long to select many items, or to sort them. To copy all keys it does not.
+/// One warp takes long to select many items, or to sort them.
 #[test]
 fn few_segments_with_large_k_get_a_block_each() {
-    let entry = |segments, size, k, sorts| {
+    let shape = |segments, size, k, sorts| {
         let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
-        launch(&AMPERE, &demand).unwrap().kernel.entry
+        launch(&AMPERE, &demand).unwrap().shape
     };
-    assert_eq!([entry(528, 1024, 129, false), entry(8, 300, 200, false)], ["block_32x1024_t256"; 2]);
-    assert_eq!(entry(8, 300, 300, true), "sort_block_32_segment");
-    assert_eq!(entry(1056, 1024, 129, false), "block_32x1024");
-    let by_warps = [(1057, 1024, 129, false), (528, 1024, 128, true), (8, 1024, 1024, false)];
-    assert_eq!(by_warps.map(|(segments, size, k, sorts)| entry(segments, size, k, sorts)), ["warp_32x32"; 3]);
+    for (segments, size, k, sorts) in [(528, 1024, 129, false), (8, 300, 200, false), (8, 300, 300, true)] {
+        assert_eq!(u64::from(shape(segments, size, k, sorts).blocks), segments, "{k} of {size}");
+    }
+    assert_eq!(shape(65_536, 1024, 16, false).blocks, 65_536 / WarpMemory::WARPS_PER_BLOCK);
 }
 
-/// A warp's memory for each warp; more threads where all blocks run at once.
+/// A warp's memory for each warp; few threads where many blocks wait for their turn.
 #[test]
 fn blocks_have_the_memory_and_the_threads_that_they_need() {
-    let of = |segments, size, k| launch(&AMPERE, &demand(KeyWidth::W32, segments, size, k)).unwrap().shape;
+    let of = |family: Family, segments, size, k| {
+        family.launch(&AMPERE, &demand(KeyWidth::W32, segments, size, k)).unwrap().shape
+    };
     let memory = WarpMemory::of(4, 2);
     let warps = WarpMemory::WARPS_PER_BLOCK;
-    assert_eq!(of(9, 64, 5).shared_bytes, warps * memory.bytes(5, false));
-    assert_eq!(of(9, 64, 6).shared_bytes, warps * memory.bytes(6, true));
-    assert_eq!((of(132, 8192, 5).threads, of(133, 8192, 5).threads), (1024, 256));
-    assert_eq!((of(528, 4096, 5).threads, of(529, 4096, 5).threads), (256, 128));
+    assert_eq!(of(Family::Warp, 9, 64, 5).shared_bytes, warps * memory.bytes(5, false));
+    assert_eq!(of(Family::Warp, 9, 64, 6).shared_bytes, warps * memory.bytes(6, true));
+    for (size, more, few) in [(8192, 1024, 256), (4096, 256, 128)] {
+        assert_eq!(of(Family::BlockOfMoreThreads, 1, size, 5).threads, more);
+        assert_eq!(launch(&AMPERE, &demand(KeyWidth::W32, 65_536, size, 5)).unwrap().shape.threads, few);
+    }
 }
 
-/// The limit depends on the threads of the kernel: 1,024 sort 5,150 items. It counts only where no block can
-/// sort all keys.
+/// A block sorts so many items only by a network of comparisons, which takes long.
 #[test]
 fn others_sort_what_the_launched_block_has_no_room_for() {
     let small = |planner: Planner| Planner {
         limits: DeviceLimits { smem_per_block_optin_bytes: 163 << 10, ..planner.limits },
         ..planner
     };
-    for (planner, width, segments, entry, most) in [
-        (small(Planner::H200), KeyWidth::W32, 1, "block_32x16384", 5160),
-        (small(AMPERE), KeyWidth::W32, 1000, "block_32x16384", 5160),
-        (AMPERE, KeyWidth::W64, 1000, "block_64x16384", 4625),
+    for (planner, width, segments) in [
+        (small(Planner::H200), KeyWidth::W32, 1),
+        (small(AMPERE), KeyWidth::W32, 1000),
+        (AMPERE, KeyWidth::W64, 1000),
     ] {
         let of = |k, sorts| choice(&planner, &Demand { sorts, ..demand(width, segments, 16_384, k) });
-        assert_eq!(of(most, true).launch.kernel.entry, entry);
         assert_eq!(
-            [of(most, true), of(most + 1, true), of(most + 1, false)].map(|choice| choice.sort.is_some()),
-            [false, true, false]
+            [of(1024, true), of(9000, true), of(9000, false)].map(|choice| choice.sort.is_some()),
+            [false, true, false],
+            "{width:?}, {segments}"
         );
     }
     assert_eq!(launch(&Planner::H200, &demand(KeyWidth::W32, 1, 16_385, 1)), None);

@@ -2,7 +2,7 @@
 
 use super::built;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner, SortLaunch};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Planner, SortLaunch};
 use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, GridPolicy};
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -80,16 +80,16 @@ fn groups_are_as_large_as_it_pays() {
     assert!(exchange(1) >= 2 * 4 * u64::from(GridPolicy::DEFAULT.buckets));
 }
 
-/// An eighth of the keys or more, but only where the GPU's shared memory holds them all.
+/// But only where the GPU's shared memory holds them all.
 #[test]
 fn a_block_selects_a_large_share_by_sorting() {
     for (kibibytes, len, k, entry) in [
-        (227, 512, 128, "warp_32x16"),
-        (227, 512, 129, "sort_block_32_segment"),
-        (227, 16_384, 2047, "block_32x16384"),
-        (227, 16_384, 2048, "sort_block_32_segment"),
-        (99, 7680, 2048, "sort_block_32_segment"),
-        (99, 7681, 2048, "block_32x8192"),
+        (227, 512, 16, "warp_32x16"),
+        (227, 512, 256, "sort_block_32_segment"),
+        (227, 16_384, 64, "block_32x16384"),
+        (227, 16_384, 8192, "sort_block_32_segment"),
+        (99, 7680, 4096, "sort_block_32_segment"),
+        (99, 7681, 64, "block_32x8192"),
     ] {
         let limits = DeviceLimits { smem_per_block_optin_bytes: kibibytes << 10, ..DeviceLimits::H200 };
         let demand = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 10_000, len, k) };
@@ -97,5 +97,6 @@ fn a_block_selects_a_large_share_by_sorting() {
             Planner { limits, ..Planner::H200 }.choose(&demand, BackendOverride::Automatic, 0).unwrap();
         assert_eq!((choice.launch.kernel.entry, choice.whole_workspace()), (entry, 0), "{k} of {len}");
         assert!(choice.launch.shape.shared_bytes <= kibibytes << 10);
+        assert_eq!(Family::Sort.launch(&Planner { limits, ..Planner::H200 }, &demand).is_none(), len == 7681);
     }
 }

@@ -3,7 +3,7 @@
 //! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and
 //! fewer blocks wait for one another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes
 //! of shared memory, looks up how many such clusters the driver runs at once, hence in how many *waves* all
-//! segments are served, and takes the least time by an [estimate](self#the-estimate). Among equals the widest
+//! segments are served, and takes the least time by estimate. Among equals the widest
 //! wins, and of two sizes the larger.
 //!
 //! # The variants
@@ -21,85 +21,31 @@
 //! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which
 //! multiprocessors a product has.)
 //!
-//! # The estimate
-//!
-//! It is linear in waves and in the chunks that a block reads, with the coefficients of a
-//! [`CostModel`](crate::plan::CostModel). Keys
-//! beyond the shared memory are read again, mostly once only
-//! ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). If more keys are wanted than the
-//! candidate buffers hold, every pass visits all keys, so the estimate counts all chunks, in shared memory or
-//! not. If k is also too large for a bound by delegates, `radix_large_k` reads all keys twice
-//! ([`ClusterPlan::large_k`]).
-//!
 //! # Without a search
 //!
 //! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which
 //! every whole GPU with clusters launches. No widths are compared, and the plan has no waves.
 
-mod estimate;
 mod search;
+mod work;
 
-use super::{Demand, DeviceLimits, Family, Form, Launch, LaunchShape, Planner, Variant};
+pub(super) use work::work;
+
 use crate::layout::TileGeometry;
 use crate::params::LaunchParams;
-use crate::plan::{NoPlan, Waves, WidthReason};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{ClusterPlan, Launch, LaunchShape};
+use crate::plan::planner::Planner;
+use crate::plan::report::NoPlan;
+use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing};
 use search::Search;
-
-/// The widths that the search tries, widest first.
-pub const CLUSTER_WIDTHS: [u32; 5] = [16, 8, 4, 2, 1];
-
-/// What the search has found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ClusterPlan {
-    /// Cluster width and dynamic shared memory per block.
-    pub shape: ClusterShape,
-    /// Stages of one block: at least 1.
-    pub stages: u32,
-    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its
-    /// stages, a ring of at most [`pipeline_stages`](ClusterPolicy::pipeline_stages).
-    /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
-    /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
-    /// global memory.
-    pub streams: bool,
-    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent
-    /// keys, where k is too large for delegates to bound the k-th key and the selected items do not fit
-    /// the candidate buffers. Short segments that one block takes alone are excepted.
-    pub large_k: bool,
-    /// The most chunks that a block owns of any segment.
-    pub chunks_per_rank: u32,
-    /// The waves in which the segments are served; unknown under [`ClusterSizing::Portable`].
-    pub waves: Option<Waves>,
-    /// Why this width.
-    pub reason: WidthReason,
-}
-
-impl ClusterPlan {
-    /// Chunks that stay in shared memory, of the [`chunks_per_rank`](Self::chunks_per_rank).
-    #[must_use]
-    pub const fn resident_chunks_per_rank(&self) -> u32 {
-        if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
-    }
-
-    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from
-    /// global memory. There is one such pass if the resident chunks bound the k-th key well, and more
-    /// otherwise.
-    #[must_use]
-    pub const fn reread_chunks_per_rank(&self) -> u32 {
-        self.chunks_per_rank.saturating_sub(self.stages)
-    }
-
-    /// Whether every segment stays in shared memory once it is read.
-    #[must_use]
-    pub const fn is_resident(&self) -> bool {
-        self.reread_chunks_per_rank() == 0
-    }
-}
 
 /// Plans a launch under a valid policy.
 ///
 /// `max_active_clusters` answers how many clusters of a shape the device runs at once, 0 for a shape that it
-/// cannot launch; it is asked at most four times for each width, and once more for a single block. Under
+/// cannot launch; it is asked at most twice for each width, and once more for a single block. Under
 /// [`ClusterSizing::Portable`] it is not asked, and `limits` do not count.
 ///
 /// A width at which the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks is
@@ -115,28 +61,26 @@ pub fn plan_cluster(
     limits: &DeviceLimits,
     max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<ClusterPlan, NoPlan> {
-    search(policy, demand, limits, None, max_active_clusters).map(|(plan, _)| plan)
+    search(policy, demand, limits, None, max_active_clusters)
 }
 
-/// Among all launches, or for `only` one. With the estimated time in nanoseconds: a portable launch has no
-/// rival, and counts as 0.
+/// Among all launches, or for `only` one.
 fn search(
     policy: &ClusterPolicy,
     demand: &Demand,
     limits: &DeviceLimits,
     only: Option<Variant>,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
-) -> Result<(ClusterPlan, u64), NoPlan> {
+) -> Result<ClusterPlan, NoPlan> {
     if policy.sizing == ClusterSizing::Portable {
         let search = Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
-        return Ok((search.portable()?, 0));
+        return search.portable();
     }
     let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
-    let (plan, time) = match search.single_block(limits, &mut max_active_clusters) {
-        Some(single_block) => single_block,
-        None => search.least_time(limits, only, &mut max_active_clusters)?,
-    };
-    Ok((plan, time.saturating_mul(limits.costs.unit)))
+    match search.single_block(limits, &mut max_active_clusters) {
+        Some(single_block) => Ok(single_block),
+        None => search.least_time(limits, only, &mut max_active_clusters),
+    }
 }
 
 pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
@@ -163,7 +107,7 @@ impl Planner {
 
     fn radix_launch(&self, demand: &Demand, only: Option<Variant>) -> Result<Launch, NoPlan> {
         let Self { policy, limits, .. } = self;
-        let (plan, time) = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
+        let plan = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
         let width = plan.shape.cluster_width;
         let is_portable = policy.sizing == ClusterSizing::Portable;
         // A MIG slice may be too small for the portable width.
@@ -193,7 +137,7 @@ impl Planner {
             ..LaunchParams::NONE
         };
         let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
-        let launch = Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32, time);
+        let launch = Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32);
         Ok(Launch { radix: Some(plan), ..launch })
     }
 }

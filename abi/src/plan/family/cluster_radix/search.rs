@@ -1,12 +1,16 @@
 //! The search for a launch, step by step.
 
-use super::estimate::{Blocks, Reads, wave_time};
-use super::{CLUSTER_WIDTHS, ClusterPlan, Form, Variant};
+use super::work::{Reads, work};
 use crate::MAX_GRID_BLOCKS;
 use crate::arith;
 use crate::layout::{TileGeometry, smem_block_tile_layout};
 use crate::partition::{effective_width, fits_single_block, max_chunks_per_rank};
-use crate::plan::{Demand, DeviceLimits, Loads, NoPlan, SMEM_RESERVED_PER_BLOCK, Waves, WidthReason};
+use crate::plan::cost::{Costs, Rows};
+use crate::plan::demand::{Demand, Loads};
+use crate::plan::device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
+use crate::plan::launch::ClusterPlan;
+use crate::plan::report::{NoPlan, Waves, WidthReason};
+use crate::plan::variant::{CLUSTER_WIDTHS, Form, Variant};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
 
 /// What all variants for one demand have in common.
@@ -57,7 +61,7 @@ impl<'a> Search<'a> {
         &self,
         limits: &DeviceLimits,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
-    ) -> Option<(ClusterPlan, u64)> {
+    ) -> Option<ClusterPlan> {
         let short = self.policy.single_block_max_seg_size;
         if !fits_single_block(&self.geometry, self.demand.len(), self.most_stages, short)
             || !self.fits_the_grid(1)
@@ -69,13 +73,13 @@ impl<'a> Search<'a> {
     }
 
     /// The launch of least time by estimate, of all widths with all the shared memory that they need and with
-    /// half of it. With the estimate.
+    /// half of it.
     pub(super) fn least_time(
         &self,
         limits: &DeviceLimits,
         only: Option<Variant>,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
-    ) -> Result<(ClusterPlan, u64), NoPlan> {
+    ) -> Result<ClusterPlan, NoPlan> {
         let sizes = [(Form::Usual, self.most_stages), (Form::Half, self.stages_for_two_blocks())];
         let mut best: Option<(ClusterPlan, u64)> = None;
         for width in CLUSTER_WIDTHS {
@@ -93,14 +97,19 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 previous = Some(plan);
-                let Some((plan, time)) = self.launched(plan, limits, max_active_clusters) else { continue };
+                let Some(plan) = self.launched(plan, limits, max_active_clusters) else { continue };
+                if only.is_some() {
+                    return Ok(plan);
+                }
+                let rows = Rows::of(self.demand, self.demand.num_segments, self.demand.usual_len());
+                let time = Costs::H200.time(&work(&plan, self.policy, rows, self.demand, limits)) as u64;
                 if best.is_none_or(|(_, least)| time < least) {
                     best = Some((plan, time));
                 }
             }
         }
         match best {
-            Some(best) => Ok(best),
+            Some((plan, _)) => Ok(plan),
             None if self.fits_the_grid(1) => Err(NoPlan::NothingLaunchable),
             None => {
                 let given = self.demand.num_segments;
@@ -177,45 +186,27 @@ impl<'a> Search<'a> {
         Reads::of(self.policy, self.demand, &self.geometry, width, stages)
     }
 
-    /// The plan with its waves, and its estimated time; nothing if the device does not run it.
+    /// The plan with its waves; nothing if the device does not run it.
     fn launched(
         &self,
         plan: ClusterPlan,
         limits: &DeviceLimits,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
-    ) -> Option<(ClusterPlan, u64)> {
+    ) -> Option<ClusterPlan> {
         let ClusterShape { cluster_width, .. } = plan.shape;
         let clusters = max_active_clusters(plan.shape);
         if clusters == 0 {
             return None;
         }
-        // How many clusters have their multiprocessors to themselves.
-        let alone = if plan.large_k {
-            // Clusters lie within parts of the device that are no multiples of their width, so that two
-            // blocks may share a multiprocessor while others have none.
-            max_active_clusters(ClusterShape { dynamic_smem_bytes: self.available, ..plan.shape })
-        } else {
-            limits.multiprocessors / cluster_width
-        };
-        let blocks = |clusters: u64| if clusters > alone.into() { Blocks::Sharing } else { Blocks::Alone };
-
         let segments = self.demand.num_segments;
-        let count = arith::div_ceil(segments, clusters.into());
-        let full_waves = count.saturating_sub(1);
-        let first = blocks(segments.min(clusters.into()));
-        // Only the estimate for large k tells a last wave of few clusters from a full one.
-        let last = if plan.large_k { blocks(segments - full_waves * u64::from(clusters)) } else { first };
-
-        let reads = self.reads(cluster_width, plan.stages);
+        let share_multiprocessors =
+            segments.min(clusters.into()) > (limits.multiprocessors / cluster_width).into();
         let streams = plan.streams
             && (plan.large_k
-                || first == Blocks::Sharing
+                || share_multiprocessors
                 || matches!(self.policy.streaming, Streaming::Always)
-                || reads == Reads::EveryPass);
-        let plan = ClusterPlan { waves: Some(Waves { clusters, count }), streams, ..plan };
-        let wave = |blocks| wave_time(&limits.costs, &plan, reads, self.demand.key_width, blocks);
-        let of_full_waves = full_waves.saturating_mul(wave(first));
-        let of_last_wave = if count == 0 { 0 } else { wave(last) };
-        Some((plan, of_full_waves.saturating_add(of_last_wave)))
+                || self.reads(cluster_width, plan.stages) == Reads::EveryPass);
+        let waves = Waves { clusters, count: arith::div_ceil(segments, clusters.into()) };
+        Some(ClusterPlan { waves: Some(waves), streams, ..plan })
     }
 }

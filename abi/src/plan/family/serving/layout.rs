@@ -3,9 +3,12 @@
 //! Most of it is *slots*. Unless its share of a row fits its registers, a block either *holds* it there, or
 //! *streams* the row and keeps only the candidates that a sample leaves.
 
-use super::{ServingMode, resident_blocks};
+use super::resident_blocks;
 use crate::params::{Assignment, FastRows, ServingPlan, Start};
-use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, SMEM_RESERVED_PER_BLOCK};
+use crate::plan::demand::{Demand, Loads};
+use crate::plan::device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
+use crate::plan::launch::LaunchShape;
+use crate::plan::planner::ServingMode;
 use crate::policy::{ServingMemory, ServingOrder};
 
 /// Up to so many keys for each thread, one block that holds them takes less time than a stream or a cluster.

@@ -1,14 +1,20 @@
 //! The serving kernel: a block or a cluster for each segment, or a divided launch. It serves ordinary calls
 //! of floats, and those with lengths on the device or options.
 
-mod estimate;
 mod layout;
 mod sample;
+mod work;
 
-use super::{Demand, DeviceLimits, Form, KernelName, Launch, LaunchShape, Planner, Variant, warp};
+pub(super) use work::{work, work_of_division};
+
+use super::warp;
 use crate::params::{Assignment, LaunchParams, ServingPlan};
+use crate::plan::demand::Demand;
+use crate::plan::device::DeviceLimits;
+use crate::plan::launch::{KernelName, Launch, LaunchShape};
+use crate::plan::planner::{Planner, ServingMode};
+use crate::plan::variant::{BlockSize, Form, Variant};
 use crate::policy::ServingMemory;
-use estimate::Estimate;
 use layout::Layout;
 
 /// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too
@@ -18,46 +24,6 @@ const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
 const MAX_DIVIDED_ROWS: u64 = 8192;
-/// The fast path has room to sort so many items on every GPU.
-const MOST_ITEMS_SORTED_ANYWHERE: u32 = 2048;
-
-/// The threads of a block of the serving kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum BlockSize {
-    /// 256 threads.
-    T256,
-    /// 512 threads.
-    T512,
-    /// 1,024 threads.
-    T1024,
-}
-
-impl BlockSize {
-    /// Their number.
-    pub const fn threads(self) -> u32 {
-        match self {
-            Self::T256 => 256,
-            Self::T512 => 512,
-            Self::T1024 => 1024,
-        }
-    }
-}
-
-/// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
-/// first two leave out the fast path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServingMode {
-    /// What the library does.
-    Usual,
-    /// No key is loaded before the length of its row is known.
-    AfterLength,
-    /// The general path as it is.
-    General,
-    /// A block streams more than 8,192 keys, even if it could hold them.
-    Streams,
-    /// The same, with a sample that misleads in every other attempt. For tests.
-    Misled,
-}
 
 pub(super) fn launch(
     variant: Variant,
@@ -79,14 +45,8 @@ pub(super) fn launch(
 
     let kernel = kernel(demand, size, variant);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let estimate = Estimate { shape, plan: &plan, demand, limits };
-    let times = estimate.times();
-    let mut launch = Launch {
-        serving: Some(plan),
-        mixed_time: times.with_mixed_lengths,
-        has_sound_estimate: has_sound_estimate(variant, planner, &estimate),
-        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), times.with_full_rows)
-    };
+    let launch = Launch::of(family, kernel, shape, params, demand.len().div_ceil(width));
+    let mut launch = Launch { serving: Some(plan), ..launch };
     if is_divided {
         // Each split row has a slab for its candidates, and at least two blocks.
         let slabs = demand.num_segments.min((shape.blocks / 2).into());
@@ -142,39 +102,6 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
     are_few && have_slots && could_split
 }
 
-/// Whether the estimate of this launch holds as well as the kernel's others.
-fn has_sound_estimate(variant: Variant, planner: &Planner, estimate: &Estimate) -> bool {
-    let demand = estimate.demand;
-    // A test that forces a family gets the usual form, whatever the rows.
-    if planner.forced.is_some() {
-        return variant.form == Form::Usual;
-    }
-    let is_form_sound = matches!(variant.form, Form::Usual | Form::Divided);
-    // No call was timed that a warp serves fast.
-    let is_for_warps =
-        demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
-    is_form_sound
-        && !is_for_warps
-        && (estimate.takes_fast_path() || is_general_guess_sound(planner, estimate))
-}
-
-/// The same question for a launch whose rows take the general path.
-fn is_general_guess_sound(planner: &Planner, estimate: &Estimate) -> bool {
-    let Estimate { shape, plan, demand, .. } = *estimate;
-    // Other launches of the call take the fast path, and a guess cannot be compared with their estimates.
-    // But on a GPU with little shared memory none of them may have room to sort a long list.
-    let sorts_long_list = demand.sorts && demand.items() > MOST_ITEMS_SORTED_ANYWHERE;
-    let has_fast_rivals = demand.has_fast_rows
-        && demand.mean_length.is_none()
-        && planner.serving_mode == ServingMode::Usual
-        && !sorts_long_list;
-    // Small blocks have too few warps to keep a stream going.
-    let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
-    let starves_stream =
-        shape.threads == BlockSize::T256.threads() && mean_length > (shape.cluster_width * plan.held).into();
-    !has_fast_rivals && !starves_stream
-}
-
 /// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving
 /// kernel's single `blocks` so that it leaves them out. Any other launch stays as it is.
 pub(in crate::plan) fn hand_short_rows_to_warps(
@@ -186,7 +113,7 @@ pub(in crate::plan) fn hand_short_rows_to_warps(
     if blocks.shape.cluster_width > 1 || !are_warps_worth_a_launch(demand, &planner.limits) {
         return None;
     }
-    let warps = warp::by_length(planner, demand)?;
+    let warps = warp::by_length(demand)?;
     plan.least_len = ServingPlan::WARP_LEN + 1;
     if plan.assignment == Assignment::Own {
         // Few rows are left, so a block looks at several.
@@ -208,6 +135,5 @@ fn are_warps_worth_a_launch(demand: &Demand, limits: &DeviceLimits) -> bool {
 
 /// How many blocks of a launch a multiprocessor runs at once.
 fn resident_blocks(shape: LaunchShape, limits: &DeviceLimits) -> u32 {
-    let by_threads = DeviceLimits::THREADS_AT_ONCE / shape.threads;
-    (1..=by_threads).rfind(|&blocks| limits.have_room(blocks, shape.shared_bytes)).unwrap_or(1)
+    limits.resident_blocks(DeviceLimits::THREADS_AT_ONCE / shape.threads, shape.shared_bytes)
 }

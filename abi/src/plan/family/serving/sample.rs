@@ -1,8 +1,8 @@
 //! The sample of a streamed row: how sparse it may be, and how many candidates it leaves.
 
-use super::ServingMode;
 use super::layout::Layout;
 use crate::params::Sample;
+use crate::plan::planner::ServingMode;
 
 /// The step of the densest sample that is taken.
 const LEAST_STEP: u32 = 8;

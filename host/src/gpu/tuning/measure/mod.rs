@@ -127,12 +127,12 @@ impl Gpu {
     }
 }
 
-/// Further launches for options that the serving kernel has are slower than that kernel. So they stay only if
-/// the planner has chosen them, which is the first of the `ranked`, or trusts their estimate.
+/// Further launches for options that the serving kernel has are mostly much slower than that kernel, and
+/// there are many of them. So they stay only if their estimate is near that of the planner's choice, which is
+/// the first of the `ranked`.
 fn drop_needless_launches(ranked: &mut Vec<Choice>) {
     if ranked.iter().any(|one| one.variant.family.is_serving() && one.demand.has_options) {
-        let chosen = ranked[0].variant;
-        ranked
-            .retain(|one| !one.variant.options_in_other_launches || one.is_trusted || one.variant == chosen);
+        let near = ranked[0].time.saturating_add(ranked[0].time / 4);
+        ranked.retain(|one| !one.variant.options_in_other_launches || one.time <= near);
     }
 }

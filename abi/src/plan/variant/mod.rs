@@ -1,6 +1,9 @@
 //! The launches that the planner and the tuner choose between.
 
-use super::Family;
+mod family;
+
+pub use family::{BlockSize, CLUSTER_WIDTHS, Family, FamilyWords, PrefillSize};
+
 use crate::selector::Backend;
 use core::fmt;
 
@@ -26,7 +29,8 @@ pub enum Form {
     Usual,
     /// Cluster radix with half of a multiprocessor's shared memory, so that two blocks share one.
     Half,
-    /// The serving kernel loads no key before it knows the length of the row.
+    /// The serving kernel loads no key before it knows the length of the row. Its estimate is that of the
+    /// usual form, so only a tuner chooses it.
     Late,
     /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
     Divided,
@@ -37,12 +41,18 @@ pub enum Form {
 impl Variant {
     /// Those of a family whose kernel serves all options. The usual form of a width comes before its others.
     pub fn of(family: Family) -> impl Iterator<Item = Self> {
-        family.traits().widths.iter().flat_map(move |&width| Self::of_width(family, width))
+        family.widths().iter().flat_map(move |&width| Self::of_width(family, width))
     }
 
     fn of_width(family: Family, width: u32) -> impl Iterator<Item = Self> {
-        let forms = family.traits().forms.iter();
-        forms.map(move |&form| Self { family, width, form, options_in_other_launches: false })
+        let forms: &[Form] = match family {
+            Family::ClusterRadix => &[Form::Usual, Form::Half],
+            Family::SampledCooperative => &[Form::Usual, Form::Partition],
+            Family::Serving(BlockSize::T512) => &[Form::Usual, Form::Late, Form::Divided],
+            Family::Serving(BlockSize::T1024) => &[Form::Usual, Form::Divided],
+            _ => &[Form::Usual],
+        };
+        forms.iter().map(move |&form| Self { family, width, form, options_in_other_launches: false })
     }
 
     /// All that have a name.

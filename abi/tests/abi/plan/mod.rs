@@ -8,9 +8,10 @@ use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
 use cluster_topk_abi::plan::{
-    ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, Waves, WidthReason, plan_cluster,
+    ClusterPlan, Demand, DeviceLimits, Family, Loads, NoPlan, Planner, Waves, WidthReason, plan_cluster,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, Streaming};
+use cluster_topk_abi::selector::BackendOverride;
 use device::{DEVICES, Device};
 use proptest::prelude::*;
 
@@ -41,11 +42,15 @@ fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Demand) {
             return;
         }
     };
-    let Expected { width, stages, share, large_k, may_stream, reason } = expected;
+    let is_planned = |one: &&Expected| {
+        (one.width, one.stages, one.large_k) == (plan.shape.cluster_width, plan.stages.into(), plan.large_k)
+    };
+    // Two sizes of shared memory may come to the same stages, if only one of them streams.
+    let found = expected.iter().filter(is_planned).min_by_key(|one| one.may_stream != plan.streams);
+    let &Expected { width, stages, share, large_k, may_stream, reason } =
+        found.unwrap_or_else(|| panic!("{plan:?} is none of {expected:?}: {}", context()));
     let geometry = TileGeometry::of(policy, demand.key_width, 0);
     assert_eq!(plan.reason, reason, "{}", context());
-    assert_eq!(plan.shape.cluster_width, width, "{}", context());
-    assert_eq!(u64::from(plan.stages), stages, "{}", context());
     let bytes = geometry.bytes_for_stages(stages) + u64::from(order_bytes(policy, demand));
     assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes, "{}", context());
     assert_eq!(u128::from(plan.chunks_per_rank), share, "{}", context());
@@ -60,7 +65,6 @@ fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Demand) {
         }
         Streaming::Always | Streaming::Never => true,
     };
-    assert_eq!(plan.large_k, large_k, "{}", context());
     let streams = large_k || may_stream && pays;
     assert_eq!(plan.streams, streams, "{}", context());
     let resident = share.min(stages.into());
@@ -245,6 +249,18 @@ fn known_answers() {
     assert_eq!(of_f32(0, &default, 1, 4 * 4096).0, 4);
     // No segments, no waves.
     assert_eq!(of_f32(0, &default, 0, 131_072).2, 0);
+}
+
+#[test]
+fn the_search_takes_the_least_time_of_all_widths() {
+    for (segments, size, k) in
+        [(1, 1 << 20, 1024), (16, 1 << 20, 65_536), (64, 1 << 17, 8192), (512, 1 << 16, 64)]
+    {
+        let demand = Demand::rows(KeyWidth::W32, segments, size, k);
+        let all = Planner::H200.variants(&demand, BackendOverride::Automatic);
+        let fastest = all.filter(|one| one.variant.family == Family::ClusterRadix).min_by_key(|one| one.time);
+        assert_eq!(Planner::H200.cluster_radix(&demand).ok(), fastest.map(|one| one.launch));
+    }
 }
 
 /// The shapes that the estimate was fitted to or judged by, on the device that they were measured on.

@@ -1,10 +1,10 @@
-//! What a plan should be, by trying all widths and stages.
+//! What a plan may be, by trying all widths and stages. Which of these is the fastest is up to the fitted
+//! estimates, which `benches/tests/fit.rs` judges.
 
-use crate::device::Device;
+use super::device::Device;
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
-use cluster_topk_abi::plan::{CostModel, Time};
 use cluster_topk_abi::plan::{Demand, Loads, WidthReason};
 use cluster_topk_abi::policy::{ClusterPolicy, OrderMemory, Streaming};
 
@@ -16,7 +16,7 @@ fn worst_share(chunks: u128, width: u128, min_chunks: u128) -> u128 {
     ends.map(|chunks| chunks.div_ceil((chunks / min_chunks).clamp(1, width))).max().unwrap_or(0)
 }
 
-/// What the plan should be.
+/// What a plan may be.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Expected {
     pub(crate) width: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Expected {
     pub(crate) reason: WidthReason,
 }
 
-pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Option<Expected> {
+pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Option<Vec<Expected>> {
     let geometry = TileGeometry::of(policy, demand.key_width, 0);
     let bytes = |stages: u64| geometry.bytes_for_stages(stages) + u64::from(order_bytes(policy, demand));
     let limits = device.limits();
@@ -51,7 +51,7 @@ pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Dema
         if active(1, stages) > 0 {
             let (large_k, may_stream) = (false, false);
             let reason = WidthReason::SingleBlock;
-            return Some(Expected { width: 1, stages, share: chunks, large_k, may_stream, reason });
+            return Some(vec![Expected { width: 1, stages, share: chunks, large_k, may_stream, reason }]);
         }
     }
     let caps = [limits.max_cluster_width, policy.max_cluster_width.unwrap_or(16)];
@@ -81,63 +81,13 @@ pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Dema
             } else {
                 stages
             };
-            let clusters = active(width, stages);
-            if clusters > 0 {
-                let time = time(device, policy, demand, width, stages, share, clusters);
+            if active(width, stages) > 0 {
                 let reason = WidthReason::LeastTime;
-                all.push((time, Expected { width, stages, share, large_k, may_stream, reason }));
+                all.push(Expected { width, stages, share, large_k, may_stream, reason });
             }
         }
     }
-    // The widest among those that take least; of its two sizes, `max_by_key` takes the last, all the memory.
-    let least = all.iter().map(|&(time, _)| time).min()?;
-    let best = all.into_iter().filter(|&(time, _)| time == least).map(|(_, expected)| expected);
-    best.max_by_key(|expected| expected.width)
-}
-
-/// What the estimate is made of.
-const COSTS: CostModel = CostModel::H200;
-
-/// The documented estimate.
-fn time(
-    device: &Device,
-    policy: &ClusterPolicy,
-    demand: &Demand,
-    width: u32,
-    stages: u64,
-    share: u128,
-    clusters: u32,
-) -> u128 {
-    let segments = u128::from(demand.num_segments);
-    let multiprocessors = device.key_groups.iter().sum::<u64>();
-    let at_once = segments.min(clusters.into());
-    let for_width = u128::from(if demand.key_width == KeyWidth::W64 { COSTS.wide_wave } else { 0 });
-    if large_k(policy, demand, width, stages) {
-        // As many as there are where each block takes all the shared memory that it may have.
-        let most = device.limits().smem_per_block_optin_bytes.into();
-        let alone = u128::from(device.active(policy.threads_per_block, width, most));
-        // The more keys a chunk has, the longer it takes, but for those of eight bytes.
-        let chunk = COSTS.large_k_chunk[demand.key_width.bytes().ilog2().min(2) as usize];
-        let wave = |clusters| {
-            let of = |time: Time| u128::from(if clusters <= alone { time.alone } else { time.sharing });
-            of(COSTS.large_k_wave) + for_width + of(chunk) * share
-        };
-        // One wave after another, the last with what is left.
-        let (waves, clusters) = (segments / u128::from(clusters), u128::from(clusters));
-        let rest = segments % clusters;
-        return waves * wave(clusters) + if rest > 0 { wave(rest) } else { 0 };
-    }
-    let alone = at_once * u128::from(width) <= multiprocessors.into();
-    let of = |time: Time| u128::from(if alone { time.alone } else { time.sharing });
-    let passes = passes(policy, demand, width, stages);
-    let resident = share.min(stages.into());
-    let one = if passes >= MANY {
-        of(COSTS.wave) + of(COSTS.every_pass_chunk) * share
-    } else {
-        let streamed = of(COSTS.streamed_chunk) * passes * (share - resident);
-        of(COSTS.wave) + of(COSTS.resident_chunk) * resident + streamed
-    };
-    segments.div_ceil(clusters.into()) * (one + for_width)
+    Some(all).filter(|all| !all.is_empty())
 }
 
 /// What stands for so many looks at keys that where they lie makes no difference.

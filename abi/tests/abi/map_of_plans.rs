@@ -1,0 +1,129 @@
+//! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test
+//! --package cluster-topk-abi map_of_plans` writes the file. The test also checks the shared memory of each
+//! serving plan.
+
+use crate::serving_memory;
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Around, Demand, DeviceLimits, Form, Launch, Planner};
+use cluster_topk_abi::selector::BackendOverride;
+use std::fmt::Write;
+
+/// Segments, lengths and k.
+type Shapes = [&'static [u64]; 3];
+
+const MANY: Shapes = [
+    &[1, 4, 16, 32, 64, 128, 256, 1024, 65_536],
+    &[16, 128, 256, 1024, 4096, 8192, 16_384, 32_768, 131_072, 262_144, 1 << 19, 1 << 20, 1 << 22, 1 << 24],
+    &[8, 64, 1024, 2048, 4096, 8192, 65_536],
+];
+const FEW: Shapes =
+    [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
+
+/// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then
+/// the workspace.
+fn launch(planner: &Planner, demand: &Demand) -> String {
+    let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
+    serving_memory::check(&choice.launch, demand);
+    let Launch { kernel, shape, .. } = choice.launch;
+    let widest = planner.capability.limits().unwrap().max_cluster_width;
+    assert!(shape.cluster_width <= widest);
+    let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
+    let warps = choice.warps.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
+    let divided = if choice.variant.form == Form::Divided { " divided" } else { "" };
+    let partition = if choice.variant.form == Form::Partition { " partition" } else { "" };
+    let around = if choice.variant.options_in_other_launches { " around" } else { "" };
+    let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
+    format!(
+        "{warps}{entry}{sort} {}x{}/{} {} {workspace}{divided}{partition}{around}",
+        shape.blocks, shape.threads, shape.cluster_width, shape.shared_bytes
+    )
+}
+
+/// The calls of a shape beside its plain `rows`: a name, the call, and the one that it mostly agrees with.
+fn kinds_of_call(rows: Demand) -> [(&'static str, Demand, Demand); 11] {
+    let floats = Demand { has_fast_rows: true, has_prefill_rows: true, ..rows };
+    let sorted = |demand| Demand { sorts: true, has_prefill_rows: false, ..demand };
+    let with_lengths = |demand| Demand { is_known: false, lengths_vary: true, ..demand };
+    let options = Demand { has_options: true, around: Around::MapIndices, ..floats };
+    let compaction = |collects, orders| Around::Compaction { bytes: 0, collects, orders };
+    let collected = Demand { has_options: true, around: compaction(true, false), ..rows };
+    let magnitudes =
+        Demand { by_magnitude: true, has_only_orders: true, has_only_grid_options: true, ..collected };
+    let ascending =
+        Demand { by_index: true, has_only_orders: true, around: compaction(false, true), ..options };
+    let ragged = Demand {
+        mean_length: Some(rows.max_segment_size),
+        max_segment_size: (rows.num_segments * rows.max_segment_size).min(1 << 30),
+        ..with_lengths(rows)
+    };
+    [
+        ("floats", floats, rows),
+        ("sorted", sorted(rows), rows),
+        ("sorted floats", sorted(floats), sorted(rows)),
+        ("lengths", with_lengths(floats), rows),
+        ("sorted lengths", sorted(with_lengths(floats)), sorted(rows)),
+        ("options", options, rows),
+        ("options lengths", with_lengths(options), with_lengths(floats)),
+        ("ragged", ragged, rows),
+        ("mask", Demand { has_absent_keys: true, ..collected }, options),
+        ("magnitudes", magnitudes, options),
+        ("ascending", ascending, options),
+    ]
+}
+
+fn add_lines(map: &mut String, arch: u8, planner: &Planner, rows: Demand) {
+    let Demand { key_width, num_segments, max_segment_size, max_k, .. } = rows;
+    let shape = format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
+    let mut launches = vec![(rows, launch(planner, &rows))];
+    writeln!(map, "{shape}: {}", launches[0].1).unwrap();
+    for (name, demand, usual) in kinds_of_call(rows) {
+        let own = launch(planner, &demand);
+        if !launches.contains(&(usual, own.clone())) {
+            writeln!(map, "{shape} {name}: {own}").unwrap();
+        }
+        launches.push((demand, own));
+    }
+}
+
+#[test]
+fn map_of_plans() {
+    let mut map = String::from(
+        "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
+         # Further lines where it differs: for floats, for sorted output, for both, for floats with lengths on the device,\n\
+         # with options or with both, or for ragged segments of this mean length. Where they differ from the line for options:\n\
+         # with a mask, by magnitudes, or in ascending order. `around` means that other launches serve the options.\n",
+    );
+    for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
+        let capability = ComputeCapability::new(arch / 10, arch % 10);
+        // As the host finds them.
+        let table = capability.limits().unwrap();
+        let limits = DeviceLimits {
+            multiprocessors,
+            smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
+            max_cluster_width: table.max_cluster_width,
+            ..DeviceLimits::H200
+        };
+        let planner = Planner { capability, limits, ..Planner::H200 };
+        for key_width in KeyWidth::ALL {
+            let [segments, lengths, ks] = match (arch, key_width) {
+                (90, KeyWidth::W16 | KeyWidth::W32) => MANY,
+                (90, _) | (_, KeyWidth::W32) => FEW,
+                _ => continue,
+            };
+            let shapes = segments
+                .iter()
+                .flat_map(|&s| lengths.iter().flat_map(move |&n| ks.iter().map(move |&k| (s, n, k))));
+            for (count, length, k) in shapes.filter(|&(s, n, k)| k < n && s * n <= 1 << 32) {
+                add_lines(&mut map, arch, &planner, Demand::rows(key_width, count, length, k));
+            }
+        }
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/plans.txt");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(path, &map).unwrap();
+    }
+    let pinned = std::fs::read_to_string(path).unwrap();
+    assert_eq!(map.lines().zip(pinned.lines()).find(|(now, pinned)| now != pinned), None);
+    assert_eq!(map.len(), pinned.len());
+}

@@ -1,0 +1,63 @@
+//! Launches that are to win. A rival's estimate that beats such a *favourite* counts as an error of the fit.
+//!
+//! Where a GPU has timed the rivals, the fastest is the favourite. Where none has, it is the *incumbent*: the
+//! choice of an earlier planner. Modelled times are off by 5 to 20 %, and an incumbent has at least been run.
+
+use super::numbers::{error_of, places_of};
+use super::{Case, Source};
+use cluster_topk_abi::plan::{Costs, Estimate, Variant};
+use cluster_topk_least_squares::{Error, Slopes};
+
+/// What the defeat of an incumbent weighs beside the error of a measured time.
+const OF_INCUMBENT: f64 = 0.6;
+/// Likewise that of a launch which was measured to be the fastest.
+const OF_FASTEST: f64 = 2.0;
+/// A rival that took at most so many times as long is as good.
+const AS_GOOD: f64 = 1.04;
+/// A favourite is to be so far ahead that rounding the coefficients keeps it there.
+const LEAD: f64 = 1.02;
+/// A rival that the timings put so far ahead of an incumbent is faster beyond doubt.
+const BEYOND_DOUBT: f64 = 1.6;
+/// The fastest rivals that are watched.
+const RIVALS: usize = 8;
+
+pub(super) struct Favourite {
+    own: Estimate,
+    rivals: Vec<Estimate>,
+    weight: f64,
+}
+
+impl Favourite {
+    /// None if the case has none, or if it has lost beyond doubt under these `costs`.
+    pub(super) fn of(case: &Case, costs: &Costs) -> Option<Self> {
+        // One launch must serve all lengths, so the fastest for some need not win.
+        let weight = match case.source {
+            Source::Incumbent => OF_INCUMBENT,
+            _ if case.is_contest() && !case.demand.lengths_vary => OF_FASTEST,
+            _ => return None,
+        };
+        let (favourite, least) = case.fastest();
+        let is_worse = |rival: Variant| {
+            case.source == Source::Incumbent || case.time_of(rival).is_some_and(|time| time > AS_GOOD * least)
+        };
+        let mut rivals = Vec::from_iter(case.rivals());
+        let &(_, own) = rivals.iter().find(|&&(variant, _)| variant == favourite)?;
+        // Two forms may have the same launch.
+        rivals.retain(|&(variant, rival)| rival != own && is_worse(variant));
+        rivals.sort_by_cached_key(|(_, rival)| rival.time(costs));
+        let rivals = Vec::from_iter(rivals.into_iter().take(RIVALS).map(|(_, rival)| rival));
+        let can_win = own.nanoseconds(costs) < BEYOND_DOUBT * rivals.first()?.nanoseconds(costs);
+        can_win.then_some(Self { own, rivals, weight })
+    }
+
+    /// None while it is ahead.
+    pub(super) fn error(&self, costs: &mut Costs, effects: &[f64], slopes: Slopes) -> Option<Error> {
+        let rival = self.rivals.iter().min_by_key(|rival| rival.time(costs))?;
+        let ratio = |costs: &Costs| LEAD * self.own.nanoseconds(costs) / rival.nanoseconds(costs);
+        let excess = Some(ratio(costs) - 1.0).filter(|&excess| excess > 0.0)?;
+        let places = if slopes == Slopes::Wanted { places_of(&[&self.own, rival]) } else { Vec::new() };
+        // A launch wins or not, so narrow defeats count for more than their squares.
+        let weight = self.weight / (excess + 0.05).sqrt().sqrt();
+        Some(error_of(ratio, weight, costs, &places, effects))
+    }
+}
