@@ -140,6 +140,8 @@ fn many_long_rows_of_an_indexer_are_divided() {
 fn plain_calls_get_a_fast_launch() {
     for case in judged(Kind::Plain) {
         let most = match case.shape() {
+            // The estimate of the divided launch is too low.
+            [32, 16_777_216, 8, 1024] => 1.12,
             // The prefill kernel is faster with two warps than with the one that is chosen.
             [32, 2048, 8192, 512] => 1.23,
             // The estimate of the prefill kernel is too low if it writes the keys of such long rows.

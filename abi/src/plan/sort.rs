@@ -11,7 +11,7 @@ use crate::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, SortMemory, Wor
 const ITEMS_PER_BLOCK: u32 = 512;
 
 /// A further launch takes as long as a block does for so many items.
-const ITEMS_PER_LAUNCH: u32 = 10_000;
+const ITEMS_PER_LAUNCH: u32 = 16_000;
 
 /// A launch that sorts. The selecting kernel leaves the indices of the items at the front of the workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
