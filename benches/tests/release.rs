@@ -102,7 +102,7 @@ fn the_parts_survive_each_other_and_give_tables() {
     for (name, words) in [
         ("runs", "commit 1234567: [indexer]"),
         ("runs", "Peers: SGLang 0."),
-        ("standing", "| paged indexer, ascending | SGLang |"),
+        ("standing", "| paged indexer, ascending † | SGLang |"),
         ("standing", "| 1/1 | 1 × 4,096, 512, mixed |"),
         ("slowdowns", ", 10 options |"),
     ] {

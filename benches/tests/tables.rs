@@ -129,6 +129,7 @@ fn the_headlines_begin_with_the_default_call_from_python() {
     let output = "\
 # machine: a GPU
 # commit: 7654321
+# cluster_topk 0.3.0 beside torch 2.11.0+cu130, a GPU.
 section,case,dtype,rows,length,k,ours,torch,verdict
 dropin,default,float32,8,256,8,2,4,right
 dropin,raw-nans,float32,8,256,8,1,100,right
@@ -141,15 +142,16 @@ eager,host,float32,8,256,8,100,1,right
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
-            "| `topk` from Python, with its defaults, in a CUDA graph | `torch.topk` | **4.00** (2.00–8.00) |",
+            "| `topk` from Python, with its defaults, in a CUDA graph | torch 2.11 | **4.00** (2.00–8.00) |",
             "| unsorted top-k with values and indices | CUB | **3.00** (3.00–3.00) |",
             "",
-            "(a GPU, commit 1234567; a GPU, commit 7654321.)",
+            "(a GPU, commits 1234567, 7654321.)",
         ]
     );
 
     let error = |from, to| AgainstTorch::parse(&output.replace(from, to)).unwrap_err().to_string();
     assert_eq!(error("7654321", ""), "it needs a line `# commit: …`");
+    assert_eq!(error("torch 2.11.0", "torch"), "it names no version of torch");
     assert_eq!(error("8,right", "8,WRONG"), "a default call has the verdict `WRONG`");
     assert_eq!(error("default", "other"), "it has no default calls");
 }
@@ -159,20 +161,26 @@ fn the_times_from_python_have_a_row_for_each_kind_that_was_measured() {
     let training = "\
 # machine: a GPU
 # commit: 7654321
+# beside torch 2.11.0+cu130
 call,library,no gradient,forward and backward,compiled,verdict
 topk,ours,10,40,5,right
 topk,torch,5,80,5,right
 sample,ours,2,,3,not compared
 sample,torch,16,,12,not compared
+patched torch.topk,ours,1,10,1,right
+patched torch.topk,torch,100,30,100,right
 route,ours,1,1,1,right
+# cut short by a time limit of 100 s
 ";
+    let jax = "# machine: a GPU\n# commit: 1234567\n# beside JAX 0.11.2\ncase,ours,lax,verdict\n";
+    let cpu = "# machine: a CPU\n# beside torch 2.15.0\ncase,ours,torch,verdict\n";
     let read = |verdict: &'static str| {
         move |file: &str| {
             Ok(match file.trim_start_matches("python/benches/") {
                 "h200-training.csv" => training.to_owned(),
-                "h200-jax-programs.csv" => "case,ours,lax,verdict\nlayers-dropped,4,6,right\n".to_owned(),
-                "cpu.csv" => format!("case,ours,torch,verdict\ndefault,3,9,{verdict}\nother,1,1,right\n"),
-                _ => String::new(),
+                "h200-jax-programs.csv" => format!("{jax}layers-dropped,4,6,right\n"),
+                "cpu.csv" => format!("{cpu}default,3,9,{verdict}\nother,1,1,right\n"),
+                _ => "# machine: one without rows\n".to_owned(),
             })
         }
     };
@@ -180,19 +188,67 @@ route,ours,1,1,1,right
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
-            "| [`topk` with its backward pass, on the host's clock](h200-training.csv) | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
-            "| [selections, routing and sampling: eager, on the host's clock](h200-training.csv) | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
-            "| [the same, compiled](h200-training.csv) | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
-            "| [JAX: a layer, results dropped](h200-jax-programs.csv) | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
-            "| [`topk` on one CPU thread](cpu.csv) | **3.00** (3.00–3.00) | 0/1 | 3.0 |",
+            "| [the patched `torch.topk` with its backward pass](h200-training.csv) † | torch 2.11 | **3.00** (3.00–3.00) | 0/1 | 10.0 |",
+            "| [`topk` with its backward pass, on the host's clock](h200-training.csv) † | torch 2.11 | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
+            "| [selections, routing and sampling: eager, on the host's clock](h200-training.csv) † | torch 2.11 | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
+            "| [the same, compiled](h200-training.csv) † | torch 2.11 | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
+            "| [JAX: a layer, results dropped](h200-jax-programs.csv) | JAX 0.11 | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
+            "| [`topk` on one CPU thread](cpu.csv) | torch 2.15 | **3.00** (3.00–3.00) | 0/1 | 3.0 |",
             "",
-            "(a GPU, commit 7654321.)",
+            "(a CPU; a GPU, commits 1234567, 7654321. † The run was cut short, so some cases are missing.)",
         ]
     );
-    assert!(python_times::cpu_sentence(read("right")).unwrap().ends_with("is **3.00** (3.00–3.00).\n"));
+    assert!(
+        python_times::cpu_sentence(read("right")).unwrap().ends_with("torch 2.15 is **3.00** (3.00–3.00).\n")
+    );
     assert_eq!(
         python_times::table(read("WRONG")).unwrap_err(),
         "python/benches/cpu.csv: a call has the verdict `WRONG`"
+    );
+}
+
+#[test]
+fn a_table_names_only_the_runs_of_its_rows_and_says_if_one_was_cut_short() {
+    let peers =
+        "ours-pairs-nondet,f32,64,1024,512,normal,full,1\ncub-pairs-nondet,f32,64,1024,512,normal,full,3\n";
+    let routers = "ours-route,f32,1,256,8,normal,full,3\nflashinfer-route,f32,1,256,8,normal,full,6\n";
+    let runs = [
+        run("jobs", &DESCRIPTION.replace("a GPU", "another GPU"), routers),
+        run("options", &DESCRIPTION.replace("1234567", "7654321"), ""),
+        run("peers", &format!("{DESCRIPTION}# cut short: cub: 3 further rows\n"), peers),
+    ];
+    let last_line =
+        |name| Figures::of(&runs).unwrap().table(name).unwrap().lines().last().unwrap().to_owned();
+    let cut = "The run was cut short, so some cases are missing.";
+    assert_eq!(last_line("jobs"), "(another GPU, commit 1234567.)");
+    assert_eq!(last_line("times"), format!("(a GPU, commit 1234567. {cut})"));
+    // README shows no router.
+    assert_eq!(last_line("headlines"), format!("(a GPU, commit 1234567. † {cut})"));
+    assert_eq!(
+        last_line("standing"),
+        format!("(a GPU, commit 1234567; another GPU, commit 1234567. † {cut})")
+    );
+    assert_eq!(
+        rows(&runs, "standing"),
+        [
+            "| keys and indices † | CUB | **3.00** (3.00–3.00) | 0/1 |  |",
+            "| router, few tokens | FlashInfer | **2.00** (2.00–2.00) | 0/1 |  |",
+        ]
+    );
+}
+
+#[test]
+fn torch_is_named_with_its_version() {
+    let measured =
+        "ours-pairs-nondet,f32,64,1024,512,normal,full,1\ntorch-pairs-nondet,f32,64,1024,512,normal,full,3\n";
+    let runs = [run("peers", &format!("{DESCRIPTION}# peers: RAFT 26.10, torch 2.11.0+cu130\n"), measured)];
+    for name in ["headlines", "standing", "times"] {
+        let table = Figures::of(&runs).unwrap().table(name).unwrap();
+        assert!(table.contains("| torch 2.11 |"), "{table}");
+    }
+    assert_eq!(
+        Figures::of(&[run("peers", DESCRIPTION, measured)]).unwrap_err(),
+        "h200-peers.csv needs the version of torch in its line `# peers: …`"
     );
 }
 
@@ -224,6 +280,6 @@ fn a_section_appears_with_its_first_figure() {
     let shown = filled(&page(""), measured);
     let table =
         "| segments × keys, k | ours | SGLang |\n| --- | --- | --- |\n| 1 × 256, 8, route | 3.0 | 4.0 |\n";
-    assert_eq!(shown, page(&format!("### Jobs\n\n{table}")));
+    assert_eq!(shown, page(&format!("### Jobs\n\n{table}\n(a GPU, commit 1234567.)\n")));
     assert_eq!(filled(&shown, ""), page(""));
 }

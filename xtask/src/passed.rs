@@ -17,8 +17,8 @@ pub(crate) struct Record {
     pub(crate) passed: String,
     /// A line `GROUP MODULE…` for each group.
     pub(crate) reached: String,
-    /// The part of `passed` that the last run without a failure or an open group has given. README's
-    /// sentences on the tests come from it, so a run that was cut leaves it as it is.
+    /// The part of `passed` that the last run without a failure or an open group has given. The manual
+    /// names that run, so one that was cut leaves it as it is.
     pub(crate) all_passed: String,
 }
 

@@ -1,6 +1,7 @@
 //! The text of each table of the documentation. A figure comes from one part of a run, so a peer's time is
 //! always from the same minutes as ours.
 
+use super::origins::{Origins, marked, peer_of_run, torch_of};
 use super::python::AgainstTorch;
 use super::slowdown::Slowdown;
 use super::standing::{self, KINDS, Standing, WAIVED_FOR_SERVERS};
@@ -50,8 +51,10 @@ impl Times<'_> {
         (self.counts)(row) && is_plain && self.shapes.contains(&(row.segments, row.length, row.k))
     }
 
-    fn markdown(&self, rows: &[Row]) -> String {
-        let all = Line::beside_peers_without(rows, self.waived);
+    /// An empty text if the part has no `run`.
+    fn markdown(&self, run: Option<&Run>) -> String {
+        let Some(run) = run else { return String::new() };
+        let all = Line::beside_peers_without(&run.rows, self.waived);
         let mut lines = Vec::from_iter(all.iter().filter(|line| self.shows(line.ours)));
         lines.sort_by_key(|line| (&line.ours.lengths, line.ours.length, line.ours.k, line.ours.segments));
         let like = |line: &Line<'_>| {
@@ -67,9 +70,9 @@ impl Times<'_> {
             like_heads.push(format!("ours, {words}"));
             like_heads.extend(has_servers.then(|| format!("best server, {words}")));
         }
+        let peers = Vec::from_iter(libraries.iter().map(|library| peer_of_run(library, run)));
         let mut head = vec!["segments × keys, k", "ours"];
-        head.extend(&libraries);
-        head.extend(like_heads.iter().map(String::as_str));
+        head.extend(peers.iter().chain(&like_heads).map(String::as_str));
 
         let mut table = Table::new(&head);
         for line in lines {
@@ -85,7 +88,7 @@ impl Times<'_> {
             }
             table.push(row);
         }
-        table.markdown()
+        Origins::of([run]).below(&table.markdown())
     }
 }
 
@@ -101,12 +104,15 @@ impl<'a> Figures<'a> {
     ///
     /// # Errors
     ///
-    /// If a run does not name its machine, commit and command.
+    /// If a run does not name its machine, commit and command, or the version of a torch that it has timed.
     pub fn of(runs: &'a [(String, Run)]) -> Result<Self, String> {
         for (file, run) in runs {
             let fields = [("machine", &run.machine), ("commit", &run.commit), ("command", &run.command)];
             if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
                 return Err(format!("{file} needs a line `# {field}: …`"));
+            }
+            if run.rows.iter().any(|row| row.who() == Some("torch")) && torch_of(run).is_none() {
+                return Err(format!("{file} needs the version of torch in its line `# peers: …`"));
             }
         }
         Ok(Self { runs, python: None })
@@ -127,25 +133,22 @@ impl<'a> Figures<'a> {
     pub fn table(&self, name: &str) -> Result<String, String> {
         Ok(match name {
             "standing" => standing::summary(&self.standings()),
-            "headlines" => {
-                let table = standing::headlines(self.python, &self.standings());
-                format!("{table}\n({}.)\n", self.origins())
-            }
+            "headlines" => standing::headlines(self.python, &self.standings()),
             "times" => {
                 let times = Times::of(|row| row.name == USUAL, TIMES);
-                Times { like_call: Some((INDICES, "indices only")), ..times }.markdown(self.rows("peers"))
+                Times { like_call: Some((INDICES, "indices only")), ..times }.markdown(self.run("peers"))
             }
             "indexer" => {
                 let ascending = format!("{PAGED}{ASCENDING}");
                 let times = Times::of(|row| row.name == PAGED, INDEXER_TIMES);
-                Times { like_call: Some((&ascending, "ascending")), ..times }.markdown(self.rows("indexer"))
+                Times { like_call: Some((&ascending, "ascending")), ..times }.markdown(self.run("indexer"))
             }
             "prefill" => {
-                let is_shown = |row: &Row| row.name == PREFILL && row.lengths != "full-on-device";
+                let is_shown = |row: &Row| row.name == PREFILL && row.lengths == "causal";
                 let times = Times::of(is_shown, PREFILL_TIMES);
-                Times { waived: WAIVED_FOR_SERVERS, ..times }.markdown(self.rows("prefill"))
+                Times { waived: WAIVED_FOR_SERVERS, ..times }.markdown(self.run("prefill"))
             }
-            "jobs" => Times::of(|row| row.job().is_some(), JOB_TIMES).markdown(self.rows("jobs")),
+            "jobs" => Times::of(|row| row.job().is_some(), JOB_TIMES).markdown(self.run("jobs")),
             "slowdowns" => self.slowdowns(),
             "first-calls" => self.first_calls().unwrap_or_default(),
             "runs" => self.runs(),
@@ -153,19 +156,13 @@ impl<'a> Figures<'a> {
         })
     }
 
-    /// Those of a part; none if it has not run.
-    fn rows(&self, part: &str) -> &'a [Row] {
-        self.runs.iter().find(|(file, _)| part_of(file) == part).map_or(&[], |(_, run)| &run.rows)
+    /// That of a part, if it has run.
+    fn run(&self, part: &str) -> Option<&'a Run> {
+        self.runs.iter().find(|(file, _)| part_of(file) == part).map(|(_, run)| run)
     }
 
     fn standings(&self) -> Vec<Standing<'a>> {
-        KINDS.iter().filter_map(|&kind| Standing::of(kind, self.rows(kind.part))).collect()
-    }
-
-    fn origins(&self) -> String {
-        let mut origins = BTreeSet::from_iter(self.runs.iter().map(|(_, run)| run.origin()));
-        origins.extend(self.python.map(|python| python.origin.clone()));
-        Vec::from_iter(origins).join("; ")
+        KINDS.iter().filter_map(|&kind| Standing::of(kind, self.run(kind.part)?)).collect()
     }
 
     /// The files of each machine and commit, the versions of the peers, and how fast the memory is.
@@ -188,42 +185,50 @@ impl<'a> Figures<'a> {
 
     /// What single options cost, and other keys than normal ones.
     fn slowdowns(&self) -> String {
-        let mut options = Slowdown::of_options(self.rows("options"));
-        options.retain(|one| one.name.parse() != Ok(Options::ALL));
-
         let mut table = Table::new(&["call", "range of the geometric means", "worst case"]);
-        for (call, what, all) in [
-            ("keys and indices", "options", options),
-            ("keys and indices", "distributions", Slowdown::of_distributions(self.rows("slowdowns"))),
-            ("indexer", "distributions", Slowdown::of_distributions(self.rows("indexer-distributions"))),
+        let mut shown = Vec::new();
+        for (call, what, part) in [
+            ("keys and indices", "options", "options"),
+            ("keys and indices", "distributions", "slowdowns"),
+            ("indexer", "distributions", "indexer-distributions"),
         ] {
+            let Some(run) = self.run(part) else { continue };
+            let all = if what == "options" {
+                let mut options = Slowdown::of_options(&run.rows);
+                options.retain(|one| one.name.parse() != Ok(Options::ALL));
+                options
+            } else {
+                Slowdown::of_distributions(&run.rows)
+            };
             let means = Summary::of(all.iter().map(|one| Ratio { value: one.ratios.mean(), of: one.name }));
             let (Some(means), Some(Slowdown { name, ratios })) = (means, Slowdown::worst(all)) else {
                 continue;
             };
             let Ratio { value, of: worst } = ratios.greatest();
             table.push(vec![
-                format!("{call}, {} {what}", means.count()),
+                marked(&format!("{call}, {} {what}", means.count()), run.is_cut_short),
                 format!("{:.2} to {:.2}", means.least().value, means.greatest().value),
                 format!("{value:.2}: `{name}`, {}", worst.ours.shape()),
             ]);
+            shown.push(run);
         }
-        table.markdown()
+        Origins::of(shown).below(&table.markdown())
     }
 
     /// What loading a kernel takes, and what a call costs the host.
     fn first_calls(&self) -> Option<String> {
-        let rows = self.rows("first-calls");
-        let loads = rows.iter().filter(|row| row.name.starts_with("ours-load-"));
+        let run = self.run("first-calls")?;
+        let loads = run.rows.iter().filter(|row| row.name.starts_with("ours-load-"));
         let milliseconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-3, of: () }))?;
-        let host = rows.iter().find(|row| row.name == "ours-host-cost")?;
-        Some(format!(
+        let host = run.rows.iter().find(|row| row.name == "ours-host-cost")?;
+        let text = format!(
             "A call from Rust takes {} µs of the host's time. Without the driver's cache, loading one of {} \
              kernels took {:.1} to {:.1} ms.\n",
             rounded(host.microseconds),
             milliseconds.count(),
             milliseconds.least().value,
             milliseconds.greatest().value,
-        ))
+        );
+        Some(Origins::of([run]).below(&text))
     }
 }

@@ -19,6 +19,7 @@ pub mod cpu;
 pub mod figures;
 mod line;
 mod modules;
+mod origins;
 pub mod pages;
 pub mod python;
 pub mod python_times;

@@ -1,6 +1,6 @@
-//! Which of a user's calls run the kernels of a module, in the words of README.
+//! Which of a user's calls run the kernels of a module, in the words of the manual.
 
-/// Calls that share their modules. README names them in this order.
+/// Calls that share their modules. The manual names them in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Calls {
     Serving,

@@ -2,21 +2,22 @@
 //! those in `python/benches`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
-//! [`Figures::table`] lists the names, but for `tested`, `anywhere`, `python` and `python-cpu`. With
-//! `<!-- table: NAME; HEADING -->` the table gets that heading, and both are left out as long as nothing was
-//! measured.
+//! [`Figures::table`] lists the names, but for `untested`, `tested`, `anywhere`, `python` and `python-cpu`.
+//! With `<!-- table: NAME; HEADING -->` the table gets that heading, and both are left out as long as nothing
+//! was measured.
 
 use super::anywhere;
 use super::figures::Figures;
 use super::python::AgainstTorch;
-use super::{python_times, tested};
+use super::python_times;
+use super::tested::Tested;
 use crate::results::Run;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 
 /// The pages with tables, from the root of the workspace.
-const PAGES: [&str; 3] = ["README.md", "docs/gpu-performance.md", "docs/python.md"];
+const PAGES: [&str; 4] = ["README.md", "docs/drivers.md", "docs/gpu-performance.md", "docs/python.md"];
 const RESULTS: &str = "benches/results";
 const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";
@@ -41,9 +42,10 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     runs.sort_by(|a, b| a.0.cmp(&b.0));
     let python =
         AgainstTorch::parse(&read(AGAINST_TORCH)?).map_err(|error| format!("{AGAINST_TORCH}: {error}"))?;
-    let (figures, tested) = (Figures::of(&runs)?.with_python(&python), tested::sentences(root)?);
+    let (figures, tested) = (Figures::of(&runs)?.with_python(&python), Tested::of(root)?);
     let table = |name: &str| match name {
-        "tested" => Ok(tested.clone()),
+        "untested" => Ok(tested.count()),
+        "tested" => Ok(tested.details()),
         "python" => python_times::table(read),
         "python-cpu" => python_times::cpu_sentence(read),
         "anywhere" => anywhere::published(root),

@@ -1,5 +1,6 @@
 //! The default `topk` from Python beside `torch.topk`, as `python/benches/against_torch.py` has timed it.
 
+use super::origins::{peer_of_script, says_cut_short};
 use super::{Ratio, Summary};
 use crate::results::described;
 use serde::Deserialize;
@@ -18,8 +19,11 @@ struct Timing {
 /// What the script's output says.
 #[derive(Debug)]
 pub struct AgainstTorch {
-    /// The machine and the commit.
-    pub(super) origin: String,
+    pub(super) machine: String,
+    pub(super) commit: String,
+    pub(super) is_cut_short: bool,
+    /// Its name with its version.
+    pub(super) torch: String,
     /// torch's time over ours, for each shape.
     pub(super) speedups: Summary<()>,
 }
@@ -30,10 +34,11 @@ impl AgainstTorch {
     ///
     /// # Errors
     ///
-    /// If it lacks these lines or the default calls, or if one of these calls gave a wrong result.
+    /// If it lacks these lines, torch's version or the default calls, or if one of these calls gave a wrong
+    /// result.
     pub fn parse(text: &str) -> Result<Self, Box<dyn Error>> {
         let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
-        let origin = format!("{}, commit {}", field("machine")?, field("commit")?);
+        let (machine, commit, torch) = (field("machine")?, field("commit")?, peer_of_script("torch", text)?);
 
         let mut speedups = Vec::new();
         for timing in csv::ReaderBuilder::new().comment(Some(b'#')).from_reader(text.as_bytes()).deserialize()
@@ -46,6 +51,7 @@ impl AgainstTorch {
                 speedups.push(Ratio { value: torch / ours, of: () });
             }
         }
-        Ok(Self { origin, speedups: Summary::of(speedups).ok_or("it has no default calls")? })
+        let speedups = Summary::of(speedups).ok_or("it has no default calls")?;
+        Ok(Self { machine, commit, is_cut_short: says_cut_short(text), torch, speedups })
     }
 }

@@ -1,12 +1,15 @@
 //! The times from Python beside torch's and JAX's, from what the scripts in `python/benches` have printed.
 
+use super::origins::{Origins, marked, peer_of_script, says_cut_short};
 use super::standing::speed;
 use super::{Ratio, Summary, Table};
 use crate::results::{described, rounded};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 
 const FOLDER: &str = "python/benches";
+/// The call of `--training` that is `torch.topk` with our kernel.
+const PATCHED: &str = "patched torch.topk";
 
 /// A row of a file, by the names of its columns.
 type Record = BTreeMap<String, String>;
@@ -15,6 +18,8 @@ type Record = BTreeMap<String, String>;
 struct Kind {
     words: &'static str,
     file: &'static str,
+    /// The library that we are held against, as the file names it in front of its version.
+    library: &'static str,
     times: Times,
 }
 
@@ -22,24 +27,28 @@ enum Times {
     /// The rows of a `case`, with our time in the column `ours`, and the other library's in the column
     /// `peer`.
     SideBySide { case: &'static str, peer: &'static str },
-    /// A `column` of `--training`, where torch's row follows ours; of one `call`, or of all.
+    /// A `column` of `--training`, where torch's row follows ours; of one `call`, or of all the package's
+    /// functions.
     Training { call: Option<&'static str>, column: &'static str },
 }
 
 const fn beside_torch(words: &'static str, file: &'static str, case: &'static str) -> Kind {
-    Kind { words, file, times: Times::SideBySide { case, peer: "torch" } }
+    Kind { words, file, library: "torch", times: Times::SideBySide { case, peer: "torch" } }
 }
 
 const fn beside_lax(words: &'static str, file: &'static str, case: &'static str) -> Kind {
-    Kind { words, file, times: Times::SideBySide { case, peer: "lax" } }
+    Kind { words, file, library: "JAX", times: Times::SideBySide { case, peer: "lax" } }
 }
 
 const fn training(words: &'static str, call: Option<&'static str>, column: &'static str) -> Kind {
-    Kind { words, file: "h200-training.csv", times: Times::Training { call, column } }
+    Kind { words, file: "h200-training.csv", library: "torch", times: Times::Training { call, column } }
 }
 
 const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default");
-const KINDS: [Kind; 11] = [
+const KINDS: [Kind; 14] = [
+    beside_torch("the patched `torch.topk` in a CUDA graph", "h200.csv", "patched"),
+    training("the patched `torch.topk` with its backward pass", Some(PATCHED), "forward and backward"),
+    beside_torch("the patched `torch.topk` on one CPU thread", "cpu.csv", "patched"),
     beside_torch("`topk` in a CUDA graph", "h200.csv", "default"),
     beside_torch("eager `topk`, the host's time", "h200.csv", "host"),
     training("`topk` with its backward pass, on the host's clock", Some("topk"), "forward and backward"),
@@ -85,7 +94,8 @@ impl Times {
                     if [field(ours, "library")?, field(torch, "library")?] != ["ours", "torch"] {
                         return Err("a row of torch must follow each of ours".into());
                     }
-                    if call.is_none() || call == Some(field(ours, "call")?) {
+                    let name = field(ours, "call")?;
+                    if call.map_or(name != PATCHED, |call| name == call) {
                         ratios.push(ratio(field(ours, column)?, field(torch, column)?)?);
                     }
                 }
@@ -100,6 +110,11 @@ impl Kind {
         format!("{FOLDER}/{}", self.file)
     }
 
+    /// The library with its version. `text` is that of its file.
+    fn peer(&self, text: &str) -> Result<String, String> {
+        peer_of_script(self.library, text).map_err(|error| format!("{}: {error}", self.path()))
+    }
+
     /// `text` is that of its file.
     fn ratios(&self, text: &str) -> Result<Vec<Ratio<f64>>, String> {
         self.times.ratios(text).map_err(|error| format!("{}: {error}", self.path()))
@@ -111,26 +126,28 @@ impl Kind {
 ///
 /// # Errors
 ///
-/// Those of `read`, and if a file is not its script's output, or has a wrong result.
+/// Those of `read`, and if a file is not its script's output, names no machine, or has a wrong result.
 pub fn table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
-    let mut table = Table::new(&["call", "our speed", "cases lost", "our least time, µs"]);
-    let mut origins = BTreeSet::new();
+    let mut table = Table::new(&["call", "against", "our speed", "cases lost", "our least time, µs"]);
+    let mut origins = Origins::default();
     for kind in &KINDS {
         let text = read(&kind.path())?;
         let ratios = kind.ratios(&text)?;
         let least_time = ratios.iter().map(|ratio| ratio.of).min_by(f64::total_cmp);
         let (Some(least_time), Some(speedups)) = (least_time, Summary::of(ratios)) else { continue };
+        let is_cut_short = says_cut_short(&text);
         table.push(vec![
-            format!("[{}](../{})", kind.words, kind.path()),
+            marked(&format!("[{}](../{})", kind.words, kind.path()), is_cut_short),
+            kind.peer(&text)?,
             speed(&speedups),
             format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
             rounded(least_time),
         ]);
-        if let (Some(machine), Some(commit)) = (described(&text, "machine"), described(&text, "commit")) {
-            origins.insert(format!("{machine}, commit {commit}"));
-        }
+        let machine = described(&text, "machine");
+        let machine = machine.ok_or_else(|| format!("{}: it needs a line `# machine: …`", kind.path()))?;
+        origins.add(&machine, described(&text, "commit").as_deref(), is_cut_short);
     }
-    Ok(format!("{}\n({}.)\n", table.markdown(), Vec::from_iter(origins).join("; ")))
+    Ok(origins.below(&table.markdown()))
 }
 
 /// README's sentence on the CPU.
@@ -139,7 +156,9 @@ pub fn table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, St
 ///
 /// As for [`table`], and if the file has no default calls.
 pub fn cpu_sentence(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
-    let speedups = Summary::of(CPU.ratios(&read(&CPU.path())?)?);
+    let text = read(&CPU.path())?;
+    let speedups = Summary::of(CPU.ratios(&text)?);
     let speedups = speedups.ok_or_else(|| format!("{}: it has no default calls", CPU.path()))?;
-    Ok(format!("On one CPU thread, our speed against `torch.topk` is {}.\n", speed(&speedups)))
+    let note = if says_cut_short(&text) { ", in a run that was cut short" } else { "" };
+    Ok(format!("On one CPU thread, our speed against {} is {}{note}.\n", CPU.peer(&text)?, speed(&speedups)))
 }

@@ -1,10 +1,11 @@
 //! Who is faster in each kind of call: the summary of the manual, and README's choice of its rows.
 
+use super::origins::{Origins, marked, peer_of_run};
 use super::python::AgainstTorch;
 use super::{Line, Pair, Summary, Table};
 use crate::options::{Extra, Options};
 use crate::results::{
-    ASCENDING, INDEXER, INDICES, LIBRARIES, PAGED, PAGED_PREFILL, PREFILL, Row, SERVERS, USUAL,
+    ASCENDING, INDEXER, INDICES, LIBRARIES, PAGED, PAGED_PREFILL, PREFILL, Row, Run, SERVERS, USUAL,
 };
 
 /// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all
@@ -123,6 +124,7 @@ const fn is_small(row: &Row) -> bool {
 /// How a kind of call has done.
 pub(super) struct Standing<'a> {
     kind: Kind,
+    run: &'a Run,
     /// Those of the rivals that were timed.
     rivals: String,
     /// The time of the fastest of them over ours.
@@ -130,15 +132,16 @@ pub(super) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    /// From the rows of its part. There is none if no rival was timed.
-    pub(super) fn of(kind: Kind, rows: &'a [Row]) -> Option<Self> {
-        let mut lines = Line::beside_peers_without(rows, kind.waived);
+    /// From the run of its part. There is none if no rival was timed.
+    pub(super) fn of(kind: Kind, run: &'a Run) -> Option<Self> {
+        let mut lines = Line::beside_peers_without(&run.rows, kind.waived);
         lines.retain(|line| (kind.counts)(line.ours));
         let speedups =
             Summary::of(lines.iter().filter_map(|line| line.fastest_of(kind.rivals)).map(Pair::speedup))?;
         let is_timed = |rival: &&str| lines.iter().any(|line| line.fastest_of(&[rival]).is_some());
-        let rivals = Vec::from_iter(kind.rivals.iter().copied().filter(is_timed)).join(", ");
-        Some(Self { kind, rivals, speedups })
+        let timed = kind.rivals.iter().copied().filter(is_timed);
+        let rivals = Vec::from_iter(timed.map(|rival| peer_of_run(rival, run))).join(", ");
+        Some(Self { kind, run, rivals, speedups })
     }
 }
 
@@ -150,32 +153,31 @@ pub(super) fn speed<T>(speedups: &Summary<T>) -> String {
 /// All kinds, each with its worst case if a rival is faster in it.
 pub(super) fn summary(standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "against", "our speed", "cases lost", "worst: segments × keys, k"]);
-    for Standing { kind, rivals, speedups } in standings {
+    for Standing { kind, run, rivals, speedups } in standings {
         let worst = speedups.least();
         table.push(vec![
-            kind.words.into(),
+            marked(kind.words, run.is_cut_short),
             rivals.clone(),
             speed(speedups),
             format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
             if worst.value < 1.0 { worst.of.ours.case_in_words() } else { String::new() },
         ]);
     }
-    table.markdown()
+    Origins::of(standings.iter().map(|standing| standing.run)).below(&table.markdown())
 }
 
 /// README's kinds, behind the call that most of its readers will make.
 pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "against", "our speed"]);
-    if let Some(AgainstTorch { speedups, .. }) = python {
-        table.push(vec![
-            "`topk` from Python, with its defaults, in a CUDA graph".into(),
-            "`torch.topk`".into(),
-            speed(speedups),
-        ]);
+    let shown = Vec::from_iter(standings.iter().filter_map(|one| Some((one.kind.headline?, one))));
+    let mut origins = Origins::of(shown.iter().map(|(_, standing)| standing.run));
+    if let Some(AgainstTorch { machine, commit, is_cut_short, torch, speedups }) = python {
+        let words = "`topk` from Python, with its defaults, in a CUDA graph";
+        table.push(vec![marked(words, *is_cut_short), torch.clone(), speed(speedups)]);
+        origins.add(machine, Some(commit), *is_cut_short);
     }
-    for standing in standings {
-        let Some(words) = standing.kind.headline else { continue };
-        table.push(vec![words.into(), standing.rivals.clone(), speed(&standing.speedups)]);
+    for (words, Standing { run, rivals, speedups, .. }) in shown {
+        table.push(vec![marked(words, run.is_cut_short), rivals.clone(), speed(speedups)]);
     }
-    table.markdown()
+    origins.below(&table.markdown())
 }

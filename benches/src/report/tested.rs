@@ -1,57 +1,84 @@
-//! What the tests have proven on a GPU: when all of them last passed, and which calls have changed since.
+//! What the tests have proven on a GPU: when all of them last passed, and which modules they have yet to run.
 
 use super::modules::{Calls, calls_of};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::Path;
 use std::{fs, io};
 
-/// A comment that names the last run in which all tests passed, and the lines of `sha256sum` for the modules
-/// that they loaded. `cargo xtask results` writes it.
+/// The lines of `sha256sum` for the modules that have passed the tests. `cargo xtask results` writes it.
+const PASSED: &str = "benches/results/passed.txt";
+/// Its part of the last run in which all tests passed, with a comment that names that run.
 const ALL_PASSED: &str = "benches/results/all-passed.txt";
 
 const PTX: &str = "host/prebuilt/modules";
 /// The cubins for the only GPU that has run the tests.
 const CUBINS: &str = "cubins/sm_90/modules";
 
-/// README's sentences. `root` is the root of the workspace.
-pub(super) fn sentences(root: &Path) -> Result<String, Box<dyn Error>> {
-    let record =
-        fs::read_to_string(root.join(ALL_PASSED)).map_err(|error| format!("{ALL_PASSED}: {error}"))?;
-    let (machine, commit) = record
-        .lines()
-        .find_map(|line| line.strip_prefix("# ")?.split_once(", commit "))
-        .ok_or_else(|| format!("{ALL_PASSED} needs a line `# MACHINE, commit COMMIT`"))?;
-    let mut text = format!("All GPU tests last passed at commit {commit}, on an {machine}.\n");
-
-    let changed = changed_calls(root, &record)?;
-    if !changed.is_empty() {
-        let calls = changed.join("; ");
-        text += &format!(
-            "**Since then, these calls run other kernels**, as do calls that build on them: {calls}.\n"
-        );
-    }
-    Ok(text)
+/// The records, held against today's modules.
+pub(super) struct Tested {
+    /// The machine and the commit of the last run in which all tests passed.
+    machine: String,
+    commit: String,
+    modules: usize,
+    /// The calls of each module whose PTX or cubin has not passed.
+    untested: Vec<Calls>,
 }
 
-/// The calls of each module whose PTX or cubin is not the one in the `record`.
-fn changed_calls(root: &Path, record: &str) -> Result<Vec<&'static str>, Box<dyn Error>> {
-    let is_recorded = |folder: &str, file: &str| {
-        let Ok(hash) = fs::read(root.join(folder).join(file)).map(Sha256::digest) else { return false };
-        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        record.lines().any(|line| line.starts_with(&hash))
-    };
-    let mut changed = Vec::new();
-    for file in files(&root.join(PTX))? {
-        // Also for one that has not changed, so that a description is there before it is needed.
-        let calls = calls_of(file.trim_end_matches(".zst"))?;
-        if !is_recorded(PTX, &file) || !is_recorded(CUBINS, &file) {
-            changed.push(calls);
+impl Tested {
+    /// `root` is the root of the workspace.
+    pub(super) fn of(root: &Path) -> Result<Self, Box<dyn Error>> {
+        let read =
+            |file: &str| fs::read_to_string(root.join(file)).map_err(|error| format!("{file}: {error}"));
+        let (passed, all_passed) = (read(PASSED)?, read(ALL_PASSED)?);
+        let (machine, commit) = all_passed
+            .lines()
+            .find_map(|line| line.strip_prefix("# ")?.split_once(", commit "))
+            .ok_or_else(|| format!("{ALL_PASSED} needs a line `# MACHINE, commit COMMIT`"))?;
+
+        let has_passed = |folder: &str, file: &str| {
+            let Ok(hash) = fs::read(root.join(folder).join(file)).map(Sha256::digest) else { return false };
+            let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+            passed.lines().any(|line| line.starts_with(&hash))
+        };
+        let modules = files(&root.join(PTX))?;
+        let mut untested = Vec::new();
+        for file in &modules {
+            // Also for one that has passed, so that a description is there before it is needed.
+            let calls = calls_of(file.trim_end_matches(".zst"))?;
+            if !has_passed(PTX, file) || !has_passed(CUBINS, file) {
+                untested.push(calls);
+            }
+        }
+        Ok(Self { machine: machine.into(), commit: commit.into(), modules: modules.len(), untested })
+    }
+
+    /// README's sentence, which links to the [`details`](Self::details).
+    pub(super) fn count(&self) -> String {
+        const DETAILS: &str = "docs/drivers.md#what-has-run-on-a-gpu";
+        let modules = self.modules;
+        match self.untested.len() {
+            0 => format!("All {modules} kernel modules [have passed the tests on a GPU]({DETAILS}).\n"),
+            untested => format!(
+                "**No GPU has tested [{untested} of today's {modules} kernel modules]({DETAILS}).**\n"
+            ),
         }
     }
-    changed.sort_unstable();
-    changed.dedup();
-    Ok(changed.into_iter().map(Calls::words).collect())
+
+    /// When all tests last passed, and which calls run untested modules.
+    pub(super) fn details(&self) -> String {
+        let Self { machine, commit, untested, .. } = self;
+        let mut text = format!("All GPU tests last passed at commit {commit}, on an {machine}.\n");
+        if !untested.is_empty() {
+            let calls = BTreeSet::from_iter(untested.iter().copied());
+            let calls = Vec::from_iter(calls.into_iter().map(Calls::words)).join("; ");
+            text += &format!(
+                "**These calls can run untested kernels**, as can calls that build on them: {calls}.\n"
+            );
+        }
+        text
+    }
 }
 
 fn files(folder: &Path) -> io::Result<Vec<String>> {
@@ -63,25 +90,28 @@ mod tests {
     use super::*;
 
     /// The hashes of `abc`, which is the example of FIPS 180, and of no bytes.
-    const RECORD: &str = "# NVIDIA H200, driver 1.2, commit 1234567\n\
+    const RECORD: &str = "# NVIDIA H200, driver 1.2, commit 7654321\n\
         ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  route_32.zst\n\
         e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  sm_90/route_32.zst\n";
     const FIRST: &str = "All GPU tests last passed at commit 1234567, on an NVIDIA H200, driver 1.2.\n";
 
     #[test]
-    fn the_calls_of_a_changed_or_new_module_are_named() {
+    fn the_calls_of_a_changed_or_new_module_are_named_and_counted() {
         let root = std::env::temp_dir().join(format!("cluster-topk-tested-{}", std::process::id()));
         let write = |name: &str, text: &str| {
             fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             fs::write(root.join(name), text).unwrap();
         };
         let named = || {
-            let text = sentences(&root).unwrap();
+            let text = Tested::of(&root).unwrap().details();
             let second = text.strip_prefix(FIRST).unwrap();
             second.split_once(": ").map_or(second, |(_, calls)| calls).to_owned()
         };
         let [ptx, cubin] = [PTX, CUBINS].map(|folder| format!("{folder}/route_32.zst"));
-        write(ALL_PASSED, RECORD);
+        let count = || Tested::of(&root).unwrap().count();
+        // A later run that was cut has passed the module.
+        write(ALL_PASSED, "# NVIDIA H200, driver 1.2, commit 1234567\n");
+        write(PASSED, RECORD);
         for (of_ptx, of_cubin, calls) in
             [("new", "", "`route`.\n"), ("abc", "new", "`route`.\n"), ("abc", "", "")]
         {
@@ -89,14 +119,16 @@ mod tests {
             write(&cubin, of_cubin);
             assert_eq!(named(), calls);
         }
+        assert!(count().starts_with("All 1 kernel modules [have passed"), "{}", count());
 
         for module in ["draw_16", "draw_cluster_32", "prefill_32"] {
             write(&format!("{PTX}/{module}.zst"), "new");
         }
         assert_eq!(named(), "`topk` and `select` in a prefill; `sample` and `filter_logits`.\n");
+        assert!(count().starts_with("**No GPU has tested [3 of today's 4 kernel modules]("), "{}", count());
 
         write(&format!("{PTX}/draw_twice_32.zst"), "abc");
-        let error = sentences(&root).unwrap_err().to_string();
+        let error = Tested::of(&root).err().unwrap().to_string();
         assert!(error.contains("`draw_twice_32` has no description"), "{error}");
         fs::remove_dir_all(root).unwrap();
     }
