@@ -201,12 +201,10 @@ fn every_launch_is_checked_once_for_the_fit() {
     let all = "cluster-radix-w1 cluster-radix-w2 cluster-radix-w4 prefill-t128 prefill-t256 prefill-t32 prefill-t64 \
                sampled-cluster-w1 sampled-cluster-w2 sampled-cluster-w4 sampled-cluster-w8 \
                sampled-cooperative sampled-cooperative-partition \
-               serving-cluster-t1024-w2 serving-cluster-t1024-w2-late serving-cluster-t1024-w4 serving-cluster-t1024-w4-late \
-               serving-cluster-t1024-w8 serving-cluster-t1024-w8-late \
-               serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 serving-cluster-t256-w8-late \
-               serving-cluster-t512-w2 serving-cluster-t512-w4 serving-cluster-t512-w4-late \
-               serving-cluster-t512-w8 serving-cluster-t512-w8-late \
-               serving-t1024 serving-t256 serving-t256-divided serving-t512 serving-t512-divided";
+               serving-cluster-t1024-w2 serving-cluster-t1024-w4 serving-cluster-t1024-w8 \
+               serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 \
+               serving-cluster-t512-w2 serving-cluster-t512-w4 serving-cluster-t512-w8 \
+               serving-t1024 serving-t256 serving-t512 serving-t512-divided";
     assert_eq!(launches[0], "serving-cluster-t256-w8", "the planner's choice comes first");
     launches.sort_unstable();
     assert_eq!(launches.join(" "), all);

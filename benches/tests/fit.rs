@@ -233,7 +233,7 @@ fn a_choice_without_a_timing_is_unjudged() {
 #[test]
 fn few_calls_are_unjudged() {
     let unjudged = Vec::from_iter(contests().into_iter().filter(|case| case.slowdown(Costs::H200).is_none()));
-    assert!(unjudged.len() <= 25, "{unjudged:?}");
+    assert!(unjudged.len() <= 24, "{unjudged:?}");
 }
 
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.

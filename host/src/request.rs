@@ -87,9 +87,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///   H200, a plain call on one row of 16 Mi keys asks for a few megabytes. The call also works without.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
     ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
-    ///   for more than about 5,000 items of a shorter segment that shared memory does not hold, if the host
-    ///   knows `k` and the lengths; such a call also works without, but is expected to be slower. The serving
-    ///   kernel sorts up to 4,096 items without a workspace.
+    ///   for shorter segments where a launch of its own sorts sooner; such a call also works without. The
+    ///   serving kernel sorts up to 4,096 items without a workspace.
     /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first),
     ///   [`always_last`](Self::always_last), `skip_negative_infinity`, `by_magnitude`,
     ///   [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for each

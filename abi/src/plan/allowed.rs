@@ -93,12 +93,13 @@ impl<'a> Call<'a> {
     /// names them.
     pub(super) fn wants(&self, variant: Variant) -> bool {
         let is_plain = !self.demand.has_options && self.lengths == RowLengths::Full;
-        // A caller who chooses a backend or shapes its clusters asks for the plain kernels.
-        let is_asked_for = match variant.family {
+        let suits_the_call = match variant.family {
+            // A caller who chooses a backend or shapes its clusters asks for the plain kernels.
             family if family.is_serving() => !(is_plain && (self.has_caps || self.is_backend_forced)),
-            family => !(family.is_prefill() && self.has_caps),
+            family if family.is_prefill() => !self.has_caps && self.demand.is_like_a_prefill(),
+            _ => true,
         };
-        is_asked_for && variant.form != Form::Late && !self.leaves_to_serving(variant)
+        suits_the_call && variant.form != Form::Late && !self.leaves_to_serving(variant)
     }
 
     /// The serving kernel takes lengths and options in one launch, whose time follows each row's length.

@@ -29,10 +29,11 @@ impl Planner {
             return Err(why_none_serves(&call));
         };
         let wanted = fastest.whole_workspace();
-        let choice = match fastest_that_fits.or_else(|| lone_blocks(&call, &fastest, workspace)) {
-            Some(substitute) if wanted > workspace => Choice { wanted_workspace: Some(wanted), ..substitute },
-            _ => fastest,
-        };
+        if wanted <= workspace {
+            return Ok(explained(&call, &fastest));
+        }
+        let substitute = fastest_that_fits.or_else(|| lone_blocks(&call, &fastest, workspace));
+        let choice = substitute.map_or(fastest, |one| Choice { wanted_workspace: Some(wanted), ..one });
         Ok(explained(&call, &choice))
     }
 
@@ -136,10 +137,10 @@ fn keep_faster(kept: &mut Option<Choice>, rival: &Choice) {
 }
 
 /// A block for each segment, in place of a launch of the grid backend that needs more workspace than the call
-/// has. Programs rely on needing none for many segments. For few, such blocks leave most of the GPU idle, and
-/// the call asks for its workspace instead.
+/// has. Programs rely on needing none for many segments, for lengths on the device, and to copy all keys. To
+/// select from few full segments such blocks take long, and the call asks for its workspace instead.
 fn lone_blocks(call: &Call, fastest: &Choice, workspace: u64) -> Option<Choice> {
-    const MOST_SLOWDOWN: u64 = 2;
+    const MOST_SLOWDOWN: u64 = 3;
     let Variant { family, options_in_other_launches, .. } = fastest.variant;
     if call.forces(family) || family.backend() != Backend::Grid {
         return None;
@@ -149,7 +150,8 @@ fn lone_blocks(call: &Call, fastest: &Choice, workspace: u64) -> Option<Choice> 
     let variants =
         Variant::of(Family::SampledCooperative).map(|one| Variant { options_in_other_launches, ..one });
     let lone = winners_among(&Call { planner: &planner, ..*call }, variants, workspace)?.fastest_that_fits?;
-    (lone.time <= fastest.time.saturating_mul(MOST_SLOWDOWN)).then_some(lone)
+    let is_fast_enough = lone.time <= fastest.time.saturating_mul(MOST_SLOWDOWN);
+    (is_fast_enough || call.demand.lengths_vary || call.demand.only_copies()).then_some(lone)
 }
 
 /// Cluster radix serves all that clusters can, so it knows what is in their way.

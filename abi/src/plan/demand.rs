@@ -151,6 +151,17 @@ impl Demand {
         well_above_mean.min(self.len().into()) as u32
     }
 
+    /// Whether a large share of many rows is selected. Only for such calls has the prefill kernel been timed
+    /// with mixed lengths, and only there does its small sample seldom miss the k-th key.
+    pub(super) const fn is_like_a_prefill(&self) -> bool {
+        self.num_segments >= 512 && self.selects_large_share()
+    }
+
+    /// Whether at least one key in 32 is selected.
+    pub(super) const fn selects_large_share(&self) -> bool {
+        32 * self.items() as u64 >= self.len() as u64
+    }
+
     /// Whether all keys are selected in any order, so that a kernel only copies them.
     pub(super) const fn only_copies(&self) -> bool {
         self.max_k >= self.max_segment_size && !self.sorts

@@ -142,7 +142,7 @@ fn chance_of_no_full_row(rows: u64) -> f64 {
 fn shares_of_warps_and_blocks(choice: &Choice, all: Rows) -> (Rows, Rows) {
     let (Some(mean), Some(_)) = (choice.demand.mean_length, choice.warps) else { return (all, all) };
     // The keys do not suffice for more long rows.
-    let long_rows = all.count.saturating_mul(mean) / u64::from(all.len);
+    let long_rows = all.count.saturating_mul(mean) / u64::from(all.len.max(1));
     let short_len = ServingPlan::WARP_LEN.min(mean as u32);
     (Rows::of(&choice.demand, all.count, short_len), Rows { count: long_rows.max(1), ..all })
 }

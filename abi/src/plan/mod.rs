@@ -47,6 +47,8 @@
 //! # Ok::<(), cluster_topk_abi::plan::NoPlan>(())
 //! ```
 
+#![allow(clippy::disallowed_methods, reason = "times are no keys, and never NaN")]
+
 #[macro_use]
 mod launch;
 

@@ -72,7 +72,7 @@ pub(super) fn block_for_each_segment(
     if items > SortMemory::greatest_capacity(word, 0, limits.smem_per_block_optin_bytes) {
         return None;
     }
-    let capacity = SortMemory::capacity_for(word, items);
+    let capacity = SortMemory::capacity_for(word, items.max(1));
     let bytes = SortMemory::of(word, 0, capacity).end;
     // Threads that hold no items still help to rank and write them. So the blocks of a multiprocessor share
     // all its threads, up to one for each item.

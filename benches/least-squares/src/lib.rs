@@ -118,6 +118,7 @@ impl NormalEquations {
         for _ in 0..SWEEPS {
             for (place, row) in self.matrix.iter().enumerate().filter(|(place, row)| row[*place] > 0.0) {
                 let slope = gradient[place] + damping * row[place] * (numbers[place] - start[place]);
+                #[allow(clippy::disallowed_methods, reason = "these are no keys, and never NaN")]
                 let change = (-slope / (row[place] * (1.0 + damping))).max(-numbers[place]);
                 if change != 0.0 {
                     numbers[place] += change;

@@ -178,6 +178,25 @@ impl Case {
         if self.demand.lengths_vary { RowLengths::MayBeShort } else { RowLengths::Full }
     }
 
+    /// Only the device knows the lengths, so one launch serves both full rows and mixed lengths. This is the
+    /// call with the geometric means of the two. None unless it has mixed lengths, and the other is among the
+    /// `cases`.
+    #[must_use]
+    pub fn with_any_lengths(&self, cases: &[&Self]) -> Option<Self> {
+        let full = cases[self.with_full_rows(cases)?];
+        let mean =
+            |&(variant, time): &(Variant, f64)| Some((variant, (time * full.time_of(variant)?).sqrt()));
+        let measured = Vec::from_iter(self.measured.iter().filter_map(mean));
+        (!measured.is_empty()).then(|| Self { measured, ..self.clone() })
+    }
+
+    /// For mixed lengths: the place of the same call with full rows.
+    pub(super) fn with_full_rows(&self, cases: &[&Self]) -> Option<usize> {
+        let wanted = (self.demand, self.options, self.source, Lengths::FullOnDevice);
+        let is_it = |case: &&Self| (case.demand, case.options, case.source, case.lengths) == wanted;
+        if self.lengths == Lengths::Mixed { cases.iter().position(is_it) } else { None }
+    }
+
     /// How long a launch took, if it was measured.
     #[must_use]
     pub fn time_of(&self, wanted: Variant) -> Option<f64> {

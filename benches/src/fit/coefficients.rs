@@ -1,5 +1,7 @@
 //! The fit of all coefficients at once, and the errors that it makes small.
 
+#![allow(clippy::disallowed_methods, reason = "times are no keys, and never NaN")]
+
 use super::favourite::Favourite;
 use super::numbers::{MIXING, NUMBERS, costs_of, error_of, is_factor, number, places_of, without_effect};
 use super::{Case, Source};
@@ -50,8 +52,7 @@ pub fn fit(cases: &[&Case]) -> Costs {
     };
     let found = minimise((0..NUMBERS).map(start).collect(), &|numbers, slopes| errors(numbers, slopes, &[]));
     // The timings alone tell which rivals come near a favourite.
-    let by_timings = costs_of(&found);
-    let favourites = Vec::from_iter(cases.iter().filter_map(|case| Favourite::of(case, &by_timings)));
+    let favourites = Favourite::all(&cases, &costs_of(&found));
     let found = minimise(found, &|numbers, slopes| errors(numbers, slopes, &favourites));
     // Three digits, and none for a term that adds less than a thousandth to its times.
     let is_idle = |place: usize| place < MIXING && !is_factor(place) && found[place] * effects[place] < 1e-3;

@@ -4,12 +4,14 @@
 //! choice of an earlier planner. Modelled times are off by 5 to 20 %, and an incumbent has at least been run.
 
 use super::numbers::{error_of, places_of};
-use super::{Case, Source};
+use super::{Case, Kind, Source};
 use cluster_topk_abi::plan::{Costs, Estimate, Variant};
 use cluster_topk_least_squares::{Error, Slopes};
 
 /// What the defeat of an incumbent weighs beside the error of a measured time.
 const OF_INCUMBENT: f64 = 0.6;
+/// Likewise if it serves an indexer, whose published times rest on its launches.
+const OF_INDEXER: f64 = 1.2;
 /// Likewise that of a launch which was measured to be the fastest.
 const OF_FASTEST: f64 = 2.0;
 /// A rival that took at most so many times as long is as good.
@@ -28,14 +30,19 @@ pub(super) struct Favourite {
 }
 
 impl Favourite {
-    /// None if the case has none, or if it has lost beyond doubt under these `costs`.
-    pub(super) fn of(case: &Case, costs: &Costs) -> Option<Self> {
-        // One launch must serve all lengths, so the fastest for some need not win.
-        let weight = match case.source {
-            Source::Incumbent => OF_INCUMBENT,
-            _ if case.is_contest() && !case.demand.lengths_vary => OF_FASTEST,
-            _ => return None,
+    /// Those of the cases, but for any that has lost beyond doubt under these `costs`.
+    pub(super) fn all(cases: &[&Case], costs: &Costs) -> Vec<Self> {
+        let of_case = |case: &&Case| match case.source {
+            Source::Incumbent if case.kind() == Kind::Indexer => Self::of(case, OF_INDEXER, costs),
+            Source::Incumbent => Self::of(case, OF_INCUMBENT, costs),
+            _ if !case.is_contest() => None,
+            _ if case.demand.lengths_vary => Self::of(&case.with_any_lengths(cases)?, OF_FASTEST, costs),
+            _ => Self::of(case, OF_FASTEST, costs),
         };
+        cases.iter().filter_map(of_case).collect()
+    }
+
+    fn of(case: &Case, weight: f64, costs: &Costs) -> Option<Self> {
         let (favourite, least) = case.fastest();
         let is_worse = |rival: Variant| {
             case.source == Source::Incumbent || case.time_of(rival).is_some_and(|time| time > AS_GOOD * least)

@@ -1,7 +1,6 @@
 //! How well the planner chooses on shapes that the fit has not seen, and for lengths that it does not know.
 
 use super::{Case, Kind, fit};
-use crate::lengths::Lengths;
 use cluster_topk_abi::plan::Variant;
 use rayon::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,30 +61,20 @@ pub fn cross_validated(contests: &[&Case], all: &[Case]) -> Vec<Option<f64>> {
     contests.iter().map(|case| case.slowdown(&fits[folds[&case.shape()]])).collect()
 }
 
-/// For each shape of the paged indexer, the time of the planner's launch over that of the best one which it
-/// could have taken. The `slowdowns` are those of the cases.
+/// For each shape of the paged indexer, the time of the planner's launch over that of the best one
+/// [for any lengths](Case::with_any_lengths). The `slowdowns` are those of the cases.
 ///
-/// Only the device knows the lengths, so one launch serves both full rows and mixed lengths, and its time is
-/// the geometric mean of the two. Each has a fastest launch of its own, which no choice can match for both.
+/// Full rows and mixed lengths each have a fastest launch of their own, which no choice can match for both.
 #[must_use]
 pub fn for_any_lengths(cases: &[&Case], slowdowns: &[Option<f64>]) -> Vec<Option<f64>> {
-    let with = |lengths| {
-        zip(cases, slowdowns).filter(move |(case, _)| case.kind() == Kind::Indexer && case.lengths == lengths)
+    let of_shape = |(mixed, of_mixed): (&&Case, &Option<f64>)| {
+        let (full, best) = (mixed.with_full_rows(cases)?, mixed.with_any_lengths(cases)?.fastest().1);
+        let times = [(cases[full], slowdowns[full]), (mixed, *of_mixed)];
+        let product: Option<f64> =
+            times.into_iter().map(|(case, ratio)| Some(ratio? * case.fastest().1)).product();
+        Some(product.map(|product| product.sqrt() / best))
     };
-    let mut of_shapes = Vec::new();
-    for (mixed, of_mixed) in with(Lengths::Mixed) {
-        let is_same_call = |case: &Case| case.demand == mixed.demand && case.options == mixed.options;
-        let Some((full, of_full)) = with(Lengths::FullOnDevice).find(|(case, _)| is_same_call(case)) else {
-            continue;
-        };
-        let products =
-            full.measured.iter().filter_map(|&(variant, time)| Some(time * mixed.time_of(variant)?));
-        let of_best =
-            products.min_by(f64::total_cmp).unwrap_or(f64::NAN) / (full.fastest().1 * mixed.fastest().1);
-        of_shapes
-            .push(of_full.zip(*of_mixed).map(|(of_full, of_mixed)| (of_full * of_mixed / of_best).sqrt()));
-    }
-    of_shapes
+    zip(cases, slowdowns).filter(|(case, _)| case.kind() == Kind::Indexer).filter_map(of_shape).collect()
 }
 
 /// For each variant with timings in the `contests`: their number, and the most that its fastest rival took as

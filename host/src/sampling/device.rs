@@ -8,7 +8,7 @@ use crate::call::{Call, Form};
 use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch, Search, SearchKernels};
+use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels};
 use crate::job::job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -21,6 +21,12 @@ use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSour
 use cluster_topk_abi::plan::KernelName;
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
+    /// Their logits and their tokens in the workspace.
+    fn parts(shape: Shape, scratch: &mut Scratch) -> (Part<K>, Part<u32>) {
+        let all = shape.rows.saturating_mul(shape.max_k);
+        (scratch.take(all), scratch.take(all))
+    }
+
     /// The selection into parts of the workspace, and the addresses of its logits and tokens.
     fn planned(
         self,
@@ -28,8 +34,7 @@ impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
         shape: Shape,
         scratch: &mut Scratch,
     ) -> Result<(Call<'i, 'static, K, DeviceMemory>, [u64; 2]), Error> {
-        let all = shape.rows.saturating_mul(shape.max_k);
-        let (logits, tokens) = (scratch.take(all), scratch.take(all));
+        let (logits, tokens) = Self::parts(shape, scratch);
         let call =
             scratch.serve(gpu, self.selection(shape.max_k, logits.view_mut(), tokens.view_mut()), &SPEC)?;
         Ok((call, [logits.address, tokens.address]))
@@ -121,16 +126,8 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     /// [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
-        let search = match self.preferred_search(gpu, shape)? {
-            Some(search) => search,
-            None => {
-                let mut scratch = Scratch::of_length(self.workspace.as_ref().map(DeviceMemory::view_mut_len));
-                self.candidates.planned(gpu, shape, &mut scratch)?;
-                match self.spare_search(gpu, shape)?.filter(|_| scratch.is_too_small()) {
-                    Some(search) => search,
-                    None => return self.outline(gpu, shape)?.plan(gpu),
-                }
-            }
+        let Some(search) = self.chosen_search(gpu, shape)? else {
+            return self.outline(gpu, shape)?.plan(gpu);
         };
         let mut of_gpu = search.describe(gpu);
         of_gpu.further_kernels.extend(self.log_softmax(gpu, shape).map(|sum| sum.kernel.entry));
@@ -202,9 +199,17 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         self.survivors.is_none() && shape.length <= MOST_SORTED
     }
 
-    /// The search that replaces the sort of a call if the workspace that it was given is too small.
-    fn spare_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
-        (self.workspace.is_some() && self.can_spare_workspace(shape)).then(|| self.search(gpu)).transpose()
+    /// The search that the call runs with the workspace that it was given, unless it sorts.
+    fn chosen_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
+        match (self.preferred_search(gpu, shape)?, &self.workspace) {
+            (None, Some(workspace)) if self.can_spare_workspace(shape) => {
+                // The selection from such short rows can do without a part of its own.
+                let mut scratch = Scratch::of_length(Some(DeviceMemory::view_mut_len(workspace)));
+                Candidates::<K, DeviceMemory>::parts(shape, &mut scratch);
+                scratch.is_too_small().then(|| self.search(gpu)).transpose()
+            }
+            (preferred, _) => Ok(preferred),
+        }
     }
 
     /// The search of whole rows. It checks what a selection of the candidates would.
@@ -230,18 +235,13 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         }
         let whole_rows = self.candidates.logits.lower();
         let log_softmax = self.log_softmax(gpu, shape);
-        let mut search = self.preferred_search(gpu, shape)?;
-        let spare = if search.is_none() { self.spare_search(gpu, shape)? } else { None };
+        let search = self.chosen_search(gpu, shape)?;
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
-        let mut scratch = launch.scratch(&mut self.workspace)?;
-        let mut selection =
-            search.is_none().then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
-        if let Some(spare) = spare.filter(|_| scratch.is_too_small()) {
-            launch.turn_to(spare.kernel)?;
-            (search, selection, scratch) = (Some(spare), None, Scratch::NONE);
-        }
         // A kernel that cannot be loaded must fail the call before anything is written.
         [search, log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
+        let mut scratch = launch.scratch(&mut self.workspace)?;
+        let selection =
+            search.is_none().then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
         let [logits, candidates] = selection.as_ref().map_or([0; 2], |&(_, addresses)| addresses);
         let [survivors, probabilities] = match &mut self.survivors {
             Some(Survivors { tokens, probabilities }) => [

@@ -10,9 +10,6 @@ use crate::plan::planner::Planner;
 use crate::plan::variant::{Family, PrefillSize};
 use crate::policy::PrefillMemory;
 
-/// If less than one key in so many is selected, a sample of 128 keys often misses the k-th.
-const SMALLEST_SHARE: u32 = 32;
-
 /// What `device/src/kernels.rs` says of the kernel of a size.
 struct Block {
     threads: u32,
@@ -82,7 +79,7 @@ pub(super) fn work(
         ..BlockWork::default()
     };
     let model = match size {
-        _ if SMALLEST_SHARE * rows.items < rows.len => Model::PrefillOfSmallShare,
+        _ if !demand.selects_large_share() => Model::PrefillOfSmallShare,
         PrefillSize::T32 | PrefillSize::T64 => Model::PrefillOfWarps,
         PrefillSize::T128 => Model::Prefill128,
         PrefillSize::T256 => Model::Prefill256,

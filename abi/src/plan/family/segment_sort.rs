@@ -10,7 +10,7 @@ use crate::plan::variant::Family;
 
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     demand.blocks(1)?;
-    let (shape, capacity) = sort::block_for_each_segment(demand, &planner.limits, demand.len().max(1))?;
+    let (shape, capacity) = sort::block_for_each_segment(demand, &planner.limits, demand.len())?;
     let kernel = kernel_for!(demand.key_width, "sort_block", "_segment");
     Some(Launch::of(Family::Sort, kernel, shape, sort::params(shape, capacity), capacity))
 }

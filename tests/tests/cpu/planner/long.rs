@@ -77,6 +77,17 @@ fn many_long_segments_need_no_workspace() {
     }
 }
 
+#[test]
+fn rows_with_lengths_need_no_workspace() {
+    for (width, k) in [(KeyWidth::W32, 8192), (KeyWidth::W8, 8), (KeyWidth::W64, 64)] {
+        let demand = Demand { is_known: false, lengths_vary: true, ..Demand::rows(width, 1, 1 << 22, k) };
+        for planner in [AMPERE, Planner::H200] {
+            let choice = planner.choose(&demand, Automatic, 0).unwrap();
+            assert!(choice.whole_workspace() == 0 && choice.wanted_workspace.is_some(), "{choice:?}");
+        }
+    }
+}
+
 /// Otherwise a few such segments would go to radix clusters of 16 blocks.
 #[test]
 fn clusters_of_a_forced_width_sample() {

@@ -10,7 +10,7 @@ use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Assignment;
 use cluster_topk_abi::plan::{
-    Choice, Demand, DeviceLimits, Family, Form, KernelName, Launch, Planner, RowLengths, Variant,
+    Around, Choice, Demand, DeviceLimits, Family, Form, KernelName, Launch, Planner, RowLengths, Variant,
 };
 use cluster_topk_abi::policy::{SortMemory, word_bytes};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
@@ -192,5 +192,32 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             holds(memory.bytes - memory.list >= 2 * demand.items());
         }
         Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
+    }
+}
+
+/// Empty calls are planned like any other.
+#[test]
+fn calls_without_keys_or_items_have_a_plan() {
+    let compaction = |collects, orders| Around::Compaction { bytes: 64, collects, orders };
+    for (planner, width) in
+        [Planner::H200, AMPERE].into_iter().flat_map(|one| KeyWidth::ALL.map(|width| (one, width)))
+    {
+        for (segments, size, k) in
+            [(0, 0, 0), (0, 100, 4), (1, 0, 4), (5000, 0, 4), (5000, 100, 0), (1, 1 << 24, 0)]
+        {
+            for around in
+                [Around::Nothing, Around::MapIndices, compaction(true, false), compaction(false, true)]
+            {
+                let has_options = around != Around::Nothing;
+                let full = Demand { around, has_options, ..Demand::rows(width, segments, size, k) };
+                let ragged = Demand { is_known: false, lengths_vary: true, mean_length: Some(0), ..full };
+                for demand in [full, ragged, Demand { sorts: true, has_fast_rows: true, ..ragged }] {
+                    assert_eq!(choice(&planner, &demand).demand.items(), k.min(size) as u32);
+                    assert!(
+                        planner.variants(&demand, BackendOverride::Automatic).all(|one| one.time < 1 << 40)
+                    );
+                }
+            }
+        }
     }
 }

@@ -47,7 +47,7 @@ fn prefills_get_it() {
 
 #[test]
 fn decoding_and_small_shares_stay_on_the_serving_kernel() {
-    for demand in [indexer(128, 8192, 2048), indexer(4096, 32_768, 512), indexer(4096, 65_537, 4096)] {
+    for demand in [indexer(511, 8192, 2048), indexer(4096, 32_768, 512), indexer(4096, 65_537, 4096)] {
         assert!(family(&Planner::H200, &demand).is_serving(), "{demand:?}");
     }
 }
