@@ -156,6 +156,19 @@ def test_a_class_that_ran_out_of_time_is_resumed(kind, file):
     assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [("serving-t512", [])]
 
 
+@pytest.mark.parametrize("winner", ["serving-t256-divided", None])
+def test_a_table_that_names_a_launch_of_an_earlier_version_opens(kind, file, winner):
+    x = kind.put(keys((1, 100)))
+    with tuning(file, seconds=0):
+        expected = kind.lists(topk(x, K))
+    rewrite(file, variant=winner, untried=["serving-t256-divided"])
+    with tuning(file, seconds=0) as reports:
+        assert ("measured with another build" if winner else FOLLOWED) in planned(x, K)
+        assert kind.lists(topk(x, K)) == expected
+    assert len(reports) == 1
+    assert "serving-t256-divided" not in file.read_text()
+
+
 def test_the_command_keeps_to_its_time_and_goes_on(file, capsys):
     command = ["tune", str(file), "--shape", "1,99,1", "--processes", "1"]
     for limit, count in ((["--minutes", "0"], 0), (["--seconds", "0"], 1)):

@@ -31,7 +31,7 @@ def first_round():
     program = """
 from cluster_topk._commands import check, main, servers
 del check.RUNS[0]
-servers.BLOCK_SIZES, servers.VOCABULARY = (256,), 4200
+servers.BLOCK_SIZES, servers.VOCABULARY = (512,), 4200
 raise SystemExit(main.main())
 """
     return python("-c", program, "--seconds", "0", "--no-times", CLUSTER_TOPK_LOG_KERNELS="1")
@@ -46,7 +46,7 @@ def test_every_family_is_checked(first_round):
     assert "it runs PTX that the driver compiles, since the driver has refused the cubin" in done.stdout
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
     names = list(dict.fromkeys(line.split()[0] for line in lines))
-    launches = ["serving-t256", "serving-cluster-t256-w2", "serving-t256-divided"]
+    launches = ["serving-t512", "serving-cluster-t512-w2", "serving-t512-divided"]
     assert names[:7] == [*launches, "prefill", "sampler", "filter", "router"]
     *listed, count = lines
     assert count == f"  {len(listed)} of {len(listed)} are right"
@@ -136,7 +136,18 @@ def test_the_fast_path_decides_the_rows_in_a_block_a_cluster_and_a_divided_launc
         assert "general" not in stages, what
         launch = "cluster" if "cluster" in kernel else "divided" if "hand_over" in stages else "block"
         reached.add((launch, "ascending" in kernel, "starts" in what))
-    assert reached == set(product(("block", "cluster", "divided"), (False, True), (False, True)))
+    launches = ("block", "cluster") if threads == 256 else ("block", "cluster", "divided")
+    assert reached == set(product(launches, (False, True), (False, True)))
+
+
+@pytest.mark.only("emulated")
+def test_every_variant_that_a_check_names_exists():
+    case = servers.few_rows("float32", 1, 1, 8, has_starts=False, is_ascending=True)
+    checks = [each for checks in check.rounds_of_checks(0) for each in checks]
+    for variant in {each.variant for each in checks if isinstance(each, servers.IndexerCheck)}:
+        assert _native.trial_of_indexer(case, None, variant)
+    with pytest.raises(ValueError, match="no variant is called"):
+        _native.trial_of_indexer(case, None, "serving-t256-divided")
 
 
 @pytest.mark.only("emulated")
@@ -268,7 +279,7 @@ def test_a_driver_that_would_compile_wrongly_fails_the_check():
 def test_only_the_checks_that_apply_to_a_gpu_without_clusters_are_counted():
     program = """
 from cluster_topk._commands import main, servers
-servers.BLOCK_SIZES = (256,)
+servers.BLOCK_SIZES = (512,)
 main.rounds_of_checks = lambda gpu: [servers.of_indexer(0, "float32")[:12:4]]
 raise SystemExit(main.main(["--no-times"]))
 """

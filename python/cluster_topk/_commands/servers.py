@@ -13,6 +13,8 @@ from .. import _native
 # The threads of the serving kernel's blocks. Each holds so many keys in its registers, and streams a longer row.
 BLOCK_SIZES = (256, 512, 1024)
 _KEYS_OF_THREAD = 16
+# Smaller blocks have no divided launch.
+FEWEST_THREADS_TO_DIVIDE = 512
 _PAGE_SIZE = 64
 _ROWS_OF_REQUEST = 256
 # A prefill has so many rows for each multiprocessor, and at least 512. The planner takes fewer for a decoding step.
@@ -215,6 +217,12 @@ def _of_variant(variant: str, dtype: str, threads: int, blocks: int, k: int) -> 
     ]
 
 
+def _of_divided_launch(dtype: str, threads: int, blocks: int, k: int) -> list[IndexerCheck]:
+    if threads < FEWEST_THREADS_TO_DIVIDE:
+        return []
+    return _of_variant(f"serving-t{threads}-divided", dtype, threads, blocks, k)
+
+
 def _of_prefill(gpu: int, dtype: str, width: int, k: int) -> list[IndexerCheck]:
     requests = max(2, _native.multiprocessors(gpu) * _ROWS_OF_MULTIPROCESSOR // _ROWS_OF_REQUEST)
     return [
@@ -229,7 +237,7 @@ def of_indexer(gpu: int, dtype: str) -> list[IndexerCheck]:
     for threads in BLOCK_SIZES:
         checks += _of_variant(f"serving-t{threads}", dtype, threads, blocks=1, k=512)
         checks += _of_variant(f"serving-cluster-t{threads}-w2", dtype, threads, blocks=2, k=512)
-        checks += _of_variant(f"serving-t{threads}-divided", dtype, threads, blocks=1, k=512)
+        checks += _of_divided_launch(dtype, threads, blocks=1, k=512)
     return checks + _of_prefill(gpu, dtype, width=1024, k=256)
 
 
@@ -250,7 +258,7 @@ def of_longer_rows(gpu: int) -> list[IndexerCheck]:
     """Wider clusters and a larger k."""
     checks = _of_prefill(gpu, "float32", width=8192, k=2048)
     for threads in BLOCK_SIZES:
-        checks += _of_variant(f"serving-t{threads}-divided", "float32", threads, blocks=16, k=2048)
+        checks += _of_divided_launch("float32", threads, blocks=16, k=2048)
         for blocks in (4, 8, 16):
             checks += _of_variant(f"serving-cluster-t{threads}-w{blocks}", "float32", threads, blocks, k=2048)
     return checks

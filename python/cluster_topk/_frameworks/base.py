@@ -12,7 +12,7 @@ from . import conversions, words
 #   direct     The function calls it.
 #   gradient   `_eager/training.py` calls it, and records the gradient.
 #   operator   torch calls it, by an operator. In the code that Inductor makes, that is the one of `_operators/lean.py`.
-#   sharded    `_distributed.py` calls the function again, with this rank's rows. Other functions refuse it.
+#   sharded    `_distributed` calls the function again, with this rank's rows. Other functions refuse it.
 Way = Literal["direct", "gradient", "operator", "sharded"]
 
 
