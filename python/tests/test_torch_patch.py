@@ -238,6 +238,29 @@ def test_an_unsorted_call_repeats_in_a_checkpoint(kind, use_reentrant):
 
 
 @with_interface
+@on_gpu
+def test_a_large_share_in_any_order_is_left_to_torch(kind):
+    x = distinct(kind, 1, 16_388)
+    expected = x.topk(4097, sorted=False)
+    with patched(0, handed_back=1):
+        assert_equal(x.topk(4097, sorted=False), expected)
+    with patched(1):
+        assert_equal(x.topk(4096, sorted=False), by_sorting(x, 4096))
+
+
+@with_interface
+@on_gpu
+@pytest.mark.real_gpu("it tests a kernel of torch")
+@pytest.mark.parametrize("shape", [(1, 10_000), (300, 10_000), (2, 3_000_000)])
+def test_what_is_left_to_torch_in_any_order_repeats_and_has_our_ties(kind, shape):
+    x, k = tied(kind, *shape), shape[1] // 2
+    with patched(0, handed_back=10):
+        first, *others = (x.topk(k, sorted=False).indices for _ in range(10))
+    assert_equal(others, [first] * 9)
+    assert_equal([first.sort().values], [by_sorting(x, k)[1].sort().values])
+
+
+@with_interface
 @on_cpu
 @pytest.mark.parametrize("shape", [(1, 200_000), (300, 500), (20_000, 8)])
 def test_an_unsorted_call_repeats_with_any_number_of_threads(kind, shape):
@@ -511,7 +534,7 @@ def test_a_process_group_ends_cooperative_launches(kind):
         torch.distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=2)
         x = torch.arange(100_000).to(device)
         print(x.topk(2).indices.tolist(), *counts())
-        print(x.topk(40_000, sorted=False).indices[:2].tolist(), *counts())
+        print(x.topk(40_000).indices[:2].tolist(), *counts())
     """
     machine = {"EMULATED_CAPABILITY": "80", "EMULATED_FREE_MULTIPROCESSORS": "1"}
     assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 1 1"]

@@ -97,6 +97,9 @@ pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Decl
     if word.load(Ordering::Relaxed) & bit != 0 {
         return Err(Declined::Gpu);
     }
+    if work.sorts_much_unasked() {
+        return Err(Declined::Slower);
+    }
     let current_stream = torch.current_stream.ok_or(Failed)?;
     let mut stream = ptr::null_mut();
     // SAFETY: the place is there to be written.
@@ -112,6 +115,8 @@ pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Decl
     }
 }
 
+const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
+
 /// The `k` best of so many `rows` of a `length`.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
@@ -119,9 +124,20 @@ pub(super) struct Work {
     pub(super) rows: usize,
     pub(super) length: usize,
     pub(super) k: usize,
+    /// Whether the caller has asked for an order.
+    pub(super) is_sorted: bool,
 }
 
 impl Work {
+    /// Whether the sort that makes our order repeat would cost more than our selection saves. torch needs
+    /// none: it places its items by prefix sums. The bounds are estimates.
+    const fn sorts_much_unasked(self) -> bool {
+        const MOST_KEYS_FOR_AN_ITEM: usize = 4;
+        !self.is_sorted
+            && self.k > MOST_ITEMS_ON_THE_FAST_PATH
+            && self.length / MOST_KEYS_FOR_AN_ITEM <= self.k
+    }
+
     /// Whether most of the GPU would be idle for long without a cooperative launch, while torch uses all of
     /// it. One block then sorts the items of a row. Outside the fast path it also reads all the keys,
     /// unless the GPU has clusters. The bounds are estimates: nobody has timed such calls.
@@ -129,8 +145,7 @@ impl Work {
         const FEW_ROWS: usize = 32;
         const MOST_ITEMS_FOR_A_BLOCK: usize = 1 << 15;
         const MOST_KEYS_FOR_A_BLOCK: usize = 1 << 20;
-        const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
-        let Self { key_type, rows, length, k } = self;
+        let Self { key_type, rows, length, k, .. } = self;
         let is_fast = matches!(key_type, KeyType::F32 | KeyType::F16 | KeyType::BF16)
             && k <= MOST_ITEMS_ON_THE_FAST_PATH;
         let shares_a_row = is_fast || gpu.compute_capability().at_least(ComputeCapability::new(9, 0));

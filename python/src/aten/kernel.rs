@@ -54,7 +54,7 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
             let stays_torchs = match not_served {
                 // Older versions would also log the exception, with its frames.
                 Ok(Err(Declined::Arguments)) => return Some(BadCall::like(&x, arguments)),
-                Ok(Err(Declined::Dtype | Declined::Gpu)) => true,
+                Ok(Err(Declined::Dtype | Declined::Gpu | Declined::Slower)) => true,
                 Ok(Err(Declined::Library(error))) => report(&x, &error),
                 Ok(_) => false,
                 Err(panic) => {

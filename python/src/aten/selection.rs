@@ -37,7 +37,7 @@ pub(super) enum Declined {
     Dtype,
     /// The library has refused this GPU in an earlier call.
     Gpu,
-    /// torch's kernel is expected to be faster.
+    /// torch's kernel is expected to be faster, for every call with this shape and these arguments.
     Slower,
     /// One of torch's functions has failed, most likely for want of memory.
     Torch,
@@ -81,7 +81,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     if count == 0 || k == 0 {
         return Ok(new_results(None)?);
     }
-    let work = Work { key_type, rows: count, length, k };
+    let work = Work { key_type, rows: count, length, k, is_sorted: arguments.sorted };
     let gpu = (place.kind != torch.cpu).then(|| engines::gpu(torch, place.index, work)).transpose()?;
 
     let in_place = |x: &Tensor| {
