@@ -97,6 +97,7 @@ TRAINING_SHAPES = [
 FORMS = ("no gradient", "forward", "forward and backward", "compiled")
 CALLS_IN_PROGRAM = 10
 CALLS_IN_TURN = 20
+CALLS_TO_WARM_UP = 4
 TRAINING_TURNS = 100
 MOST_EXPERTS = 1024
 
@@ -325,12 +326,17 @@ def agree_in_training(pair: Pair, x: Any) -> bool:
 def best_times(calls: dict[tuple[str, str], Call], device: str, *, is_patched: bool) -> dict[tuple[str, str], float]:
     """The microseconds of each call in the best of many short turns, which other work on the machine rarely hits."""
 
-    def microseconds(call: Call) -> float:
-        start = time.perf_counter()
-        for _ in range(CALLS_IN_TURN):
+    def run(call: Call, times: int) -> None:
+        for _ in range(times):
             call()
         if device == "cuda":
             torch.cuda.synchronize()
+
+    def microseconds(call: Call) -> float:
+        # `patch`, or the call before, has filled the caches with other code.
+        run(call, CALLS_TO_WARM_UP)
+        start = time.perf_counter()
+        run(call, CALLS_IN_TURN)
         return (time.perf_counter() - start) * 1e6 / CALLS_IN_TURN
 
     def of_library(library: str) -> dict[tuple[str, str], float]:
