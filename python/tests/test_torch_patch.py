@@ -238,6 +238,17 @@ def test_an_unsorted_call_repeats_in_a_checkpoint(kind, use_reentrant):
 
 
 @with_interface
+@on_cpu
+@pytest.mark.parametrize("dim", [0, 1, 2])
+def test_many_rows_of_one_key_are_left_to_torch(kind, dim):
+    x = tied(kind, 16, 8).unsqueeze(dim).requires_grad_()
+    with patched(0, handed_back=1):
+        ours = x.topk(1, dim)
+    assert forms(ours) == forms(x.topk(1, dim))
+    assert_equal([*ours, *torch.autograd.grad(ours.values, x, x)], [x, torch.zeros_like(x).long(), x])
+
+
+@with_interface
 @on_gpu
 def test_a_large_share_in_any_order_is_left_to_torch(kind):
     x = distinct(kind, 1, 16_388)

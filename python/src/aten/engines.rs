@@ -129,6 +129,12 @@ pub(super) struct Work {
 }
 
 impl Work {
+    /// Whether it has many rows of one key. On the CPU torch is faster for these, and has no tie to resolve.
+    pub(super) const fn is_only_a_copy(self) -> bool {
+        const FEWEST_ROWS_TO_HAND_BACK: usize = 128;
+        self.length == 1 && self.rows >= FEWEST_ROWS_TO_HAND_BACK
+    }
+
     /// Whether the sort that makes our order repeat would cost more than our selection saves. torch needs
     /// none: it places its items by prefix sums. The bounds are estimates.
     const fn sorts_much_unasked(self) -> bool {

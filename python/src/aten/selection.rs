@@ -82,6 +82,9 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
         return Ok(new_results(None)?);
     }
     let work = Work { key_type, rows: count, length, k, is_sorted: arguments.sorted };
+    if place.kind == torch.cpu && work.is_only_a_copy() {
+        return Err(Declined::Slower);
+    }
     let gpu = (place.kind != torch.cpu).then(|| engines::gpu(torch, place.index, work)).transpose()?;
 
     let in_place = |x: &Tensor| {
