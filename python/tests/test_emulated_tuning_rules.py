@@ -160,11 +160,11 @@ def test_a_class_that_ran_out_of_time_is_resumed(kind, file):
 def test_a_table_that_names_a_launch_of_an_earlier_version_opens(kind, file, winner):
     x = kind.put(keys((1, 100)))
     with tuning(file, seconds=0):
-        expected = kind.lists(topk(x, K))
+        expected = kind.get(topk(x, K).indices).tolist()
     rewrite(file, variant=winner, untried=["serving-t256-divided"])
     with tuning(file, seconds=0) as reports:
         assert ("measured with another build" if winner else FOLLOWED) in planned(x, K)
-        assert kind.lists(topk(x, K)) == expected
+        assert kind.get(topk(x, K).indices).tolist() == expected
     assert len(reports) == 1
     assert "serving-t256-divided" not in file.read_text()
 

@@ -27,8 +27,8 @@ SORTS = [
     ("sampled-cooperative", (2, 8000, 2100)),
     ("sampled-cooperative", (1, 20_011, 17_000)),
 ]
-# The first two have kernels that apply options. The last leaves these to the kernels of compaction.
-_WITH_OPTIONS = "warp", "sampled-cooperative", "block"
+# The first has kernels that apply options. The second leaves these to the kernels of compaction.
+_WITH_OPTIONS = "warp", "block"
 # How often the runs of ties are tried: a race may fail only some of the rounds.
 _ROUNDS_OF_RUNS = 20
 
@@ -45,9 +45,11 @@ class Case:
     pitch: int
     prefers_larger: bool = False
     is_sorted: bool = True
+    by_magnitude: bool = False
 
     def __str__(self) -> str:
-        return f"{self.dtype}, {self.rows} x {self.length:,}, k = {self.k}{', lengths and a mask' if self.mask else ''}"
+        options = (", lengths and a mask" if self.mask else "") + (", by magnitude" if self.by_magnitude else "")
+        return f"{self.dtype}, {self.rows} x {self.length:,}, k = {self.k}{options}"
 
 
 @lru_cache(maxsize=20)
@@ -113,6 +115,8 @@ class Check:
     shapes: list[tuple[int, int, int]]
     has_ties: bool
     has_options: bool
+    # Only for a GPU: `_sorted` knows no magnitudes.
+    by_magnitude: bool = False
 
     @property
     def name(self) -> str:
@@ -122,7 +126,8 @@ class Check:
         """What has run and whether it was right: a GPU against the CPU engine, and that against a sort."""
         # A family that cannot sort is checked in any order.
         for is_sorted, shape in product((True, False), self.shapes):
-            case = replace(_case(self.dtype, shape, self.has_ties, self.has_options), is_sorted=is_sorted)
+            case = _case(self.dtype, shape, self.has_ties, self.has_options)
+            case = replace(case, is_sorted=is_sorted, by_magnitude=self.by_magnitude)
             answer = _native.trial(case, gpu, self.family)
             if answer is None:
                 continue
@@ -211,6 +216,7 @@ def of_further_kernels() -> Round:
     return [
         *(Check(family, "float32", [shape], has_ties=False, has_options=False) for family, shape in SORTS),
         *(Check(family, "float32", SHAPES, has_ties=True, has_options=True) for family in _WITH_OPTIONS),
+        Check("sampled-cooperative", "float32", SHAPES, has_ties=True, has_options=False, by_magnitude=True),
         *servers.of_streamed_rows(),
         *of_merge_sparsify_and_mask(),
     ]

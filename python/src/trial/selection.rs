@@ -29,6 +29,7 @@ pub(crate) struct Case {
     mask: Option<Vec<u32>>,
     prefers_larger: bool,
     is_sorted: bool,
+    by_magnitude: bool,
 }
 
 /// The kernels or the method, the bytes of the values, and the indices.
@@ -79,6 +80,9 @@ impl Case {
         let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
         if let Some(words) = &self.mask {
             request = request.mask(Mask::shared(words));
+        }
+        if self.by_magnitude {
+            request = request.by_magnitude();
         }
         let plan = request.plan(&env)?;
         let method = match &plan.engine {
