@@ -82,7 +82,7 @@ for _ in range(6):
         thrice()
     replay(), emulated.call("cuCtxSynchronize"), steps()
 """
-    settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "8", "EMULATED_PROFILE": str(tmp_path)}
+    settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "16", "EMULATED_PROFILE": str(tmp_path)}
     done = python("-c", code, str(tmp_path), **settings)
     # Graphs get the counters that the last eager call has left, and then fill.
     steps = [line.split() for line in done.stdout.splitlines()]

@@ -270,11 +270,11 @@ def test_other_processes_compile(file):
         PYTHONPATH=os.pathsep.join([str(file.parent), *sys.path]),
         CLUSTER_TOPK_TUNING=str(file),
         # Without time the tuner tries only the planner's choice, so only another process meets this.
-        EMULATED_JIT_FAILS=".entry serving_32_t256(",
+        EMULATED_JIT_FAILS=".entry serving_32_t1024(",
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"Compiling \d+ kernels in 2 processes", done.stdout)
-    assert re.findall(r"(\S+) is left to the tuner", done.stdout) == ["serving_32_t256"]
+    assert re.findall(r"(\S+) is left to the tuner", done.stdout) == ["serving_32_t1024"]
     assert re.search(r"1 x 600, 50 +known +10.0 +10.0 +-  \w", done.stdout)
 
 
