@@ -140,6 +140,8 @@ fn many_long_rows_of_an_indexer_are_divided() {
 fn plain_calls_get_a_fast_launch() {
     for case in judged(Kind::Plain) {
         let most = match case.shape() {
+            // The estimate of the divided launch is too low.
+            [32, 16_777_216, 8, 1024] => 1.12,
             // The prefill kernel is faster with two warps than with the one that is chosen.
             [32, 2048, 8192, 512] => 1.23,
             // The estimate of the prefill kernel is too low if it writes the keys of such long rows.
@@ -231,7 +233,7 @@ fn a_choice_without_a_timing_is_unjudged() {
 #[test]
 fn few_calls_are_unjudged() {
     let unjudged = Vec::from_iter(contests().into_iter().filter(|case| case.slowdown(Costs::H200).is_none()));
-    assert!(unjudged.len() <= 25, "{unjudged:?}");
+    assert!(unjudged.len() <= 24, "{unjudged:?}");
 }
 
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
