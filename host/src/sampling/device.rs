@@ -22,7 +22,7 @@ use cluster_topk_abi::plan::KernelName;
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     /// Their logits and their tokens in the workspace.
-    fn parts(shape: Shape, scratch: &mut Scratch) -> (Part<K>, Part<u32>) {
+    fn parts(shape: Shape, scratch: &mut Scratch) -> (Part<K>, Part<i32>) {
         let all = shape.rows.saturating_mul(shape.max_k);
         (scratch.take(all), scratch.take(all))
     }
