@@ -225,7 +225,7 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
     let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
     let with_peer = Vec::from_iter(table.lines().filter(|line| line.ends_with("| 7.0 |")));
     assert!(matches!(with_peer[..], [line] if line.contains(", route |")), "{table}");
-    assert_eq!(table.lines().count(), 2 + 5, "{table}");
+    assert_eq!(table.lines().filter(|line| line.starts_with('|')).count(), 2 + 5, "{table}");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
             "peers",
             "--warm",
             share,
-            "u64,1,4096,512",
+            "u64,1,4096,16",
             "f32,1,64,4",
         ]);
         command.env("LD_LIBRARY_PATH", folder.join("driver")).env("EMULATED_JIT_FAILS", broken_kernels);
@@ -300,8 +300,8 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
     let loaded =
         |shape| (true, format!("# lengths full\n# dist normal\n# loaded ours-pairs-nondet {shape}\n"));
     assert_eq!(warm("1/2", ".entry block_"), loaded("f32,1,64,4"));
-    assert_eq!(warm("2/2", ".entry warp_"), loaded("u64,1,4096,512"));
-    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,u64,1,4096,512"));
+    assert_eq!(warm("2/2", ".entry warp_"), loaded("u64,1,4096,16"));
+    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,u64,1,4096,16"));
     for share in ["0/2", "3/2", "2"] {
         assert_eq!(warm(share, ""), (false, String::new()));
     }

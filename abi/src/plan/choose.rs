@@ -105,12 +105,11 @@ struct Winners {
     fastest_that_fits: Option<Choice>,
 }
 
-/// A forced family goes before all others, first with its own kernel for the options. A test that forces it
-/// gets an undivided launch, whatever the rows.
+/// A forced family goes before all others, first with its own kernel for the options.
 fn winners(call: &Call, workspace: u64) -> Option<Winners> {
     let of_forced_family = |options_in_other_launches| {
-        let undivided = Variant::of(call.planner.forced?).filter(|variant| variant.form != Form::Divided);
-        winners_among(call, undivided.map(|one| Variant { options_in_other_launches, ..one }), workspace)
+        let forced = Variant::of_forced(call.planner.forced?);
+        winners_among(call, forced.map(|one| Variant { options_in_other_launches, ..one }), workspace)
     };
     of_forced_family(false)
         .or_else(|| of_forced_family(true))

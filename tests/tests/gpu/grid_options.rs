@@ -9,9 +9,9 @@ use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Gpu, NanOrder, kth_largest};
 use cluster_topk_abi::plan::{Family, Variant};
 use cluster_topk_tests::cover::PAIRS;
-use cluster_topk_tests::generators::{Shape, normal};
+use cluster_topk_tests::generators::{Shape, deferred_sizes, normal};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Options, Order, Requirement};
+use cluster_topk_tests::request::{Form, Options, Order, Request, Requirement};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
 use std::ops::Range;
@@ -26,6 +26,7 @@ pub(crate) fn add(tests: &mut Tests) {
         with_items::<i16>(gpu, 42..49);
         with_items::<i32>(gpu, 49..56);
     });
+    tests.add("small::grid_options_of_unequal_rows", |device| of_unequal_rows(device.runner.gpu()));
     tests.add("small::grid_options_without_items", |device| the_kth_key_alone(device.runner.gpu()));
 }
 
@@ -49,6 +50,24 @@ pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
         };
         let variant = Variant::of(Family::SampledCooperative).nth((nth / 7 + usize::from(k > 2000)) % 2);
         let kernel = run_case(&grid(gpu, blocks as u32).with_variant(variant.unwrap()), &case);
+        assert!(kernel.starts_with("sampled_cooperative_options"), "{kernel}");
+    }
+}
+
+/// An empty row, one with fewer keys than its `k`, and a full one, each with two blocks.
+fn of_unequal_rows(gpu: &Gpu) {
+    const ROW: usize = 17_001;
+    for (seed, variant) in (0..).zip(Variant::of(Family::SampledCooperative)) {
+        let mut case = plain::<f32>(seed, Shape { segments: 3, row: ROW, k: 900 });
+        case.request = Request {
+            requirement: Requirement::of(PAIRS[seed as usize], Order::Unsorted),
+            form: Form::Rows { count: 3, size: deferred_sizes(&[0, 699, ROW], ROW), pitch: None },
+            k: deferred_sizes(&[5, 700, 800], 900),
+            fill: true,
+            options: Options { by_magnitude: true, tells_kth: true, ..Options::NONE },
+            ..case.request
+        };
+        let kernel = run_case(&grid(gpu, 6).with_variant(variant), &case);
         assert!(kernel.starts_with("sampled_cooperative_options"), "{kernel}");
     }
 }

@@ -73,8 +73,13 @@ fn in_two_launches(device: &Device) {
     let (narrow, wide) = (Written::KeysAndIndices(IndexType::U32), Written::Indices(IndexType::I64));
     for (nth, written) in [Written::Pairs(3), narrow, wide].into_iter().enumerate() {
         let form = [&padded, &ragged][nth % 2].clone();
-        let request =
+        let mut request =
             Request { requirement: Requirement::DEFAULT, form, written, ..Request::single(LEN - 5) };
+        if nth == 2 {
+            request.k = deferred_sizes(&[200, 5, LEN - 900], LEN - 5);
+            request.row_starts = Some(vec![9, 100, 1]);
+            request.fill = true;
+        }
         run(&runner, &request, &keys::<f32>(&mut rng(nth as u64), Distribution::Runs, 3 * LEN));
     }
 

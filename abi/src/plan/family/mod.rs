@@ -23,14 +23,13 @@ use crate::plan::demand::Demand;
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::Launch;
 use crate::plan::planner::Planner;
-use crate::plan::variant::{Family, Form, Variant};
+use crate::plan::variant::{Family, Variant};
 
 impl Family {
     /// The launch that it would be chosen with for full rows if it were forced, if it can serve the demand.
     pub fn launch(self, planner: &Planner, demand: &Demand) -> Option<Launch> {
         let rows = Rows::of(demand, demand.num_segments, demand.usual_len());
-        let undivided = Variant::of(self).filter(|variant| variant.form != Form::Divided);
-        let launches = undivided.filter_map(|variant| variant.launch(planner, demand));
+        let launches = Variant::of_forced(self).filter_map(|variant| variant.launch(planner, demand));
         launches.min_by_key(|launch| Costs::H200.time(&work(launch, rows, demand, planner)) as u64)
     }
 }

@@ -44,6 +44,12 @@ impl Variant {
         family.widths().iter().flat_map(move |&width| Self::of_width(family, width))
     }
 
+    /// Those that a forced family chooses among. A test that forces one gets an undivided launch in the mode
+    /// that it has set, whatever the rows.
+    pub(super) fn of_forced(family: Family) -> impl Iterator<Item = Self> {
+        Self::of(family).filter(|variant| !matches!(variant.form, Form::Divided | Form::Late))
+    }
+
     fn of_width(family: Family, width: u32) -> impl Iterator<Item = Self> {
         let forms: &[Form] = match family {
             Family::ClusterRadix => &[Form::Usual, Form::Half],
