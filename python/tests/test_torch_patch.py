@@ -239,6 +239,17 @@ def test_an_unsorted_call_repeats_in_a_checkpoint(kind, use_reentrant):
 
 @with_interface
 @on_cpu
+def test_large_windows_that_overlap_are_not_copied(kind):
+    keys = distinct(kind, 2, 10_000)
+    for size, served in [(16, 1), (1024, 0)]:
+        windows = keys.unfold(1, size, 1)
+        with patched(served, handed_back=1 - served):
+            ours = windows.topk(2)
+        assert_equal(ours, windows.topk(2))
+
+
+@with_interface
+@on_cpu
 @pytest.mark.parametrize("dim", [0, 1, 2])
 def test_many_rows_of_one_key_are_left_to_torch(kind, dim):
     x = tied(kind, 16, 8).unsqueeze(dim).requires_grad_()

@@ -41,7 +41,7 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
     // SAFETY: a kernel owns its arguments.
     let x = unsafe { Tensor::from_stack(torch, x) };
     // Only the first byte of a flag is defined.
-    let mut arguments =
+    let arguments =
         Arguments { k: k as i64, dim: dim as i64, largest: largest as u8 != 0, sorted: sorted as u8 != 0 };
 
     let results = match catch_unwind(AssertUnwindSafe(|| select(&x, arguments))) {
@@ -62,9 +62,13 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
                     false
                 }
             };
-            // If a checkpoint runs the call again, the library may serve it.
-            arguments.sorted |= !stays_torchs;
-            hand_back(&x, arguments)
+            if stays_torchs || arguments.sorted {
+                hand_back(&x, arguments)
+            } else {
+                // If a checkpoint runs the call again, the library may serve it, and then sorts. But memory may
+                // not suffice for a sort.
+                hand_back(&x, Arguments { sorted: true, ..arguments }).or_else(|_| hand_back(&x, arguments))
+            }
         }
     };
     let Ok(results) = results else { return Some(BadCall::like(&x, arguments)) };
@@ -101,8 +105,8 @@ fn hand_back(x: &Tensor, Arguments { k, dim, largest, sorted }: Arguments) -> Re
     Ok(results)
 }
 
-/// Warns of an error of the library, unless it is to be expected of some calls. Returns whether the GPU is
-/// left to torch for good.
+/// Warns of an error of the library, unless it is to be expected of some calls. Returns whether such a
+/// call is left to torch for good.
 fn report(x: &Tensor, error: &Error) -> bool {
     static HAS_REFUSED: AtomicBool = AtomicBool::new(false);
     let torch = x.torch;
@@ -113,15 +117,10 @@ fn report(x: &Tensor, error: &Error) -> bool {
         warn_once(torch, &HAS_REFUSED, &format!("torch.topk stays torch's on GPU {}: {error}", place.index));
         return true;
     }
-    let is_expected = matches!(
-        error,
-        Error::NotPrepared
-            | Error::OutOfMemory { .. }
-            | Error::OutOfBounds { .. }
-            | Error::TooManySegments { .. }
-    );
-    if !is_expected {
-        warn_of_failure(torch, &error.to_string());
+    match error {
+        Error::OutOfBounds { .. } | Error::TooManySegments { .. } => return true,
+        Error::NotPrepared | Error::OutOfMemory { .. } => {}
+        _ => warn_of_failure(torch, &error.to_string()),
     }
     false
 }

@@ -10,6 +10,9 @@ use crate::topk::rows::{Reading, Rows, around};
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 
+/// So many keys are copied even if they overlap.
+const MOST_COPIED: usize = 1 << 24;
+
 /// The arguments of `aten::topk` behind the keys.
 #[derive(Clone, Copy)]
 pub(super) struct Arguments {
@@ -93,6 +96,10 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     let copy;
     let (rows, keys) = match in_place(x)? {
         Some(found) => found,
+        // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in place.
+        None if gpu.is_none() && count.saturating_mul(length) > MOST_COPIED.max(2 * x.span()?) => {
+            return Err(Declined::Slower);
+        }
         None => {
             copy = empty(shape, Some(dim).filter(|_| inner > 1), key_type)?;
             copy.copy_from(x)?;

@@ -101,6 +101,13 @@ impl Tensor {
         Ok(Place { kind: self.get(functions.device_type)?, index: self.get(functions.device_index)? })
     }
 
+    /// How many elements of its storage lie from its first element to its last, if it has any.
+    pub(super) fn span(&self) -> Result<usize, Failed> {
+        let strides: &[i64] = self.for_each_dimension(self.torch.functions.strides)?;
+        let reaches = self.shape()?.iter().zip(strides).map(|(&size, &stride)| (size - 1) * stride as usize);
+        Ok(1 + reaches.sum::<usize>())
+    }
+
     /// The elements, of which there are some, for reading. None if they are unaligned.
     pub(super) fn view(&self, dtype: KeyType) -> Result<Option<View<'_>>, Failed> {
         let address = self.get(self.torch.functions.const_data)?.expose_provenance();
