@@ -8,6 +8,7 @@ use super::limits::STREAMED;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::policy::CLUSTER_SORTS_UP_TO;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::each_key_type;
@@ -159,9 +160,8 @@ fn many_segments(device: &'static Device) -> Outcome {
 
 fn plans(device: &'static Device) -> Outcome {
     device.has_clusters()?;
-    let env = Env::gpu(device.runner.gpu().clone());
+    let env = Env::gpu(device.runner.gpu().clone().with_variant(Family::ClusterRadix));
     let stream = device.stream();
-    // The serving kernel would sort floats itself.
     let keys = stream.alloc_zeros::<i32>(3 * 50_000).expect("the GPU has room");
     let mut out = stream.alloc_zeros::<i32>(3 * 50_000).expect("the GPU has room");
     let mut order = |length: usize, k: usize| {
@@ -183,7 +183,7 @@ fn plans(device: &'static Device) -> Outcome {
     // Several blocks sort a segment, and meet behind the items.
     assert!(many.blocks_per_segment > 1, "{many:?}");
     assert!((0..100_000).contains(&(many.workspace_bytes - 3 * 16 * 50_000)), "{many:?}");
-    // The baseline needs none, and one item is in order by itself.
+    // The cluster kernel sorts few items itself, and one item is in order anyway.
     assert_eq!(order(16_384, 64), None);
     assert_eq!(order(50_000, 1), None);
     // Without items there is nothing to sort.

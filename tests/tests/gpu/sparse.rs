@@ -70,9 +70,11 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// By the compaction, and by the serving kernel with keys that it holds and that it streams.
 fn magnitudes<K: TestKey>(gpu: &Gpu, first: u64) {
-    let streaming = gpu.clone().with_variant(Family::Serving(T512)).with_variant(ServingMode::Streams);
+    let holding = gpu.clone().with_variant(Family::Serving(T512));
+    let streaming = holding.clone().with_variant(ServingMode::Streams);
     for seed in first..first + 8 {
-        let (gpu, row) = if seed % 4 == 0 { (&streaming, 9000) } else { (gpu, 300) };
+        let (gpu, row) =
+            [(&streaming, 9000), (&holding, 300), (&holding, 300), (gpu, 300)][seed as usize % 4];
         let mut case = Case::<K>::of_shape(seed, Shape { segments: 2, row, k: 50 });
         let request = &mut case.request;
         request.options.by_magnitude = true;

@@ -4,6 +4,7 @@
 use super::device::Device;
 use super::errors::Buffers;
 use super::harness::{Outcome, Skip, Tests};
+use cluster_topk::Plan;
 use cluster_topk::cudarc::driver::{CudaContext, DevicePtr};
 use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::DeviceViewMut;
@@ -67,18 +68,17 @@ fn baseline_needs_none(device: &'static Device) {
     let keys = stream.alloc_zeros::<f64>(16_384).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(8000).expect("the GPU has room");
     let narrow = stream.alloc_zeros::<f32>(7000).expect("the GPU has room");
-    assert_eq!(max_indices(&narrow, 7000, &mut best).workspace_bytes(&env), Ok(0));
+    // A workspace may allow faster kernels, which `workspace_bytes` then asks for.
+    let needed = |plan: Result<Plan, Error>| of_gpu(&plan.expect("it is served")).workspace_bytes;
+    assert_eq!(needed(max_indices(&narrow, 7000, &mut best).plan(&env)), 0);
     let most = BlockMemory::of(8, 512, 32).sorted_capacity() as usize;
-    assert_eq!(max_indices(&keys, most, &mut best).workspace_bytes(&env), Ok(0));
+    assert_eq!(needed(max_indices(&keys, most, &mut best).plan(&env)), 0);
     assert!(max_indices(&keys, most + 1, &mut best).workspace_bytes(&env).expect("it is served") > 0);
 
     let offsets = stream.clone_htod(&[0u32, 10]).expect("the GPU has room");
-    assert_eq!(max_indices(Segments::ragged(&keys, &offsets), 8000, &mut best).workspace_bytes(&env), Ok(0));
+    assert_eq!(needed(max_indices(Segments::ragged(&keys, &offsets), 8000, &mut best).plan(&env)), 0);
     let request = max_indices(&keys, 8000, &mut best);
-    assert_eq!(
-        request.workspace_bytes(&env.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted))),
-        Ok(0)
-    );
+    assert_eq!(needed(request.plan(&env.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted)))), 0);
     assert_eq!(request.workspace_bytes(&env.clone().backend(BackendOverride::ForceBaseline)), Ok(0));
     let plan = request.plan(&env).expect("it is served without a workspace");
     assert_eq!((of_gpu(&plan).backend, of_gpu(&plan).workspace_bytes), (Backend::Baseline, 0));
