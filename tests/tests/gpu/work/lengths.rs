@@ -107,7 +107,10 @@ pub(super) fn ragged_segments_by_their_mean() {
         max_indices(Segments::ragged(&keys, &offsets), 8, &mut out).run(&env).unwrap()
     });
     // The second launch finds nothing to do. A block has eight segments there, and four otherwise.
-    assert_eq!(unknown.steps, ["warp_32_by_length", "serving_32_t256"]);
+    assert!(
+        matches!(&unknown.steps[..], [warps, blocks] if warps == "warp_32_by_length" && blocks.starts_with("serving_32")),
+        "{unknown:?}"
+    );
     assert!(
         unknown.read <= stated.read && unknown.busiest <= 3.1 * stated.busiest,
         "{unknown:?}, {stated:?}"

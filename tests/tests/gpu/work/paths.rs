@@ -5,7 +5,7 @@ use super::counts::{counted, counting, stream};
 use cluster_topk::NanOrder;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_abi::plan::{Family, Form, ServingMode, Variant};
 
 /// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so
 /// the smallest block has its own limit.
@@ -90,7 +90,7 @@ pub(super) fn the_longest_path() {
         let call = Call {
             length: Some(pitch - 1),
             options: &["pages", "fill"],
-            forced: Some((family, 132)),
+            variant: Variant::of(family).filter(|variant| variant.form == Form::Usual).last(),
             mode: ServingMode::General,
             ..Call::plain(1, pitch, k)
         };

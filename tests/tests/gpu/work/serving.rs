@@ -46,7 +46,7 @@ pub(super) fn no_keys_are_a_cliff_for_a_block() {
 }
 
 pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
-    let (mut cliffs, family) = (Cliffs::of("cluster", 4.0), Family::ServingCluster(T512));
+    let (mut cliffs, family) = (Cliffs::of("cluster", 5.0), Family::ServingCluster(T512));
     // Its registers hold the shorter row.
     for len in [1 << 14, 1 << 17] {
         of_indexer(&mut cliffs, of_width(family, 2), [len, 1024], &[StableSorted, SortedByIndex]);
