@@ -145,9 +145,7 @@ fn plain_calls_get_a_fast_launch() {
             // The prefill kernel is faster with two warps than with the one that is chosen.
             [32, 2048, 8192, 512] => 1.23,
             // The estimate of the prefill kernel is too low if it writes the keys of such long rows.
-            [32, 32_768, 512 | 1024 | 4096, 2048] => 1.13,
-            // A block is 0.4 µs ahead of the serving kernel.
-            [32, 1024, 16, 512] => 1.12,
+            [32, 32_768, 512, 2048] => 1.10,
             // The estimate of the clusters that sample is too low.
             [64, 32_768, 128, 2048] => 1.24,
             _ => 1.08,

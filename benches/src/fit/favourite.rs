@@ -1,7 +1,7 @@
 //! Launches that are to win. A rival's estimate that beats such a *favourite* counts as an error of the fit.
 //!
 //! Where a GPU has timed the rivals, the fastest is the favourite. Where none has, it is the *incumbent*: the
-//! choice of an earlier planner. Modelled times are off by 5 to 20 %, and an incumbent has at least been run.
+//! choice of an earlier planner. Modelled times are too uncertain to overrule it narrowly.
 
 use super::numbers::{error_of, places_of};
 use super::{Case, Kind, Source};

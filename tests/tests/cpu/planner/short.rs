@@ -96,7 +96,7 @@ fn blocks_have_the_memory_and_the_threads_that_they_need() {
     }
 }
 
-/// A block sorts so many items only by a network of comparisons, which takes long.
+/// A block sorts so many items only by a bitonic sort, which takes long.
 #[test]
 fn others_sort_what_the_launched_block_has_no_room_for() {
     let small = |planner: Planner| Planner {
