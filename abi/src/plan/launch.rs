@@ -71,7 +71,7 @@ pub struct ClusterPlan {
     /// Stages of one block: at least 1.
     pub stages: u32,
     /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its
-    /// stages, a ring of at most [`pipeline_stages`](ClusterPolicy::pipeline_stages).
+    /// stages, a ring of at most [`pipeline_stages`](crate::policy::ClusterPolicy::pipeline_stages).
     /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
     /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
     /// global memory.
