@@ -183,12 +183,50 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
 }
 
 #[test]
-fn the_random_calls_of_the_fit_are_a_part() {
+fn each_run_of_random_calls_adds_other_ones_and_names_its_commit() {
     let folder = gathered("release-random", &[]);
     let arguments = "--results out --only fit-random --seconds warm=0,fit-random=300 -- --host-clock --most-keys 128 --calls 1";
-    let (has_passed, summary) = release(&folder, "release", arguments);
-    assert!(has_passed, "{summary}");
-    assert!(!Case::all(&measured(&folder, "fit-random").rows).is_empty(), "{summary}");
+    let seed_of_a_run = || {
+        let (has_passed, summary) = release(&folder, "release", arguments);
+        assert!(has_passed, "{summary}");
+        let log = fs::read_to_string(folder.join("work/release/logs/fit-random.log")).unwrap();
+        log.lines().find(|line| line.starts_with("# seed ")).unwrap().to_owned()
+    };
+    assert_ne!(seed_of_a_run(), seed_of_a_run());
+    let files = fs::read_dir(folder.join("work/release")).unwrap().map(|entry| entry.unwrap().file_name());
+    let parts =
+        Vec::from_iter(files.filter_map(|name| Some(name.to_str()?.strip_suffix(".csv")?.to_owned())));
+    assert_eq!(parts.len(), 2, "{parts:?}");
+    for run in parts.iter().map(|part| measured(&folder, part)) {
+        assert!(!Case::all(&run.rows).is_empty() && run.commit.as_deref() == Some("1234567"), "{run:?}");
+    }
+}
+
+#[test]
+fn the_benchmarks_of_python_leave_the_files_that_the_manual_shows() {
+    let python = r#"head='# machine: a GPU\n# commit:\ncolumns\n'
+        case $* in
+        *pip*) mkdir work/site;;
+        *anywhere.py*) printf "${head}random\n" >"$3"; echo a summary;;
+        *torch.py) printf "${head}plain, $PYTHONPATH\n"; echo a warning >&2;;
+        *--training) printf "${head}a step\n"; exit 3;;
+        *) printf "$head";;
+    esac"#;
+    let parts = "--results out --only anywhere,torch,torch-programs,torch-training --seconds warm=0";
+    let (has_passed, summary) = release(&gathered("release-python", &[]), "release", parts);
+    assert!(has_passed && summary.contains("torch: SKIPPED"), "{summary}");
+
+    let folder = gathered("release-python", &[("bin/python3", python), ("python-tests/run.sh", "")]);
+    let (has_passed, summary) = release(&folder, "release", parts);
+    assert!(!has_passed && summary.contains("torch-programs: FAILED"), "{summary}");
+    let rows = |name: &str| {
+        let text = fs::read_to_string(folder.join("work/release/python").join(name)).ok()?;
+        Some(text.strip_prefix("# machine: a GPU\n# commit: 1234567\ncolumns\n").expect(&text).to_owned())
+    };
+    assert_eq!(rows("h200-anywhere.csv").unwrap(), "random\n");
+    assert!(rows("h200.csv").unwrap().ends_with("/work/site\n"));
+    assert_eq!(rows("h200-training.csv").unwrap(), "a step\n# cut short: the script ended with status 3\n");
+    assert_eq!(rows("h200-programs.csv"), None);
 }
 
 #[test]

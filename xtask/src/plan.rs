@@ -8,8 +8,9 @@ use std::process::Stdio;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Fit the cost model to the measurements in `benches/fit/`, and write it to the sources. Prints how well
-    /// the planner then chooses, also on shapes that are left out of the fit.
+    /// Fit the cost model to the measurements in `benches/fit/`, write it to the sources, and renew
+    /// `abi/plans.txt`. Prints how well the planner then chooses, also on shapes that are left out of the
+    /// fit, and the models that lack timings.
     Fit,
 }
 
@@ -22,8 +23,9 @@ pub(crate) fn run(Command::Fit: &Command) -> Result<()> {
     // The choices go to the terminal.
     let model = process::stdout(cargo.stderr(Stdio::inherit()))?;
     fs::write(workspace::root().join(MODEL), format!("{}\n", model.trim()))?;
-    println!(
-        "wrote {MODEL}; `BLESS=1 cargo test --package cluster-topk-abi map_of_plans` shows what it changes"
-    );
+    let mut cargo = process::cargo();
+    cargo.args(["test", "--quiet", "--package", "cluster-topk-abi", "--test", "abi", "map_of_plans"]);
+    process::output(cargo.env("BLESS", "1"))?;
+    println!("wrote {MODEL} and abi/plans.txt, whose diff shows what changes");
     Ok(())
 }

@@ -17,6 +17,7 @@ if [[ $name == release ]]; then
     plan+=(tests=170 fit-random=220 bf16=35 peers=115 jobs=60 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
+    plan+=(anywhere=140 torch=70 torch-programs=70 torch-training=250 jax=60 jax-programs=200)
 else
     plan=(warm=30 sanitizers=400 python=120 candle=40)
 fi
@@ -47,14 +48,14 @@ while (($#)); do
     shift 2
 done
 mkdir -p "$results" && results=$(cd "$results" && pwd) && cd "$(dirname "$0")" || exit 2
-# It is kept, so that a part which is run again replaces its own files and no others.
+# It is kept, so that a part which is run again replaces only its own files.
 work=work/$name
 mkdir -p "$work/logs" || exit 2
 # All processes share what the driver has compiled.
 export CUDA_CACHE_PATH=${CUDA_CACHE_PATH:-$PWD/work/cache} CUDA_CACHE_MAXSIZE=$((4 << 30)) PYTHONUNBUFFERED=1
 
 # The parts that `--only` chooses together with another.
-declare -A chosen_with=([prefill-packed]=prefill [prefill-variants]=prefill [jobs-peaked]=jobs)
+declare -A chosen_with=([prefill-packed]=prefill [prefill-variants]=prefill [jobs-peaked]=jobs [jax-programs]=jax)
 
 is_chosen() {
     [[ ${seconds[$1]-0} != 0 ]] && [[ -z $only || $1 == warm || ,$only, == *,$1,* || ,$only, == *,${chosen_with[$1]-$1},* ]]
@@ -184,10 +185,59 @@ fit() {
     limited ./gpu-bench --fit "$work/$part.csv" --fit-only "${fitted[$part]}" "${extra[@]}"
 }
 
+# Each run draws other calls, so it replaces no earlier one.
 part_fit-random() {
-    rm -f "$work/$part.csv"
     # It begins no call that might not end in time.
-    limited ./gpu-bench --fit "$work/$part.csv" --seconds "$((left > 12 ? left - 10 : 2))" "${extra[@]}"
+    limited ./gpu-bench --fit "$work/$part-$(date +%s%N).csv" --seconds "$((left > 12 ? left - 10 : 2))" "${extra[@]}"
+}
+
+# The benchmarks of Python: the file in `python/benches` that each one replaces, and its command.
+declare -A scripted=(
+    [anywhere]="h200-anywhere.csv anywhere.py"
+    [torch]="h200.csv against_torch.py"
+    [torch-programs]="h200-programs.csv against_torch.py --programs"
+    [torch-training]="h200-training.csv against_torch.py --training"
+    [jax]="h200-jax.csv against_jax.py"
+    [jax-programs]="h200-jax-programs.csv against_jax.py --programs"
+)
+
+script() { # script FILE SCRIPT OPTION...
+    local csv=$work/python/$1 printed status
+    shift
+    mkdir -p "$work/python" && rm -f "$csv"
+    [[ -e work/site ]] ||
+        python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target work/site python-tests/*.whl >>"$log" 2>&1 || return
+    printed=$csv
+    if [[ $1 == anywhere.py ]]; then
+        # It prints only a summary, and ends by itself.
+        printed=$log
+        set -- "$@" --csv "$csv" --seconds "$((left > 22 ? left - 20 : 2))"
+    fi
+    # shellcheck disable=SC2016 # the inner shell expands it
+    limited env -u CLUSTER_TOPK PYTHONPATH="$PWD/work/site" XLA_PYTHON_CLIENT_PREALLOCATE=false \
+        bash -c 'python3 "$@" >>"$0"' "$printed" "python-tests/$1" "${@:2}"
+    status=$?
+    # A file with no more than the names of its columns would replace one with rows.
+    if (($(grep -hsv '^#' "$csv" | wc -l) < 2)); then
+        rm -f "$csv"
+        return 1
+    fi
+    sed -i "s/^# commit:$/# commit: $(cat commit.txt)/" "$csv"
+    ((status == 0)) || echo "# cut short: the script ended with status $status" | tee -a "$csv" >>"$log"
+    return "$status"
+}
+
+run_part() {
+    # shellcheck disable=SC2086 # these are several words
+    if [[ -v timed[$part] ]]; then
+        bench ${timed[$part]}
+    elif [[ -v scripted[$part] ]]; then
+        script ${scripted[$part]}
+    elif [[ -v fitted[$part] ]]; then
+        fit
+    else
+        "part_$part"
+    fi
 }
 
 # Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.
@@ -222,14 +272,16 @@ failed=0 deadline=$SECONDS
 for part in "${plan[@]%=*}"; do
     is_chosen "$part" || continue
     deadline=$((deadline + seconds[$part]))
-    if [[ ($part == candle || $part == python) && ! -e $part-tests/run.sh ]]; then
-        echo "$part: SKIPPED, since this folder has no $part-tests/run.sh" | say
+    needed=""
+    [[ $part != candle ]] || needed=candle-tests/run.sh
+    [[ $part != python && ! -v scripted[$part] ]] || needed=python-tests/run.sh
+    if [[ -n $needed && ! -e $needed ]]; then
+        echo "$part: SKIPPED, since this folder has no $needed" | say
         continue
     fi
     begin=$SECONDS left=$((deadline - SECONDS > 3 ? deadline - SECONDS : 3)) log=$work/logs/$part.log
     rm -rf "$log" "$work/logs/$part"
-    # shellcheck disable=SC2086 # these are several words
-    if [[ -v timed[$part] ]]; then bench ${timed[$part]}; elif [[ -v fitted[$part] ]]; then fit; else "part_$part"; fi
+    run_part
     status=$? verdict=passed
     ((status == 0)) || verdict=FAILED failed=1
     ((status == 0 || SECONDS - begin < left)) || verdict="OUT OF TIME"

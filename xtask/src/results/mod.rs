@@ -1,6 +1,8 @@
 //! From what `run-gpu.sh --release` has packed to the documentation's tables and pictures, and the cost
 //! model.
 
+mod timings;
+
 use crate::passed::Record;
 use crate::{plan, plot, process, slower, tables, workspace};
 use anyhow::{Context, Result, ensure};
@@ -12,14 +14,12 @@ use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Results {
-    /// Files `release.tar.gz`. A part in a later one replaces that in an earlier one.
+    /// Files `release.tar.gz`. A part in a later one replaces that in an earlier one, but random calls add
+    /// up.
     #[arg(required = true)]
     archives: Vec<PathBuf>,
 }
 
-/// The measurements of the cost model, in an archive. Of a call that two have, the later name counts.
-const FITS: [&str; 5] =
-    ["fit-random.csv", "fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
 /// The files of the [`Record`], and those of a run that renew it.
 const RECORD: [&str; 3] = ["passed.txt", "reached.txt", "all-passed.txt"];
 const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
@@ -39,56 +39,42 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     }
     let mut parts = files(&unpacked)?;
     parts.retain(|name| name.ends_with(".csv"));
-    let (fits, parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
+    let (fits, parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| timings::is_for_the_fit(name));
     println!("The logs are in {}.", unpacked.join("logs").display());
 
-    for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
-        let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
-        ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());
+    parts.iter().chain(&fits).try_for_each(|name| ensure_h200(&unpacked.join(name)))?;
+    if unpacked.join("python").exists() {
+        publish_python(&unpacked.join("python"), &workspace::root().join("python/benches"))?;
     }
     // One does not depend on the other.
     let documented = document(&unpacked, &parts);
     let known = workspace::root().join("benches/fit/h200.csv");
     for name in &fits {
-        fs::write(&known, merged(&fs::read_to_string(&known)?, &fs::read_to_string(unpacked.join(name))?))?;
+        let (old, new) = (fs::read_to_string(&known)?, fs::read_to_string(unpacked.join(name))?);
+        fs::write(&known, timings::merged(&old, &new))?;
     }
     if fits.is_empty() {
-        println!("The part `fit` has measured nothing, so the cost model stays as it is.");
+        println!("No part has timed launches for the fit, so the cost model stays as it is.");
     } else {
         plan::run(&plan::Command::Fit)?;
     }
     documented
 }
 
-/// The measurements of the cost model after a run that may have been cut. It replaces all launches of each
-/// call that it has, since times of two runs must not compete. The other calls stay, so the model is never
-/// fitted to fewer; they come first, where the next run begins.
-fn merged(old: &str, new: &str) -> String {
-    /// The outputs, whether they are sorted, the options, and all between the name and the time.
-    fn call(row: &str) -> Option<(&str, bool, &str, &str)> {
-        let (name, rest) = row.strip_prefix("ours-")?.split_once(',')?;
-        let (outputs, options) = (name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1);
-        Some((
-            outputs,
-            name.contains("-sorted-") || name.contains("-stable-"),
-            options,
-            rest.rsplit_once(',')?.0,
-        ))
+fn ensure_h200(file: &Path) -> Result<()> {
+    let is_h200 = fs::read_to_string(file)?.lines().next().is_some_and(|line| line.contains("H200"));
+    ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());
+    Ok(())
+}
+
+/// Copies what Python's benchmarks have printed. The files have their final names.
+fn publish_python(unpacked: &Path, published: &Path) -> Result<()> {
+    let names = files(unpacked)?;
+    names.iter().try_for_each(|name| ensure_h200(&unpacked.join(name)))?;
+    for name in names {
+        fs::copy(unpacked.join(&name), published.join(&name))?;
     }
-    let calls = BTreeSet::from_iter(new.lines().filter_map(call));
-    let (old_rows, old_head): (Vec<_>, Vec<_>) = old.lines().partition(|line| call(line).is_some());
-    let (new_rows, new_head): (Vec<_>, Vec<_>) = new.lines().partition(|line| call(line).is_some());
-    let kept =
-        Vec::from_iter(old_rows.into_iter().filter(|row| call(row).is_some_and(|one| !calls.contains(&one))));
-    // The comment that names the machine of rows that stay.
-    let origins = old_head.into_iter().filter(|line| !kept.is_empty() && !new_head.contains(line));
-    Vec::from_iter(origins)
-        .into_iter()
-        .chain(new_head)
-        .chain(kept)
-        .chain(new_rows)
-        .flat_map(|line| [line, "\n"])
-        .collect()
+    Ok(())
 }
 
 /// The names of the files in a folder, sorted.
@@ -226,22 +212,22 @@ mod tests {
     }
 
     #[test]
-    fn a_run_replaces_the_calls_that_it_has_and_no_others() {
-        let row = |name: &str, rest: &str| format!("ours-{name},f32,{rest}\n");
-        let replaced = row("pairs-nondet-warp", "1,9,1,normal,full,1")
-            + &row("pairs-nondet-block", "1,9,1,normal,full,2");
-        let kept = [
-            row("pairs-nondet-warp", "2,9,1,normal,full,3"),
-            row("pairs-nondet-warp+mask", "1,9,1,normal,full,4"),
-            row("pairs-nondet-sorted-warp", "1,9,1,normal,full,8"),
-            row("pairs-smaller-stable-warp", "1,9,1,normal,full,9"),
-            row("index-nondet-warp", "1,9,1,normal,full,5"),
-            row("pairs-nondet-warp", "1,9,1,normal,mixed,6"),
-        ]
-        .concat();
-        let new = format!("# new\nname\n{}", row("pairs-nondet-warp", "1,9,1,normal,full,7"));
-        let expected = new.replace("name\n", &format!("name\n{kept}"));
-        assert_eq!(merged(&format!("# old\nname\n{replaced}{kept}"), &new), format!("# old\n{expected}"));
-        assert_eq!(merged(&format!("# old\nname\n{replaced}"), &new), new);
+    fn the_benchmarks_of_python_replace_the_files_that_a_run_has() {
+        let scratch = Scratch::new().unwrap();
+        let [unpacked, published] = ["unpacked", "published"].map(|name| scratch.join(name));
+        [&unpacked, &published].into_iter().try_for_each(fs::create_dir_all).unwrap();
+        let texts =
+            || ["h200.csv", "h200-jax.csv"].map(|name| fs::read_to_string(published.join(name)).unwrap());
+        fs::write(published.join("h200.csv"), "old").unwrap();
+        fs::write(published.join("h200-jax.csv"), "old").unwrap();
+
+        fs::write(unpacked.join("h200.csv"), "# machine: NVIDIA A100").unwrap();
+        let error = publish_python(&unpacked, &published).unwrap_err();
+        assert!(error.to_string().contains("not from an H200"), "{error}");
+        assert_eq!(texts(), ["old", "old"]);
+
+        fs::write(unpacked.join("h200.csv"), "# machine: NVIDIA H200").unwrap();
+        publish_python(&unpacked, &published).unwrap();
+        assert_eq!(texts(), ["# machine: NVIDIA H200", "old"]);
     }
 }

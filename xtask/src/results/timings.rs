@@ -1,0 +1,104 @@
+//! How the timings of a run join those in `benches/fit/h200.csv`.
+//!
+//! That file has the names of the columns, and then a section for each part of a run: comments that name its
+//! machine and commit, and its rows.
+
+use std::collections::BTreeSet;
+
+/// The parts that time fixed shapes.
+const FIXED: [&str; 4] = ["fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
+
+/// Whether a file of an archive has timings for the cost model. Each run of random calls has a file of its
+/// own.
+pub(super) fn is_for_the_fit(name: &str) -> bool {
+    name.starts_with("fit-random") || FIXED.contains(&name)
+}
+
+/// The timings after a run that may have been cut. It replaces all launches of each call that it has, since
+/// times of two runs must not compete. The other calls stay, so the model is never fitted to fewer; they come
+/// first, where the next run begins.
+pub(super) fn merged(old: &str, new: &str) -> String {
+    let calls = BTreeSet::from_iter(new.lines().filter_map(call));
+    let mut sections = Section::all(old);
+    for section in &mut sections {
+        section.rows.retain(|row| call(row).is_some_and(|one| !calls.contains(&one)));
+    }
+    sections.extend(Section::all(new));
+    sections.retain(|section| !section.rows.is_empty());
+    let columns = old.lines().find(|line| !line.starts_with('#'));
+    let lines = sections.into_iter().flat_map(|section| [section.comments, section.rows].concat());
+    columns.into_iter().chain(lines).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// The outputs of a row's call, whether they are sorted, the options, and all between the name and the time.
+fn call(row: &str) -> Option<(&str, bool, &str, &str)> {
+    let (name, rest) = row.strip_prefix("ours-")?.split_once(',')?;
+    let (outputs, options) = (name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1);
+    let is_sorted = name.contains("-sorted-") || name.contains("-stable-");
+    Some((outputs, is_sorted, options, rest.rsplit_once(',')?.0))
+}
+
+/// Rows, and the comments in front of them.
+#[derive(Default)]
+struct Section<'t> {
+    comments: Vec<&'t str>,
+    rows: Vec<&'t str>,
+}
+
+impl<'t> Section<'t> {
+    fn all(text: &'t str) -> Vec<Self> {
+        let mut sections = Vec::new();
+        let mut latest = Self::default();
+        for line in text.lines() {
+            if line.starts_with('#') {
+                if !latest.rows.is_empty() {
+                    sections.push(std::mem::take(&mut latest));
+                }
+                latest.comments.push(line);
+            } else if call(line).is_some() {
+                latest.rows.push(line);
+            }
+        }
+        sections.push(latest);
+        sections
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(name: &str, rest: &str) -> String {
+        format!("ours-{name},f32,{rest}\n")
+    }
+
+    #[test]
+    fn a_run_replaces_the_calls_that_it_has_and_no_others() {
+        let replaced = row("pairs-nondet-warp", "1,9,1,normal,full,1")
+            + &row("pairs-nondet-block", "1,9,1,normal,full,2");
+        let kept = [
+            row("pairs-nondet-warp", "2,9,1,normal,full,3"),
+            row("pairs-nondet-warp+mask", "1,9,1,normal,full,4"),
+            row("pairs-nondet-sorted-warp", "1,9,1,normal,full,8"),
+            row("pairs-smaller-stable-warp", "1,9,1,normal,full,9"),
+            row("index-nondet-warp", "1,9,1,normal,full,5"),
+            row("pairs-nondet-warp", "1,9,1,normal,mixed,6"),
+        ]
+        .concat();
+        let new_row = row("pairs-nondet-warp", "1,9,1,normal,full,7");
+        let new = format!("# new\nname\n{new_row}");
+        assert_eq!(
+            merged(&format!("name\n# old\n{replaced}{kept}"), &new),
+            format!("name\n# old\n{kept}# new\n{new_row}")
+        );
+        assert_eq!(merged(&format!("name\n# old\n{replaced}"), &new), format!("name\n# new\n{new_row}"));
+    }
+
+    #[test]
+    fn rows_stay_below_their_commit() {
+        let [a, b, c] = [1, 2, 3].map(|rows| row("pairs-nondet-warp", &format!("{rows},9,1,normal,full,1")));
+        let old = format!("name\n# H200\n# commit: a\n{a}# H200\n# commit: b\n{b}");
+        let new = format!("# H200\n# commit: c\nname\n{c}{a}");
+        assert_eq!(merged(&old, &new), format!("name\n# H200\n# commit: b\n{b}# H200\n# commit: c\n{c}{a}"));
+    }
+}
