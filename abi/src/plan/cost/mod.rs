@@ -3,7 +3,12 @@
 //!
 //! The busiest multiprocessor sets the time. Some steps follow each other. In the others its blocks wait for
 //! memory, it issues their instructions, and the memory delivers, all side by side. `cargo xtask plan fit`
-//! fits every coefficient to the timings in `benches/fit`, and leaves those at 0 that explain nothing.
+//! fits every coefficient to the timings in `benches/fit`, and leaves out those that explain nothing.
+//!
+//! **The coefficients are fitted, and not physical.** A term's name says what its coefficient multiplies, not
+//! what the hardware spends there. Where two quantities grow together in all timings, the fit may give the
+//! time of both to either. So only a model's whole sum means something, and a `Launch` of 0 does not say that
+//! a launch is free.
 
 /// An enum with the list of its variants.
 macro_rules! listed {
@@ -51,6 +56,18 @@ listed! {
     Keys8, Keys16, Keys64, Wide,
 }
 
+impl Term {
+    /// Whether it multiplies other terms. The rest are times.
+    pub const fn is_factor(self) -> bool {
+        matches!(self, Self::Keys8 | Self::Keys16 | Self::Keys64 | Self::Wide)
+    }
+
+    /// The coefficient with which it changes no time.
+    pub const fn without_effect(self) -> f64 {
+        if self.is_factor() { 1.0 } else { 0.0 }
+    }
+}
+
 /// The coefficients for a class of devices.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Costs {
@@ -65,6 +82,27 @@ pub struct Costs {
 impl Costs {
     /// Fitted to an H200. They are taken for all devices: no other was measured.
     pub const H200: &Self = &h200::COSTS;
+
+    /// From the terms of each model that have an effect.
+    const fn of(models: &[(Model, &[(Term, f64)])], mixing: [[f64; 3]; 2]) -> Self {
+        let mut without_effect = [0.0; Term::ALL.len()];
+        let mut nth = 0;
+        while nth < Term::ALL.len() {
+            without_effect[nth] = Term::ALL[nth].without_effect();
+            nth += 1;
+        }
+        let mut costs = Self { models: [without_effect; Model::ALL.len()], mixing };
+        let mut models = models;
+        while let [(model, terms), further_models @ ..] = models {
+            let mut terms = *terms;
+            while let [(term, coefficient), further_terms @ ..] = terms {
+                costs.models[*model as usize][*term as usize] = *coefficient;
+                terms = further_terms;
+            }
+            models = further_models;
+        }
+        costs
+    }
 
     /// The part of a launch's time that does not depend on its work.
     pub(super) const fn of_launch(&self, model: Model) -> f64 {
