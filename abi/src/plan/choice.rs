@@ -23,7 +23,7 @@ pub struct Choice {
     /// The estimated time of all launches in nanoseconds. If lengths vary, it is a mean of full rows and
     /// mixed lengths.
     pub time: u64,
-    /// Why its backend was chosen.
+    /// Why it was chosen.
     pub why: &'static str,
     /// Bytes of a workspace with which a faster family would serve the call.
     pub wanted_workspace: Option<u64>,

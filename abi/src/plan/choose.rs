@@ -6,7 +6,6 @@ use crate::plan::demand::Demand;
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::Launch;
 use crate::plan::planner::Planner;
-use crate::plan::reason::reason;
 use crate::plan::report::NoPlan;
 use crate::plan::variant::{Family, Form, Variant};
 use crate::selector::{Backend, BackendOverride};
@@ -45,6 +44,20 @@ impl Planner {
         })
     }
 
+    /// The fastest rival of a choice for this demand that has another launch. If the choice has had to do
+    /// with a small workspace, the rival needs no more than it does.
+    pub fn next_best(&self, choice: &Choice, demand: &Demand, backend: BackendOverride) -> Option<Choice> {
+        let call = Call::of(self, demand, backend).ok()?;
+        let workspace = if choice.wanted_workspace.is_some() { choice.whole_workspace() } else { u64::MAX };
+        let is_other_launch = |rival: &Choice| {
+            Variant { form: choice.variant.form, ..rival.variant } != choice.variant
+                || (rival.variant != choice.variant && !rival.launch.is_same_work(&choice.launch))
+        };
+        let rivals = Variant::all().filter(|&one| call.wants(one)).filter_map(|one| offer(&call, one));
+        let others = rivals.filter(|rival| is_other_launch(rival) && rival.whole_workspace() <= workspace);
+        others.min_by_key(|rival| rival.time)
+    }
+
     /// Every variant that can serve a call within the caps and the backend. Of two with the same launch only
     /// the usual one is listed.
     pub fn variants<'a>(
@@ -80,7 +93,14 @@ fn offer(call: &Call, variant: Variant) -> Option<Choice> {
 }
 
 fn explained(call: &Call, choice: &Choice) -> Choice {
-    Choice { why: reason(call, choice), ..*choice }
+    let why = if call.is_backend_forced || call.forces(choice.variant.family) {
+        "forced"
+    } else if choice.wanted_workspace.is_some() {
+        "the least time by estimate within the workspace"
+    } else {
+        "the least time by estimate"
+    };
+    Choice { why, ..*choice }
 }
 
 /// Drops each form whose launch is that of its usual form, which is listed before it. The tuner would time

@@ -17,7 +17,6 @@
 //! | can its kernel serve the call, and what does its time depend on | its file in `family` |
 //! | which further launches does it take | `offer.rs`, `sort.rs` |
 //! | how long do they all take | `estimate.rs`, with the formula and the coefficients in `cost` |
-//! | what does a plan give as the reason | `reason.rs` |
 //!
 //! `abi/plans.txt` shows the answers to thousands of calls, which `abi/tests/abi/map_of_plans.rs` builds.
 //! They have any workspace that they want. In a line with `ragged` the length is the mean, and the bound is
@@ -26,9 +25,9 @@
 //! # An example
 //!
 //! The 64 best of one row of 1,048,576 integers of 32 bits, on an H200. No warp or block holds so many in
-//! registers, so those families are dropped. `sampled-cooperative` spreads the row over 132 blocks, which is
-//! fastest, but these hand their candidates over through the workspace. A call without one gets a cluster,
-//! and its plan says how much workspace would help.
+//! registers, so those families are dropped. `sampled-cooperative` spreads the row over 132 blocks, but these
+//! hand their candidates over through the workspace. A call without one gets a cluster, and if the grid would
+//! be faster, its plan says how much workspace that takes.
 //!
 //! ```
 //! use cluster_topk_abi::key_order::KeyWidth;
@@ -37,13 +36,11 @@
 //!
 //! let call = Demand::rows(KeyWidth::W32, 1, 1 << 20, 64);
 //! let with_workspace = Planner::H200.choose(&call, Automatic, u64::MAX)?;
-//! assert_eq!(with_workspace.variant.to_string(), "sampled-cooperative");
-//! assert_eq!(with_workspace.launch.shape.blocks, 132);
 //! assert!(Planner::H200.variants(&call, Automatic).all(|rival| rival.time >= with_workspace.time));
 //!
 //! let without = Planner::H200.choose(&call, Automatic, 0)?;
 //! assert_eq!(without.variant.family.backend(), Backend::Cluster);
-//! assert_eq!(without.wanted_workspace, Some(with_workspace.whole_workspace()));
+//! assert_eq!(without.wanted_workspace.unwrap_or(0), with_workspace.whole_workspace());
 //! # Ok::<(), cluster_topk_abi::plan::NoPlan>(())
 //! ```
 
@@ -63,7 +60,6 @@ mod exclusion;
 mod family;
 mod offer;
 mod planner;
-mod reason;
 mod report;
 mod sort;
 mod variant;

@@ -1,6 +1,6 @@
 //! The GPU part of a plan.
 
-use super::{Backend, GridMethod, KernelCode, KernelPath, Waves, WidthReason};
+use super::{Backend, Estimates, GridMethod, KernelCode, KernelPath, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
@@ -12,7 +12,9 @@ pub struct GpuPlan {
     pub compute_capability: ComputeCapability,
     /// The backend.
     pub backend: Backend,
-    /// Why this backend.
+    /// Why this launch: by estimate, by a tuner's measurement, or because the backend is forced. The printed
+    /// plan also has the estimate, and the next best launch with its own. Both times leave out copies
+    /// through the workspace, and the kernels of a job such as a draw.
     pub why: &'static str,
     /// Who works on a segment.
     pub worker: &'static str,
@@ -53,6 +55,8 @@ pub struct GpuPlan {
     pub(crate) copies_keys: bool,
     /// Whether the wanted workspace is for such a copy.
     pub(crate) wants_copy: bool,
+    /// None if the planner has had no choice among launches.
+    pub(crate) estimates: Option<Estimates>,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -147,6 +151,9 @@ impl fmt::Display for GpuPlan {
             (None, None) => {
                 writeln!(f, "{}, up to {} keys each ({})", self.worker, self.keys_per_worker, self.why)?;
             }
+        }
+        if let Some(estimates) = &self.estimates {
+            writeln!(f, "estimate  {estimates}")?;
         }
         writeln!(f, "path      {}", self.path)?;
         if self.copies_keys {
@@ -265,7 +272,7 @@ mod tests {
         GpuPlan {
             compute_capability: ComputeCapability::new(9, 0),
             backend,
-            why: "longer segments than the baseline covers",
+            why: "the least time by estimate",
             worker: "a cluster per segment",
             kernel: "radix_resident_32",
             keys_per_worker: 16 * 13 * 4096,
@@ -283,6 +290,7 @@ mod tests {
             path: KernelPath::Prefill,
             copies_keys: false,
             wants_copy: false,
+            estimates: None,
         }
     }
 
@@ -302,7 +310,7 @@ mod tests {
         };
         assert_eq!(
             plan(Some(cluster.clone())).to_string(),
-            "backend   cluster: a cluster of 16 thread blocks per segment (longer segments than the baseline covers; \
+            "backend   cluster: a cluster of 16 thread blocks per segment (the least time by estimate; \
              least time by estimate, of all widths)\n\
              path      fast: the prefill kernel\n\
              code      the cubin for sm_90\n\

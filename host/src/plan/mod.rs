@@ -5,6 +5,7 @@ use crate::requirement::Contract;
 use core::fmt;
 
 mod code;
+mod estimates;
 mod gpu;
 mod path;
 #[cfg(feature = "serde")]
@@ -14,6 +15,7 @@ pub use crate::error::Fallback;
 pub use cluster_topk_abi::plan::{GridMethod, Waves, WidthReason};
 pub use cluster_topk_abi::selector::Backend;
 pub use code::KernelCode;
+pub(crate) use estimates::Estimates;
 pub use gpu::{ClusterPlan, GpuPlan, GridPlan, OrderPlan};
 pub use path::{KernelPath, Obstacle};
 

@@ -69,6 +69,7 @@ impl Gpu {
             wanted_workspace: None,
             copies_keys: false,
             wants_copy: false,
+            estimates: None,
             code: self.modules.code(kernel.module),
             path: KernelPath::OfJob,
         }

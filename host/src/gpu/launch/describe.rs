@@ -11,7 +11,8 @@ use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
-    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, KernelPath, OrderPlan, Plan, WidthReason,
+    Backend, ClusterPlan, EnginePlan, Estimates, GpuPlan, GridMethod, GridPlan, KernelPath, OrderPlan, Plan,
+    WidthReason,
 };
 use cluster_topk_abi::plan::{Choice, FamilyWords, Form, SortLaunch};
 
@@ -68,6 +69,7 @@ impl Gpu {
         let launch = choice.warps.unwrap_or(choice.launch);
         let FamilyWords { backend, worker, .. } = launch.family.words();
         let for_copy = self.workspace_for_copy(planned, spec);
+        let next_best = self.planner.next_best(choice, &planned.items.demand, spec.backend);
         GpuPlan {
             compute_capability: self.planner.capability,
             backend,
@@ -91,6 +93,7 @@ impl Gpu {
             wanted_workspace: for_copy.or_else(|| wanted_workspace(planned, &steps)),
             copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
             wants_copy: for_copy.is_some(),
+            estimates: Some(Estimates::of(choice, next_best)),
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
         }

@@ -43,6 +43,8 @@ impl Planned {
 /// An ordinary call: the whole one, or a part of one whose items go through the workspace.
 pub(super) struct Selection {
     pub(super) shape: DeviceShape,
+    /// What the planner was asked.
+    pub(super) demand: Demand,
     pub(super) choice: Choice,
 }
 
@@ -85,7 +87,7 @@ impl Gpu {
             shape,
             demand,
             chosen,
-            items: Selection { shape, choice: chosen.choice },
+            items: Selection { shape, demand, choice: chosen.choice },
             compact: None,
             places: None,
             short_columns: None,
@@ -147,7 +149,7 @@ impl Gpu {
         let preference = Preference { pinned, table: None };
         let chosen =
             choices::choose(&self.planner, preference, &demand, backend, workspace).map_err(refused)?;
-        Ok(Selection { shape, choice: chosen.choice })
+        Ok(Selection { shape, demand, choice: chosen.choice })
     }
 
     /// The kernels of a call with the workspace that it has.

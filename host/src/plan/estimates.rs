@@ -1,0 +1,49 @@
+//! The times by which the planner has chosen a launch.
+
+use cluster_topk_abi::plan::{Choice, Variant};
+use core::fmt;
+
+/// The launch that selects and its fastest rival, each with its estimate in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Estimates {
+    chosen: (Variant, u64),
+    next_best: Option<(Variant, u64)>,
+}
+
+impl Estimates {
+    #[cfg_attr(not(feature = "gpu"), allow(dead_code, reason = "only the GPU engine has a planner"))]
+    pub(crate) fn of(chosen: &Choice, next_best: Option<Choice>) -> Self {
+        Self {
+            chosen: (chosen.variant, chosen.time),
+            next_best: next_best.map(|rival| (rival.variant, rival.time)),
+        }
+    }
+}
+
+impl fmt::Display for Estimates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let microseconds = |nanoseconds: u64| nanoseconds as f64 / 1000.0;
+        let (variant, time) = self.chosen;
+        write!(f, "{:.1} µs to select by {variant}; ", microseconds(time))?;
+        match self.next_best {
+            Some((variant, time)) => write!(f, "next best: {:.1} µs by {variant}", microseconds(time)),
+            None => f.write_str("no other launch competes"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_topk_abi::plan::Family;
+
+    #[test]
+    fn they_are_printed_in_microseconds() {
+        let [warp, network] =
+            [Family::Warp, Family::Network].map(|family| Variant::of(family).next().unwrap());
+        let both = Estimates { chosen: (warp, 2449), next_best: Some((network, 13_060)) };
+        assert_eq!(both.to_string(), "2.4 µs to select by warp; next best: 13.1 µs by network");
+        let alone = Estimates { next_best: None, ..both };
+        assert_eq!(alone.to_string(), "2.4 µs to select by warp; no other launch competes");
+    }
+}
