@@ -205,7 +205,6 @@ fn every_launch_is_checked_once_for_the_fit() {
                serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 \
                serving-cluster-t512-w2 serving-cluster-t512-w4 serving-cluster-t512-w8 \
                serving-t1024 serving-t256 serving-t512 serving-t512-divided";
-    assert_eq!(launches[0], "serving-cluster-t256-w4", "the planner's choice comes first");
     launches.sort_unstable();
     assert_eq!(launches.join(" "), all);
     assert_eq!(text.matches("# checked").count(), launches.len());

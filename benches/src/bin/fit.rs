@@ -3,8 +3,8 @@
 
 use cluster_topk_abi::plan::Costs;
 use cluster_topk_benches::fit::{
-    ANY_LENGTHS_LIMITS, Case, FOLDS, Kind, LIMITS, LIMITS_OF_ALL, Slowdowns, Source, cases, cross_validated,
-    fit, for_any_lengths, leads, source_text, useful,
+    Case, Coverage, ENOUGH_TIMINGS, FOLDS, Kind, MOST_IN_THE_MEAN, MOST_OF_99_PERCENT, Slowdowns, Source,
+    cases, cross_validated, fit, for_any_lengths, leads, source_text, useful,
 };
 use cluster_topk_benches::results::grouped;
 use std::iter::zip;
@@ -29,8 +29,7 @@ fn main() {
         eprintln!("{variant}: at most {lead:.2} in {calls} calls");
     }
     print_slowdowns(&contests, &seen, &cross_validated(&contests, &cases));
-    let modelled = useful(&all).into_iter().filter(|case| case.source == Source::Model).count();
-    eprintln!("\n{modelled} calls of `modelled.csv` still count. The others can go.");
+    print_gaps(&all);
     print!("{}", source_text(&fitted));
 }
 
@@ -48,7 +47,7 @@ fn print_case(case: &Case, costs: &Costs) {
 
 fn print_slowdowns(contests: &[&Case], seen: &[Option<f64>], left_out: &[Option<f64>]) {
     eprintln!("\nThe planner's launch over the fastest. Shapes are left out of the fit in {FOLDS} folds.");
-    eprintln!("kind     calls  unjudged  fitted  left out   99 %  worst  limits");
+    eprintln!("kind     calls  unjudged  fitted  left out   99 %  worst");
     let kinds = [Kind::Plain, Kind::Sorted, Kind::Indexer, Kind::Lengths, Kind::Options];
     for kind in kinds.map(Some).into_iter().chain([None]) {
         let of_kind = |slowdowns: &[Option<f64>]| {
@@ -60,27 +59,36 @@ fn print_slowdowns(contests: &[&Case], seen: &[Option<f64>], left_out: &[Option<
         else {
             continue;
         };
-        let holds = match kind {
-            Some(kind) => {
-                LIMITS.iter().find(|(limited, _)| *limited == kind).map(|&(_, most)| unseen.mean <= most)
-            }
-            None => Some(unseen.are_within(LIMITS_OF_ALL)),
-        };
-        let verdict = holds.map_or("none", |holds| if holds { "hold" } else { "ARE MISSED" });
         let name = kind.map_or("all".into(), |kind| format!("{kind:?}"));
         let calls = of_kind(left_out);
         let (calls, unjudged) = (calls.len(), calls.iter().filter(|slowdown| slowdown.is_none()).count());
         let Slowdowns { mean, of_99_percent, worst } = unseen;
         eprintln!(
-            "{name:<8} {calls:>5}  {unjudged:>8}  {:>6.4}  {mean:>8.4}  {of_99_percent:>5.3}  {worst:>5.3}  {verdict}",
+            "{name:<8} {calls:>5}  {unjudged:>8}  {:>6.4}  {mean:>8.4}  {of_99_percent:>5.3}  {worst:>5.3}",
             seen.mean
         );
     }
-    let [most_mean, most] = ANY_LENGTHS_LIMITS;
-    eprintln!("\nThe paged indexer's launch over the best for any lengths. Limits: {most_mean} and {most}.");
+    let holds = Slowdowns::of(left_out.iter().copied()).is_some_and(Slowdowns::are_within_limits);
+    let verdict = if holds { "hold" } else { "ARE MISSED" };
+    eprintln!(
+        "The limits for all, {MOST_IN_THE_MEAN} in the mean and {MOST_OF_99_PERCENT} for 99 %, {verdict}."
+    );
+    eprintln!("\nThe paged indexer's launch over the best for any lengths:");
     for (name, slowdowns) in [("fitted", seen), ("left out", left_out)] {
         if let Some(Slowdowns { mean, worst, .. }) = Slowdowns::of(for_any_lengths(contests, slowdowns)) {
             eprintln!("{name:<8} mean {mean:.4}, worst {worst:.4}");
         }
     }
+}
+
+fn print_gaps(all: &[&Case]) {
+    let coverage = Coverage::of(all.iter().copied());
+    let with_timings = |model| format!("{model:?} {}", coverage.timings(model));
+    let lacking = Vec::from_iter(coverage.lacking().into_iter().map(with_timings));
+    let lacking = if lacking.is_empty() { "none".into() } else { lacking.join(", ") };
+    eprintln!("\nModels with fewer than {ENOUGH_TIMINGS} timings beside rivals: {lacking}.");
+    let useful = useful(all);
+    let [modelled, incumbents] = [Source::Model, Source::Incumbent]
+        .map(|source| useful.iter().filter(|case| case.source == source).count());
+    eprintln!("{modelled} calls of `modelled.csv` and {incumbents} of `incumbents.csv` still count.");
 }

@@ -1,12 +1,13 @@
 //! A call, the times of its launches, and what the planner makes of them.
 
-use crate::contract::Order;
+use crate::contract::{Contract, Order};
 use crate::lengths::Lengths;
 use crate::options::{Extra, Options};
 use crate::results::{Name, Row};
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Around, Costs, Demand, Estimate, Planner, RowLengths, Variant};
+use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -83,13 +84,30 @@ impl Case {
     fn of_row(row: &Row) -> Option<Self> {
         let variant = variant_of(&row.name)?;
         let Name { options, contract, .. } = Name::parse(&row.name)?;
-        let sorts = contract.order != Order::Unsorted;
         // Only incumbents are ragged. Their length is the mean.
         let is_ragged = row.lengths == "ragged";
         let lengths =
             if is_ragged { Lengths::Uniform } else { Lengths::from_str(&row.lengths, false).ok()? };
-        let bound = if is_ragged { (row.segments * row.length).min(1 << 30) } else { row.length };
-        let (key_width, is_float) = match &*row.dtype {
+        let mut case =
+            Self::untimed(&row.dtype, [row.segments, row.length, row.k], contract, options, lengths);
+        if is_ragged {
+            case.demand.max_segment_size = (row.segments * row.length).min(1 << 30) as u64;
+            case.demand.mean_length = Some(row.length as u64);
+        }
+        case.measured.push((variant, row.microseconds));
+        Some(case)
+    }
+
+    /// A call that has no timings yet.
+    pub(super) fn untimed(
+        dtype: &str,
+        [segments, length, k]: [usize; 3],
+        contract: Contract,
+        options: Options,
+        lengths: Lengths,
+    ) -> Self {
+        let sorts = contract.order != Order::Unsorted;
+        let (key_width, is_float) = match dtype {
             "u8" => (KeyWidth::W8, false),
             "i16" => (KeyWidth::W16, false),
             "f16" | "bf16" => (KeyWidth::W16, true),
@@ -121,20 +139,21 @@ impl Case {
             has_only_grid_options: has_none_of([Extra::ByIndex, Extra::Mask, Extra::Pages]),
             has_fast_rows: is_float && !copies_keys,
             has_prefill_rows: is_float && !copies_keys && !sorts,
-            mean_length: is_ragged.then_some(row.length as u64),
             around,
-            ..Demand::rows(key_width, row.segments as u64, bound as u64, row.k as u64)
+            ..Demand::rows(key_width, segments as u64, length as u64, k as u64)
         };
         // Random calls are made as from Python, whose engine has counters only for calls with lengths.
         let has_counters = demand.lengths_vary || !contract.pins_the_set();
-        Some(Self {
-            demand,
-            options,
-            lengths,
-            has_counters,
-            source: Source::Gpu,
-            measured: vec![(variant, row.microseconds)],
-        })
+        Self { demand, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }
+    }
+
+    /// The same call as a GPU would time it if these coefficients were true: with every launch that the
+    /// planner of an H200 lists. It has none if its [lengths have no estimate](Self::has_estimated_lengths).
+    #[must_use]
+    pub fn timed_by(&self, costs: &Costs) -> Self {
+        let listed = Planner::H200.variants(&self.demand, BackendOverride::Automatic);
+        let timing = |variant| Some((variant, self.microseconds(&self.estimate(variant)?, costs)?));
+        Self { measured: listed.filter_map(|choice| timing(choice.variant)).collect(), ..self.clone() }
     }
 
     /// Which kind of call it is.
@@ -230,13 +249,20 @@ impl Case {
         Some(estimate)
     }
 
+    /// Whether the planner estimates a time for rows of such lengths.
+    #[must_use]
+    pub const fn has_estimated_lengths(&self) -> bool {
+        matches!(self.lengths, Lengths::Full | Lengths::FullOnDevice | Lengths::Mixed)
+    }
+
     /// What it is expected to take. None if the planner has no estimate for such lengths.
     #[must_use]
     pub fn microseconds(&self, estimate: &Estimate, costs: &Costs) -> Option<f64> {
-        match self.lengths {
-            Lengths::Full | Lengths::FullOnDevice => Some(estimate.with_full_rows(costs) / 1000.0),
-            Lengths::Mixed => Some(estimate.with_mixed_lengths(costs) / 1000.0),
-            _ => None,
-        }
+        let nanoseconds = match self.lengths {
+            _ if !self.has_estimated_lengths() => return None,
+            Lengths::Mixed => estimate.with_mixed_lengths(costs),
+            _ => estimate.with_full_rows(costs),
+        };
+        Some(nanoseconds / 1000.0)
     }
 }

@@ -2,12 +2,12 @@
 
 #![allow(clippy::disallowed_methods, reason = "times are no keys, and never NaN")]
 
+use super::evidence::{Coverage, distinct_models, useful};
 use super::favourite::Favourite;
 use super::numbers::{MIXING, NUMBERS, costs_of, error_of, is_factor, number, places_of, without_effect};
 use super::{Case, Source};
 use cluster_topk_abi::plan::{Costs, Estimate, Model};
 use cluster_topk_least_squares::{Error, Group, Slopes, minimise};
-use std::fmt::Write;
 
 /// An error that all launches of a call share changes no choice among them, so only this much of it counts.
 const OF_SHARED_ERROR: f64 = 0.45;
@@ -18,15 +18,17 @@ const LEAST_WEIGHT: f64 = 0.15;
 /// Each coefficient is drawn to having no effect, as by a timing of this weight. That decides among terms
 /// which the timings cannot tell apart.
 const PULL: f64 = 0.1;
-/// A model with so many measured timings beside rivals needs no modelled ones.
-const ENOUGH_TIMINGS: usize = 100;
+/// For a model that lacks no timings, those of single launches together weigh at most this share of its
+/// contests. They decide no choice, and may be of older kernels.
+const OF_SINGLE_LAUNCHES: f64 = 0.25;
 
 /// The coefficients for these cases. They owe nothing to earlier ones.
 #[must_use]
 pub fn fit(cases: &[&Case]) -> Costs {
     let cases = useful(cases);
     let timed = cases.iter().copied().filter(|case| case.source != Source::Incumbent);
-    let calls = Vec::from_iter(timed.map(timings_of).filter(|timings| !timings.is_empty()));
+    let mut calls = Vec::from_iter(timed.map(timings_of).filter(|timings| !timings.is_empty()));
+    weigh_down_single_launches(&mut calls, &Coverage::of(cases.iter().copied()));
     let effects = effects(&calls);
     let start = |place: usize| match effects[place] {
         _ if place >= MIXING => 0.2,
@@ -52,53 +54,18 @@ pub fn fit(cases: &[&Case]) -> Costs {
     };
     let found = minimise((0..NUMBERS).map(start).collect(), &|numbers, slopes| errors(numbers, slopes, &[]));
     // The timings alone tell which rivals come near a favourite.
-    let favourites = Favourite::all(&cases, &costs_of(&found));
-    let found = minimise(found, &|numbers, slopes| errors(numbers, slopes, &favourites));
+    let mut favourites = Favourite::of_contests(&cases, &costs_of(&found));
+    let incumbents = Favourite::of_incumbents(&cases, &costs_of(&found));
+    let mut found = minimise(found, &|numbers, slopes| errors(numbers, slopes, &favourites));
+    if !incumbents.is_empty() {
+        favourites.extend(Favourite::decided_by(&cases, &costs_of(&found)));
+        favourites.extend(incumbents);
+        found = minimise(found, &|numbers, slopes| errors(numbers, slopes, &favourites));
+    }
     // Three digits, and none for a term that adds less than a thousandth to its times.
     let is_idle = |place: usize| place < MIXING && !is_factor(place) && found[place] * effects[place] < 1e-3;
     let rounded = |place| if is_idle(place) { 0.0 } else { format!("{:.2e}", found[place]).parse().unwrap() };
     costs_of(&Vec::from_iter((0..NUMBERS).map(rounded)))
-}
-
-/// The cases without those that timings of a GPU have replaced. The incumbents go with the last modelled
-/// call.
-#[must_use]
-pub fn useful<'c>(cases: &[&'c Case]) -> Vec<&'c Case> {
-    let mut measured = [0; Model::ALL.len()];
-    for case in cases.iter().filter(|case| case.is_contest()) {
-        models_of(case).for_each(|model| measured[model as usize] += 1);
-    }
-    let is_wanting = |model: Model| measured[model as usize] < ENOUGH_TIMINGS;
-    let is_needed = |case: &Case| case.source == Source::Model && models_of(case).any(is_wanting);
-    let needs_model = cases.iter().copied().any(is_needed);
-    let counts = |case: &&Case| match case.source {
-        Source::Gpu => true,
-        Source::Model => is_needed(case),
-        Source::Incumbent => needs_model,
-    };
-    cases.iter().copied().filter(counts).collect()
-}
-
-/// Those of each timed launch of a case.
-pub fn models_of(case: &Case) -> impl Iterator<Item = Model> {
-    let estimates = case.measured.iter().filter_map(|&(variant, _)| case.estimate(variant));
-    estimates.flat_map(|estimate| Vec::from_iter(estimate.models()))
-}
-
-/// The source text of `abi/src/plan/cost/h200.rs`.
-#[must_use]
-pub fn source_text(costs: &Costs) -> String {
-    let mut text = String::from(
-        "//! Fitted to the timings in `benches/fit`. `cargo xtask plan fit` writes this file.\n\n\
-         /// A line for each model, with its coefficients in the order of [`Term`](super::Term).\n\
-         #[rustfmt::skip]\n\
-         #[allow(clippy::approx_constant, reason = \"they are fitted\")]\n\
-         pub(super) const COSTS: super::Costs = super::Costs {\n    models: [\n",
-    );
-    for (model, coefficients) in std::iter::zip(Model::ALL, &costs.models) {
-        writeln!(text, "        /* {model:?} */ {coefficients:?},").expect("a string takes it");
-    }
-    text + &format!("    ],\n    mixing: {:?},\n}};\n", costs.mixing)
 }
 
 /// The time of one launch.
@@ -123,6 +90,24 @@ fn timings_of(case: &Case) -> Vec<Timing<'_>> {
         Some(Timing { case, estimate, microseconds, weight, places })
     };
     case.measured.iter().filter_map(timing).collect()
+}
+
+/// See [`OF_SINGLE_LAUNCHES`]. The errors are squared, and so are the weights that are added up here.
+fn weigh_down_single_launches(calls: &mut [Vec<Timing<'_>>], coverage: &Coverage) {
+    let is_single = |case: &Case| case.source == Source::Gpu && !case.is_contest();
+    let weights_of = |counts: fn(&Case) -> bool| {
+        let mut sums = [0.0; Model::ALL.len()];
+        for Timing { estimate, weight, .. } in calls.iter().flatten().filter(|timing| counts(timing.case)) {
+            distinct_models(estimate).into_iter().for_each(|model| sums[model as usize] += weight * weight);
+        }
+        sums
+    };
+    let (of_contests, of_singles) = (weights_of(Case::is_contest), weights_of(is_single));
+    let share = |model: Model| OF_SINGLE_LAUNCHES * of_contests[model as usize] / of_singles[model as usize];
+    for timing in calls.iter_mut().flatten().filter(|timing| is_single(timing.case)) {
+        let covered = timing.estimate.models().filter(|&model| !coverage.lacks(model));
+        timing.weight *= covered.map(share).fold(1.0, f64::min).sqrt();
+    }
 }
 
 impl Timing<'_> {

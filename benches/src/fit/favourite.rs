@@ -2,6 +2,9 @@
 //!
 //! Where a GPU has timed the rivals, the fastest is the favourite. Where none has, it is the *incumbent*: the
 //! choice of an earlier planner. Modelled times are too uncertain to overrule it narrowly.
+//!
+//! Incumbents come last, and must not undo what the contests have decided by then. They could, since a
+//! coefficient serves many calls.
 
 use super::numbers::{error_of, places_of};
 use super::{Case, Kind, Source};
@@ -14,6 +17,8 @@ const OF_INCUMBENT: f64 = 0.6;
 const OF_INDEXER: f64 = 1.2;
 /// Likewise that of a launch which was measured to be the fastest.
 const OF_FASTEST: f64 = 2.0;
+/// Likewise that of a contest's choice before the incumbents count, which many of these must not outweigh.
+const OF_DECIDED: f64 = 10.0;
 /// A rival that took at most so many times as long is as good.
 const AS_GOOD: f64 = 1.04;
 /// A favourite is to be so far ahead that rounding the coefficients keeps it there.
@@ -30,20 +35,31 @@ pub(super) struct Favourite {
 }
 
 impl Favourite {
-    /// Those of the cases, but for any that has lost beyond doubt under these `costs`.
-    pub(super) fn all(cases: &[&Case], costs: &Costs) -> Vec<Self> {
-        let of_case = |case: &&Case| match case.source {
-            Source::Incumbent if case.kind() == Kind::Indexer => Self::of(case, OF_INDEXER, costs),
-            Source::Incumbent => Self::of(case, OF_INCUMBENT, costs),
-            _ if !case.is_contest() => None,
-            _ if case.demand.lengths_vary => Self::of(&case.with_any_lengths(cases)?, OF_FASTEST, costs),
-            _ => Self::of(case, OF_FASTEST, costs),
-        };
-        cases.iter().filter_map(of_case).collect()
+    /// The fastest launch of each contest.
+    pub(super) fn of_contests(cases: &[&Case], costs: &Costs) -> Vec<Self> {
+        contests(cases).filter_map(|case| Self::of(&case, case.fastest(), OF_FASTEST, costs)).collect()
     }
 
-    fn of(case: &Case, weight: f64, costs: &Costs) -> Option<Self> {
-        let (favourite, least) = case.fastest();
+    /// The launch that these `costs` choose in each contest, against those that were measured to be slower.
+    pub(super) fn decided_by(cases: &[&Case], costs: &Costs) -> Vec<Self> {
+        let of_case = |case: Case| {
+            let chosen = case.chosen(costs)?;
+            Self::of(&case, (chosen, case.time_of(chosen)?), OF_DECIDED, costs)
+        };
+        contests(cases).filter_map(of_case).collect()
+    }
+
+    /// The incumbents among the cases.
+    pub(super) fn of_incumbents(cases: &[&Case], costs: &Costs) -> Vec<Self> {
+        let of_case = |case: &&Case| {
+            let weight = if case.kind() == Kind::Indexer { OF_INDEXER } else { OF_INCUMBENT };
+            Self::of(case, case.fastest(), weight, costs)
+        };
+        cases.iter().filter(|case| case.source == Source::Incumbent).filter_map(of_case).collect()
+    }
+
+    /// None if it has lost beyond doubt under these `costs`.
+    fn of(case: &Case, (favourite, least): (Variant, f64), weight: f64, costs: &Costs) -> Option<Self> {
         let is_worse = |rival: Variant| {
             case.source == Source::Incumbent || case.time_of(rival).is_some_and(|time| time > AS_GOOD * least)
         };
@@ -67,4 +83,12 @@ impl Favourite {
         let weight = self.weight / (excess + 0.05).sqrt().sqrt();
         Some(error_of(ratio, weight, costs, &places, effects))
     }
+}
+
+/// The contests among the cases. Full rows and mixed lengths of one call are one contest.
+fn contests<'c>(cases: &'c [&Case]) -> impl Iterator<Item = Case> + 'c {
+    let whole = |case: &&Case| {
+        if case.demand.lengths_vary { case.with_any_lengths(cases) } else { Some(Case::clone(case)) }
+    };
+    cases.iter().filter(|case| case.is_contest()).filter_map(whole)
 }

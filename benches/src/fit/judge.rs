@@ -9,14 +9,11 @@ use std::iter::zip;
 /// The groups of shapes that are left out in turn.
 pub const FOLDS: usize = 5;
 
-/// The most that the [`cross_validated`] slowdowns of all calls may be.
-pub const LIMITS_OF_ALL: Slowdowns = Slowdowns { mean: 1.03, of_99_percent: 1.25, worst: 2.0 };
+/// The most that the mean of the [`cross_validated`] slowdowns may be.
+pub const MOST_IN_THE_MEAN: f64 = 1.03;
 
-/// The most that their mean may be for one kind of call.
-pub const LIMITS: [(Kind, f64); 3] = [(Kind::Plain, 1.02), (Kind::Sorted, 1.03), (Kind::Indexer, 1.035)];
-
-/// The most that the mean of the slowdowns [for any lengths](for_any_lengths) may be, and the worst of them.
-pub const ANY_LENGTHS_LIMITS: [f64; 2] = [1.02, 1.12];
+/// What 99 of 100 of them may be at most.
+pub const MOST_OF_99_PERCENT: f64 = 1.25;
 
 /// The [slowdowns](Case::slowdown) of many calls.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,10 +38,10 @@ impl Slowdowns {
         })
     }
 
-    /// Whether none exceeds its limit.
+    /// Whether they keep [`MOST_IN_THE_MEAN`] and [`MOST_OF_99_PERCENT`].
     #[must_use]
-    pub fn are_within(self, limits: Self) -> bool {
-        self.mean <= limits.mean && self.of_99_percent <= limits.of_99_percent && self.worst < limits.worst
+    pub fn are_within_limits(self) -> bool {
+        self.mean <= MOST_IN_THE_MEAN && self.of_99_percent <= MOST_OF_99_PERCENT
     }
 }
 

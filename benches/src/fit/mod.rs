@@ -2,25 +2,32 @@
 //!
 //! | question | file |
 //! | --- | --- |
-//! | which calls are timed | `random.rs` |
+//! | which calls are timed | `random.rs`, and in which order: `schedule.rs` |
 //! | what was timed, and what does the planner choose there | `case.rs` |
-//! | how are the coefficients fitted | `coefficients.rs`, `numbers.rs` |
+//! | which cases count, and which models lack timings | `evidence.rs` |
+//! | how are the coefficients fitted and written | `coefficients.rs`, `numbers.rs`, `source_text.rs` |
 //! | which launches are to win | `favourite.rs` |
 //! | how well does the planner choose, also on shapes that are left out | `judge.rs` |
 
 mod case;
 mod coefficients;
+mod evidence;
 mod favourite;
 mod judge;
 mod numbers;
 mod random;
+mod schedule;
+mod source_text;
 
 pub use case::{Case, Kind, Source, variant_of};
-pub use coefficients::{fit, models_of, source_text, useful};
+pub use coefficients::fit;
+pub use evidence::{Coverage, ENOUGH_TIMINGS, models_of, useful};
 pub use judge::{
-    ANY_LENGTHS_LIMITS, FOLDS, LIMITS, LIMITS_OF_ALL, Slowdowns, cross_validated, for_any_lengths, leads,
+    FOLDS, MOST_IN_THE_MEAN, MOST_OF_99_PERCENT, Slowdowns, cross_validated, for_any_lengths, leads,
 };
-pub use random::{RandomCall, random_calls};
+pub use random::RandomCall;
+pub use schedule::scheduled_calls;
+pub use source_text::source_text;
 
 use crate::results::{self, Name, Row};
 use crate::shape::Shape;

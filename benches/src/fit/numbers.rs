@@ -9,12 +9,11 @@ pub(super) const MIXING: usize = Model::ALL.len() * TERMS;
 pub(super) const NUMBERS: usize = MIXING + 6;
 
 pub(super) fn is_factor(place: usize) -> bool {
-    place < MIXING
-        && matches!(Term::ALL[place % TERMS], Term::Keys8 | Term::Keys16 | Term::Keys64 | Term::Wide)
+    place < MIXING && Term::ALL[place % TERMS].is_factor()
 }
 
 pub(super) fn without_effect(place: usize) -> f64 {
-    if is_factor(place) { 1.0 } else { 0.0 }
+    if place < MIXING { Term::ALL[place % TERMS].without_effect() } else { 0.0 }
 }
 
 pub(super) fn number(costs: &mut Costs, place: usize) -> &mut f64 {

@@ -1,8 +1,11 @@
 //! Random calls, whose launches `gpu-bench --fit` times.
 
+use super::Case;
 use crate::contract::{Contract, Order, Outputs, Pair};
+use crate::lengths::Lengths;
 use crate::options::{Extra, Options};
 use crate::shape::{Dtype, Shape};
+use cluster_topk_abi::plan::Costs;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -38,8 +41,26 @@ pub struct RandomCall {
     pub has_lengths: bool,
 }
 
+impl RandomCall {
+    /// The lengths that it is timed with. The planner's choice must suit both kinds that only the device
+    /// knows.
+    #[must_use]
+    pub const fn lengths(self) -> &'static [Lengths] {
+        if self.has_lengths { &[Lengths::FullOnDevice, Lengths::Mixed] } else { &[Lengths::Full] }
+    }
+
+    /// Its case for each of these, as a GPU would time it if these coefficients were true.
+    pub fn cases(self, costs: &Costs) -> impl Iterator<Item = Case> {
+        let Shape { dtype, segments, length, k } = self.shape;
+        self.lengths().iter().map(move |&lengths| {
+            Case::untimed(dtype.name(), [segments, length, k], self.contract, self.options, lengths)
+                .timed_by(costs)
+        })
+    }
+}
+
 /// The endless calls of a seed. Each has at most `most_keys` keys, which counts as at least 128.
-pub fn random_calls(seed: u64, most_keys: usize) -> impl Iterator<Item = RandomCall> {
+pub(super) fn random_calls(seed: u64, most_keys: usize) -> impl Iterator<Item = RandomCall> {
     let mut draws = Draws(Xoshiro256PlusPlus::seed_from_u64(seed));
     std::iter::repeat_with(move || draws.call(most_keys.max(128)))
 }

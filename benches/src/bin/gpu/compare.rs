@@ -52,17 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     }
 
     let csv = arguments.csv.as_deref().unwrap_or(Path::new("comparison.csv"));
-    // `cargo xtask gather` writes this file.
-    let commit =
-        fs::read_to_string(std::env::current_exe()?.with_file_name("commit.txt")).unwrap_or_default();
-    let command: Vec<String> = std::env::args().skip(1).collect();
-    // The fields of a `results::Run`.
-    let head = format!(
-        "# machine: {}\n# commit: {}\n# command: `./gpu-bench {}`",
-        machine(),
-        commit.trim(),
-        command.join(" ")
-    );
+    let head = origin();
     let save = |measured: &Measured, has_ended: bool| -> Result<(), Box<dyn Error>> {
         let versions = Vec::from_iter(measured.versions.iter().cloned()).join(", ");
         let mut text = format!("{head}\n# peers: {versions}\n").into_bytes();
@@ -86,13 +76,26 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
 }
 
 /// The GPU and its driver, as `nvidia-smi` calls them.
-pub(crate) fn machine() -> String {
+fn machine() -> String {
     let query = ["--query-gpu=name,driver_version", "--format=csv,noheader"];
     let answer =
         Command::new("nvidia-smi").args(query).output().ok().filter(|answer| answer.status.success());
     let text = answer.map(|answer| String::from_utf8_lossy(&answer.stdout).into_owned()).unwrap_or_default();
     // A line for each GPU.
     text.lines().next().map_or("a GPU".into(), |gpu| gpu.replace(", ", ", driver "))
+}
+
+/// The first lines of a file of rows: the fields of a `results::Run` that say where they are from.
+pub(crate) fn origin() -> String {
+    // `cargo xtask gather` writes this file.
+    let commit =
+        std::env::current_exe().and_then(|program| fs::read_to_string(program.with_file_name("commit.txt")));
+    let command = Vec::from_iter(std::env::args().skip(1)).join(" ");
+    format!(
+        "# machine: {}\n# commit: {}\n# command: `./gpu-bench {command}`",
+        machine(),
+        commit.unwrap_or_default().trim()
+    )
 }
 
 /// For each of our contracts the weakest that serves it, of those that the peers' programs know.

@@ -102,7 +102,7 @@ impl FitFile {
         if let Some(file) = &mut self.file {
             return Ok(file.write_all(lines.as_bytes())?);
         }
-        let first = format!("# {}: gpu-bench --fit\n{head}\n{lines}", compare::machine());
+        let first = format!("{}\n{head}\n{lines}", compare::origin());
         Ok(self.file.insert(File::create(&self.path)?).write_all(first.as_bytes())?)
     }
 }

@@ -3,7 +3,7 @@
 use super::arguments::Round;
 use super::setting::Setting;
 use cluster_topk_benches::contract::{Contract, Order, Outputs};
-use cluster_topk_benches::fit::{self, RandomCall, random_calls};
+use cluster_topk_benches::fit::{self, Case, Coverage, RandomCall, scheduled_calls};
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::sets::Set;
@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 /// How `--fit` draws its calls if it is given no shapes.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct RandomCalls {
-    /// With `--fit`: the seed of the random calls.
-    #[arg(long, default_value_t = 1, requires = "fit")]
-    seed: u64,
+    /// With `--fit`: the seed of the random calls. By default each run has another, and prints it.
+    #[arg(long, requires = "fit")]
+    seed: Option<u64>,
     /// With `--fit`: after so many seconds no further random call is begun.
     #[arg(long, default_value_t = 200, requires = "fit")]
     seconds: u64,
@@ -28,15 +28,17 @@ pub(crate) struct RandomCalls {
 }
 
 impl RandomCalls {
-    /// A round for each call, and two for one with lengths: the planner's choice must suit both.
+    /// A round for each call and each of its kinds of lengths.
     pub(crate) fn rounds(self, plain: Setting) -> impl Iterator<Item = Round> {
+        let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
+        println!("# seed {seed}");
+        let coverage = Coverage::of(&Case::all(&fit::measurements()));
+        let calls = scheduled_calls(seed, self.most_keys, coverage).take(self.calls.unwrap_or(usize::MAX));
         let started = Instant::now();
-        let calls = random_calls(self.seed, self.most_keys).take(self.calls.unwrap_or(usize::MAX));
         let in_time = calls.take_while(move |_| started.elapsed() < Duration::from_secs(self.seconds));
-        in_time.flat_map(move |RandomCall { shape, contract, outputs, options, has_lengths }| {
-            let all_lengths: &[Lengths] =
-                if has_lengths { &[Lengths::FullOnDevice, Lengths::Mixed] } else { &[Lengths::Full] };
-            all_lengths.iter().map(move |&lengths| Round {
+        in_time.flat_map(move |call| {
+            let RandomCall { shape, contract, outputs, options, .. } = call;
+            call.lengths().iter().map(move |&lengths| Round {
                 settings: vec![Setting { contract, outputs, options, lengths, is_brief: true, ..plain }],
                 shapes: vec![shape],
             })

@@ -22,7 +22,12 @@ use rayon::prelude::*;
 use std::borrow::Cow;
 use std::error::Error;
 use std::iter;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// How long the graph of a brief setting takes at most, unless one call takes longer. Some launches take a
+/// thousand times as long as the best one, and would use up a run. Fewer copies of the keys may stay in the
+/// L2 cache, but only for a launch that reads too slowly to gain by that.
+const BRIEF_GRAPH: Duration = Duration::from_millis(2);
 
 /// The buffers of one shape. They serve all settings with the same lengths, element stride and inner size.
 pub(crate) struct Input<K> {
@@ -181,11 +186,6 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         format!("{setting},{},{},{}", self.shape, self.distribution.name(), setting.lengths.name())
     }
 
-    /// The number of calls in a [graph](Self::checked_graph).
-    pub(crate) fn calls(&self) -> usize {
-        self.copies.len()
-    }
-
     /// Allocates the workspace for a setting, and plans its call.
     pub(crate) fn plan(&mut self, gpu: &Gpu, setting: Setting) -> Result<Plan, Box<dyn Error>> {
         if !self.shape.segments.is_multiple_of(setting.inner) {
@@ -236,7 +236,8 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     }
 
     /// Runs the call that was [planned](Self::plan) last, checks its result, and captures a call for each
-    /// copy.
+    /// copy, or for fewer if the setting is brief and the call slow. Returns the graph and its number of
+    /// calls.
     ///
     /// # Safety
     ///
@@ -245,7 +246,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         &mut self,
         gpu: &Gpu,
         setting: Setting,
-    ) -> Result<CudaGraph, Box<dyn Error>> {
+    ) -> Result<(CudaGraph, usize), Box<dyn Error>> {
         let (env, stream) = (&setting.env(gpu)?, gpu.stream());
         // The result of the setting before must not pass for this one's.
         stream.memset_zeros(&mut self.keys)?;
@@ -253,7 +254,17 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         stream.memset_zeros(&mut self.indices.wide)?;
         stream.memset_zeros(&mut self.extras.kth)?;
         stream.memset_zeros(&mut self.extras.better)?;
+        self.prepare(gpu, setting)?;
+        stream.synchronize()?;
+        let started = Instant::now();
         with_request!(self, setting, 0, |request| request.run(env)?);
+        stream.synchronize()?;
+        let most_calls = if setting.is_brief {
+            BRIEF_GRAPH.div_duration_f64(started.elapsed()) as usize
+        } else {
+            usize::MAX
+        };
+        let calls = most_calls.clamp(1, self.copies.len());
         let indices = if setting.options.has(Extra::WideIndices) {
             stream.clone_dtoh(&self.indices.wide)?
         } else {
@@ -277,7 +288,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         self.reference.insert(reference).check(&self.host, setting, &found)?;
 
         stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED)?;
-        let captured = (0..self.calls()).try_for_each(|rotation| {
+        let captured = (0..calls).try_for_each(|rotation| {
             with_request!(self, setting, rotation, |request| {
                 // SAFETY: engine and buffers outlive the graph's launches, and all work is on one stream.
                 unsafe { request.capture(env) }
@@ -286,7 +297,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         // Also after an error, or the stream would refuse all later shapes.
         let graph = stream.end_capture(CUgraphInstantiate_flags(0));
         captured?;
-        Ok(graph?.ok_or("the capture gave no graph")?)
+        Ok((graph?.ok_or("the capture gave no graph")?, calls))
     }
 }
 

@@ -13,7 +13,7 @@
 //! gpu --set prefill --outputs index --options pages+fill+by-index+starts+row-map --lengths causal --all-variants
 //! gpu --inner 4096 f32,32768,1000,5
 //! gpu --stage-clock f32,1,131072,64
-//! gpu --fit h200.csv --seed 2 --seconds 60
+//! gpu --fit random.csv --seconds 60
 //! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
 //! ```
 

@@ -77,21 +77,20 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     }
     plan.to_string().lines().for_each(|line| println!("# {line}"));
     // SAFETY: the graph is dropped before this function returns.
-    let graph = unsafe { input.checked_graph(gpu, setting) }?;
+    let (graph, calls) = unsafe { input.checked_graph(gpu, setting) }?;
     let started = Instant::now();
     graph.launch()?;
     stream.synchronize()?;
-    let first_launch = started.elapsed().as_secs_f64() * 1e6 / input.calls() as f64;
+    let first_launch = started.elapsed().as_secs_f64() * 1e6 / calls as f64;
     if let Some(clock) = clock {
-        clock.print(&graph, input.calls())?;
+        clock.print(&graph, calls)?;
     }
     if setting.checks_only {
         println!("# checked {setting} {shape}");
         return Ok(None);
     }
     let repeats = if setting.is_brief { Repeats::BRIEF } else { Repeats::USUAL };
-    let time =
-        if setting.by_host_clock { first_launch } else { time_of(&graph, stream, input.calls(), repeats)? };
+    let time = if setting.by_host_clock { first_launch } else { time_of(&graph, stream, calls, repeats)? };
     let Shape { dtype, segments, length, k } = shape;
     row(&setting.to_string(), dtype.name(), [segments, length, k], input.distribution, time);
     Ok(Some(time))
@@ -108,7 +107,7 @@ pub(crate) struct Repeats {
 impl Repeats {
     /// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
     pub(crate) const USUAL: Self = Self { least: 5, most: 30, enough_microseconds: 15e3 };
-    const BRIEF: Self = Self { least: 1, most: 9, enough_microseconds: 2e3 };
+    const BRIEF: Self = Self { least: 1, most: 9, enough_microseconds: 1e3 };
 }
 
 /// The median time of a launch of `graph`, in microseconds, divided by `calls`.

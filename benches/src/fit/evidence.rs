@@ -1,0 +1,86 @@
+//! Which cases the fit learns from. Contests come first: the other cases only fill the gaps between them.
+
+use super::{Case, Source};
+use cluster_topk_abi::plan::{Estimate, Model};
+
+/// A model with so many timings in contests needs no other evidence.
+pub const ENOUGH_TIMINGS: usize = 100;
+
+/// For each model, the number of its timings in contests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Coverage([usize; Model::ALL.len()]);
+
+impl Coverage {
+    /// That by the contests among these cases.
+    pub fn of<'c>(cases: impl IntoIterator<Item = &'c Case>) -> Self {
+        let mut coverage = Self([0; Model::ALL.len()]);
+        cases.into_iter().for_each(|case| coverage.add(case));
+        coverage
+    }
+
+    /// Counts the timings of a case, if it is a contest.
+    pub fn add(&mut self, case: &Case) {
+        if case.is_contest() {
+            models_of(case).for_each(|model| self.0[model as usize] += 1);
+        }
+    }
+
+    /// The number for one model.
+    #[must_use]
+    pub const fn timings(&self, model: Model) -> usize {
+        self.0[model as usize]
+    }
+
+    /// Whether the model has fewer than [`ENOUGH_TIMINGS`].
+    #[must_use]
+    pub const fn lacks(&self, model: Model) -> bool {
+        self.timings(model) < ENOUGH_TIMINGS
+    }
+
+    /// All models that it [lacks](Self::lacks), with the fewest timings first.
+    #[must_use]
+    pub fn lacking(&self) -> Vec<Model> {
+        let mut models = Vec::from_iter(Model::ALL.iter().copied().filter(|&model| self.lacks(model)));
+        models.sort_by_key(|&model| self.timings(model));
+        models
+    }
+}
+
+/// The models of a launch, each once.
+pub(super) fn distinct_models(estimate: &Estimate) -> Vec<Model> {
+    let mut models = Vec::from_iter(estimate.models());
+    models.sort_by_key(|&model| model as usize);
+    models.dedup();
+    models
+}
+
+/// Those of each launch of a case that has a time which the fit can use.
+pub fn models_of(case: &Case) -> impl Iterator<Item = Model> {
+    let usable = case.measured.iter().filter(|_| case.has_estimated_lengths());
+    usable.filter_map(|&(variant, _)| case.estimate(variant)).flat_map(|estimate| distinct_models(&estimate))
+}
+
+/// The cases without those that contests have replaced:
+///
+/// * A modelled call counts while one of its models lacks timings.
+/// * An incumbent counts while any modelled call does, unless a contest has timed it.
+#[must_use]
+pub fn useful<'c>(cases: &[&'c Case]) -> Vec<&'c Case> {
+    let contests = Vec::from_iter(cases.iter().copied().filter(|case| case.is_contest()));
+    let coverage = Coverage::of(contests.iter().copied());
+    let is_needed =
+        |case: &Case| case.source == Source::Model && models_of(case).any(|one| coverage.lacks(one));
+    let has_gaps = cases.iter().copied().any(is_needed);
+    let is_timed = |incumbent: &Case| {
+        let (variant, _) = incumbent.fastest();
+        contests
+            .iter()
+            .any(|contest| contest.demand == incumbent.demand && contest.time_of(variant).is_some())
+    };
+    let counts = |case: &&Case| match case.source {
+        Source::Gpu => true,
+        Source::Model => is_needed(case),
+        Source::Incumbent => has_gaps && !is_timed(case),
+    };
+    cases.iter().copied().filter(counts).collect()
+}

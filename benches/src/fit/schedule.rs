@@ -1,0 +1,68 @@
+//! The order in which random calls are timed. A run may be short, so it first serves the models that lack
+//! timings.
+
+use super::Case;
+use super::evidence::{Coverage, models_of};
+use super::random::{RandomCall, random_calls};
+use cluster_topk_abi::plan::{Costs, Model};
+
+/// Of so many calls that reach a model, the one with the least effort for each model is taken. With
+/// more, only small calls would be left.
+const CANDIDATES: usize = 3;
+/// A model that none of so many calls reaches is given up. With few keys, some have no launch.
+const MOST_DRAWS: usize = 2000;
+/// Rough microseconds that timing a launch takes beside its runs, and that checking an item takes. They only
+/// rank the candidates.
+const EFFORT_OF_LAUNCH: f64 = 4000.0;
+const EFFORT_OF_ITEM: f64 = 0.02;
+/// A slow launch runs for its check, to warm up, and for its time.
+const RUNS: f64 = 3.0;
+
+/// The endless calls of a seed, each with at most `most_keys` keys. Each reaches the model with the fewest
+/// timings, counting `coverage` and the calls before it. Once no model lacks timings, no draw is passed over.
+pub fn scheduled_calls(
+    seed: u64,
+    most_keys: usize,
+    mut coverage: Coverage,
+) -> impl Iterator<Item = RandomCall> {
+    let mut draws = random_calls(seed, most_keys);
+    let mut given_up = Vec::new();
+    std::iter::from_fn(move || {
+        while let Some(model) = coverage.lacking().into_iter().find(|model| !given_up.contains(model)) {
+            let candidates = draws.by_ref().take(MOST_DRAWS).map(Candidate::of);
+            let reaching = candidates.filter(|one| one.models.contains(&model)).take(CANDIDATES);
+            if let Some(best) = reaching.min_by_key(|one| one.effort_for_a_model(&coverage)) {
+                best.contests.iter().for_each(|case| coverage.add(case));
+                return Some(best.call);
+            }
+            given_up.push(model);
+        }
+        draws.next()
+    })
+}
+
+/// A call, and what an H200 would time of it.
+struct Candidate {
+    call: RandomCall,
+    contests: Vec<Case>,
+    /// Those of each launch.
+    models: Vec<Model>,
+}
+
+impl Candidate {
+    fn of(call: RandomCall) -> Self {
+        let contests = Vec::from_iter(call.cases(Costs::H200).filter(Case::is_contest));
+        let models = contests.iter().flat_map(models_of).collect();
+        Self { call, contests, models }
+    }
+
+    /// The microseconds that timing all its launches takes, for each model that it reaches and that lacks
+    /// timings.
+    fn effort_for_a_model(&self, coverage: &Coverage) -> u64 {
+        let items = (self.call.shape.segments * self.call.shape.k) as f64;
+        let times = self.contests.iter().flat_map(|case| &case.measured).map(|&(_, time)| time);
+        let effort: f64 = times.map(|time| EFFORT_OF_LAUNCH + EFFORT_OF_ITEM * items + RUNS * time).sum();
+        let served = coverage.lacking().into_iter().filter(|model| self.models.contains(model)).count();
+        (effort / served as f64) as u64
+    }
+}
