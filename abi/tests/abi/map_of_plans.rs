@@ -20,6 +20,26 @@ const MANY: Shapes = [
 const FEW: Shapes =
     [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
 
+/// Further calls on an H200 with keys of 32 bits: prefills, samplers, and rows where two families are close.
+const FURTHER: [(u64, u64, u64); 16] = [
+    (8192, 2048, 512),
+    (8192, 8192, 2048),
+    (2048, 16_384, 2048),
+    (4096, 32_768, 2048),
+    (28_000, 800, 170),
+    (1, 151_936, 20),
+    (32, 50_257, 50),
+    (256, 151_936, 50),
+    (512, 131_072, 16_384),
+    (2, 1 << 23, 1 << 22),
+    (500_000, 4, 2),
+    (500_000, 64, 32),
+    (500_000, 256, 128),
+    (8, 300, 200),
+    (10_000, 512, 256),
+    (10_000, 16_384, 8192),
+];
+
 /// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then
 /// the workspace.
 fn launch(planner: &Planner, demand: &Demand) -> String {
@@ -118,6 +138,9 @@ fn map_of_plans() {
                 add_lines(&mut map, arch, &planner, Demand::rows(key_width, count, length, k));
             }
         }
+    }
+    for (count, length, k) in FURTHER {
+        add_lines(&mut map, 90, &Planner::H200, Demand::rows(KeyWidth::W32, count, length, k));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/plans.txt");
     if std::env::var_os("BLESS").is_some() {

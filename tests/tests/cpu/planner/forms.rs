@@ -152,27 +152,9 @@ fn caps_and_a_forced_grid_need_no_workspace() {
     }
 }
 
-/// The launches that were the fastest on an H200, if full rows and mixed lengths weigh alike.
-#[test]
-fn long_rows_get_the_launches_that_were_the_fastest() {
-    for (rows, len, shape) in [
-        (1, 1 << 20, (16, 512, 16)),
-        (64, 1 << 17, (128, 1024, 2)),
-        (128, 1 << 15, (128, 1024, 1)),
-        (64, 1 << 20, (132, 1024, 1)),
-        (256, 1 << 18, (264, 512, 1)),
-    ] {
-        let plain = Demand::rows(KeyWidth::W32, rows, len, 2048);
-        let demand =
-            Demand { has_options: true, has_fast_rows: true, lengths_vary: true, is_known: false, ..plain };
-        let found = choice(&Planner::H200, &demand).launch.shape;
-        assert_eq!((found.blocks, found.threads, found.cluster_width), shape, "{rows} x {len}");
-    }
-}
-
 /// Python's `topk` and the sampler sort their items, and the transformers adapter skips −∞.
 #[test]
-fn sorted_rows_and_skipped_keys_get_the_fast_path() {
+fn the_fast_path_competes_for_sorted_rows_and_skipped_keys() {
     let shapes = [
         (1, 32_768, 50),
         (1, 151_936, 20),
@@ -195,9 +177,9 @@ fn sorted_rows_and_skipped_keys_get_the_fast_path() {
                 Demand { sorts: true, is_known: false, lengths_vary: true, ..plain },
                 Demand { has_options: true, has_absent_keys: true, around: COMPACTION, ..plain },
             ] {
-                let chosen = choice(&planner, &demand);
-                let is_usual = chosen.launch.serving.is_some_and(|plan| plan.start != Start::General);
-                assert!(is_usual, "{demand:?} gets {}", chosen.variant);
+                let is_fast =
+                    |rival: Choice| rival.launch.serving.is_some_and(|plan| plan.start != Start::General);
+                assert!(planner.rivals(&demand).any(is_fast), "{demand:?}");
             }
         }
     }

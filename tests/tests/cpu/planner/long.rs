@@ -13,52 +13,45 @@ fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
 
 #[test]
 fn plans_say_why() {
-    let (short, long) =
-        ("the baseline covers the longest segment", "longer segments than the baseline covers");
-    for (planner, size, forced, backend, why) in [
-        (Planner::H200, 16_384, Automatic, Backend::Baseline, short),
-        (AMPERE, 16_384, Automatic, Backend::Baseline, short),
-        (Planner::H200, 16_384, ForceBaseline, Backend::Baseline, "forced"),
-        (Planner::H200, 16_385, Automatic, Backend::Cluster, long),
-        (Planner::H200, 1, ForceCluster, Backend::Cluster, "forced"),
-        (AMPERE, 1 << 22, Automatic, Backend::Grid, long),
-        (Planner::H200, 1, ForceGrid, Backend::Grid, "forced"),
+    for (planner, size, backend, why) in [
+        (Planner::H200, 16_384, Automatic, "the least time by estimate"),
+        (AMPERE, 1 << 22, Automatic, "the least time by estimate"),
+        (Planner::H200, 16_384, ForceBaseline, "forced"),
+        (Planner::H200, 1, ForceCluster, "forced"),
+        (Planner::H200, 1, ForceGrid, "forced"),
+        (Planner { forced: Some(Family::Warp), ..AMPERE }, 100, Automatic, "forced"),
     ] {
-        let choice = planner.choose(&demand(1, size, 1, false), forced, u64::MAX).unwrap();
-        assert_eq!((choice.launch.family.words().backend, choice.why), (backend, why));
+        assert_eq!(planner.choose(&demand(1, size, 1, false), backend, u64::MAX).unwrap().why, why);
     }
 }
 
-/// `benches/tests/fit.rs` has more of them, with their times.
 #[test]
-fn the_grid_takes_few_long_segments() {
-    for (segments, size, k, by_grid) in [
-        (1, 1 << 17, 1024, false),
-        (1, 1 << 24, 1024, true),
-        (8, 1 << 24, 1024, true),
-        (16, 1 << 20, 1024, true),
-        (256, 1 << 17, 1024, false),
-        (270, 1 << 16, 256, false),
-        (256, 1 << 17, 64, false),
-        (512, 1 << 15, 2048, false),
-    ] {
-        let family = choice(&Planner::H200, &demand(segments, size, k, false)).launch.family;
-        assert_eq!(family.words().backend == Backend::Grid, by_grid, "{segments} x {size}, {k}");
+fn the_next_best_launch_is_the_fastest_of_the_others() {
+    for (segments, size, k) in [(5000, 100, 8), (64, 1 << 17, 64), (1, 1 << 24, 1024), (4, 1 << 20, 100_000)]
+    {
+        let demand = demand(segments, size, k, false);
+        let mut all = Vec::from_iter(Planner::H200.variants(&demand, Automatic));
+        all.retain(|one| Planner::H200.rivals(&demand).any(|rival| rival.variant == one.variant));
+        all.sort_by_key(|one| one.time);
+        let next_best =
+            Planner::H200.next_best(&choice(&Planner::H200, &demand), &demand, Automatic).unwrap();
+        assert_eq!(next_best.time, all[1].time, "{demand:?}");
     }
+    let (long, only_radix) = (demand(1, 1 << 25, 1 << 24, false), ClusterSizing::Portable);
+    let without_workspace = Planner::H200.choose(&long, Automatic, 0).unwrap();
+    assert_eq!(without_workspace.why, "the least time by estimate within the workspace");
+    assert_eq!(Planner::H200.next_best(&without_workspace, &long, Automatic).unwrap().whole_workspace(), 0);
+    let portable =
+        Planner { policy: ClusterPolicy { sizing: only_radix, ..ClusterPolicy::DEFAULT }, ..Planner::H200 };
+    assert_eq!(portable.next_best(&choice(&portable, &long), &long, Automatic), None);
 }
 
-/// A cluster would leave most of the GPU idle. It still serves a call that has no workspace for the grid.
+/// The grid's blocks cannot share a segment without one.
 #[test]
-fn the_grid_takes_much_of_few_long_segments() {
+fn clusters_take_much_of_few_long_segments_without_a_workspace() {
     for (segments, size, k) in [(1, 1 << 25, 1 << 25), (2, 1 << 23, 1 << 22), (4, 1 << 22, 1 << 21)] {
-        let family = |workspace| {
-            Planner::H200
-                .choose(&demand(segments, size, k, false), Automatic, workspace)
-                .unwrap()
-                .launch
-                .family
-        };
-        assert_eq!([u64::MAX, 0].map(family), [Family::SampledCooperative, Family::ClusterRadix]);
+        let choice = Planner::H200.choose(&demand(segments, size, k, false), Automatic, 0).unwrap();
+        assert_eq!((choice.launch.family.backend(), choice.whole_workspace()), (Backend::Cluster, 0));
     }
 }
 
@@ -88,12 +81,12 @@ fn rows_with_lengths_need_no_workspace() {
     }
 }
 
-/// Otherwise a few such segments would go to radix clusters of 16 blocks.
 #[test]
-fn clusters_of_a_forced_width_sample() {
+fn clusters_that_sample_have_the_forced_width() {
     for (width, len) in [1, 2, 4, 8].into_iter().flat_map(|width| [(width, 1 << 16), (width, 1 << 20)]) {
         let planner = Planner {
             policy: ClusterPolicy { forced_width: Some(width), ..ClusterPolicy::DEFAULT },
+            forced: Some(Family::SampledCluster),
             ..Planner::H200
         };
         let launch = planner.choose(&demand(2, len, 64, false), ForceCluster, 0).unwrap().launch;

@@ -1,4 +1,6 @@
-//! The planner: every launch fits its kernel, every kernel has a launch, and the thresholds between families.
+//! The planner: every launch fits its kernel, every kernel has a launch, and the rules hold.
+//!
+//! No test here depends on which rival has the least estimate. That is in `abi/plans.txt`.
 
 mod forms;
 mod long;

@@ -14,73 +14,65 @@ fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
 }
 
+/// The kernel of a forced family. None if another one must serve the call.
+fn kernel_of(family: Family, demand: &Demand) -> Option<&'static str> {
+    let launch = launch(&Planner { forced: Some(family), ..Planner::H200 }, demand)?;
+    (launch.family == family).then_some(launch.kernel.entry)
+}
+
 #[test]
-fn the_network_takes_very_short_rows_and_large_k() {
+fn the_network_serves_short_rows_in_any_order() {
     let many = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 500_000, 256, 128) };
-    let shaped = |max_segment_size, max_k| Demand { max_segment_size, max_k, ..many };
-    let by_magnitude =
-        Demand { has_options: true, by_magnitude: true, has_only_orders: true, ..shaped(4, 2) };
-    let by_index =
-        Demand { sorts: false, has_options: true, by_index: true, has_only_orders: true, ..shaped(256, 8) };
+    let with_order = Demand { has_options: true, has_only_orders: true, ..many };
     for (demand, entry) in [
-        (many, "network_32"),
-        (shaped(4, 2), "network_32"),
-        (shaped(64, 32), "network_32"),
-        (shaped(64, 8), "subwarp_32x64"),
-        (shaped(256, 8), "subwarp_32x256"),
-        (shaped(256, 16), "warp_32x8"),
-        (Demand { num_segments: 1, key_width: KeyWidth::W16, ..shaped(128, 128) }, "network_16"),
-        (Demand { num_segments: 1, ..shaped(256, 4) }, "warp_32x8"),
-        (Demand { loads: Loads::Plain, key_width: KeyWidth::W8, ..many }, "network_8"),
-        (by_magnitude, "network_32"),
-        (Demand { max_k: 128, ..by_index }, "network_32"),
-        (by_index, "warp_options_32x8"),
+        (many, Some("network_32")),
+        (Demand { max_segment_size: 4, max_k: 2, ..many }, Some("network_32")),
+        (Demand { num_segments: 1, key_width: KeyWidth::W16, ..many }, Some("network_16")),
+        (Demand { loads: Loads::Plain, key_width: KeyWidth::W8, ..many }, Some("network_8")),
+        (Demand { by_magnitude: true, ..with_order }, Some("network_32")),
+        (Demand { sorts: false, by_index: true, ..with_order }, Some("network_32")),
+        (Demand { key_width: KeyWidth::W64, ..many }, None),
+        (Demand { is_known: false, ..many }, None),
     ] {
-        assert_eq!(launch(&Planner::H200, &demand).unwrap().kernel.entry, entry, "{demand:?}");
-    }
-    for demand in [Demand { key_width: KeyWidth::W64, ..many }, Demand { is_known: false, ..many }] {
-        assert_eq!(Family::Network.launch(&Planner::H200, &demand), None);
+        assert_eq!(kernel_of(Family::Network, &demand), entry, "{demand:?}");
     }
 }
 
-/// If only the device knows `k`, the network does not compete.
 #[test]
-fn many_short_segments_with_small_k_share_warps() {
-    let of = |demand| launch(&AMPERE, &demand).unwrap();
+fn short_segments_with_small_k_can_share_warps() {
     let many = Demand { is_known: false, ..demand(KeyWidth::W32, 8448, 256, 8) };
     for (demand, entry) in [
-        (many, "subwarp_32x256"),
-        (Demand { max_segment_size: 129, ..many }, "subwarp_32x256"),
-        (Demand { max_segment_size: 128, ..many }, "subwarp_32x128"),
-        (Demand { max_segment_size: 8, max_k: 100, ..many }, "subwarp_32x64"),
-        (Demand { max_segment_size: 257, ..many }, "warp_32x16"),
-        (Demand { num_segments: 64, ..many }, "warp_32x8"),
-        (Demand { max_k: 6, ..many }, "subwarp_32x256"),
-        (Demand { max_segment_size: 128, max_k: 1, ..many }, "subwarp_32x128"),
-        (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
-        (Demand { max_k: 9, ..many }, "warp_32x8"),
-        (Demand { loads: Loads::Plain, ..many }, "warp_32x8"),
+        (many, Some("subwarp_32x256")),
+        (Demand { max_segment_size: 129, ..many }, Some("subwarp_32x256")),
+        (Demand { max_segment_size: 128, ..many }, Some("subwarp_32x128")),
+        (Demand { max_segment_size: 8, max_k: 100, ..many }, Some("subwarp_32x64")),
+        (Demand { max_k: 6, ..many }, Some("subwarp_32x256")),
+        (Demand { max_segment_size: 128, max_k: 1, ..many }, Some("subwarp_32x128")),
+        (Demand { max_segment_size: 257, ..many }, None),
+        (Demand { key_width: KeyWidth::W64, ..many }, None),
+        (Demand { max_k: 9, ..many }, None),
+        (Demand { loads: Loads::Plain, ..many }, None),
     ] {
-        assert_eq!(of(demand).kernel.entry, entry, "{demand:?}");
+        assert_eq!(kernel_of(Family::Subwarp, &demand), entry, "{demand:?}");
     }
     let shape = LaunchShape { blocks: 529, threads: 128, shared_bytes: 1792, cluster_width: 1 };
-    assert_eq!(of(Demand { num_segments: 8449, ..many }).shape, shape);
+    assert_eq!(Family::Subwarp.launch(&AMPERE, &Demand { num_segments: 8449, ..many }).unwrap().shape, shape);
 }
 
-/// One warp takes long to select many items, or to sort them.
 #[test]
-fn few_segments_with_large_k_get_a_block_each() {
-    let shape = |segments, size, k, sorts| {
-        let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
-        launch(&AMPERE, &demand).unwrap().shape
-    };
-    for (segments, size, k, sorts) in [(528, 1024, 129, false), (8, 300, 200, false), (8, 300, 300, true)] {
-        assert_eq!(u64::from(shape(segments, size, k, sorts).blocks), segments, "{k} of {size}");
+fn a_warp_has_the_smallest_tile_that_holds_its_segment() {
+    for (key_width, size, entry) in [
+        (KeyWidth::W32, 256, "warp_32x8"),
+        (KeyWidth::W32, 257, "warp_32x16"),
+        (KeyWidth::W64, 256, "warp_64x8"),
+    ] {
+        assert_eq!(kernel_of(Family::Warp, &demand(key_width, 64, size, 8)), Some(entry));
     }
-    assert_eq!(shape(65_536, 1024, 16, false).blocks, 65_536 / WarpMemory::WARPS_PER_BLOCK);
+    let launch = Family::Warp.launch(&AMPERE, &demand(KeyWidth::W32, 65_536, 1024, 16)).unwrap();
+    assert_eq!(launch.shape.blocks, 65_536 / WarpMemory::WARPS_PER_BLOCK);
 }
 
-/// A warp's memory for each warp; few threads where many blocks wait for their turn.
+/// A warp's memory for each warp, and two numbers of threads for a block.
 #[test]
 fn blocks_have_the_memory_and_the_threads_that_they_need() {
     let of = |family: Family, segments, size, k| {
@@ -92,7 +84,7 @@ fn blocks_have_the_memory_and_the_threads_that_they_need() {
     assert_eq!(of(Family::Warp, 9, 64, 6).shared_bytes, warps * memory.bytes(6, true));
     for (size, more, few) in [(8192, 1024, 256), (4096, 256, 128)] {
         assert_eq!(of(Family::BlockOfMoreThreads, 1, size, 5).threads, more);
-        assert_eq!(launch(&AMPERE, &demand(KeyWidth::W32, 65_536, size, 5)).unwrap().shape.threads, few);
+        assert_eq!(of(Family::Block, 65_536, size, 5).threads, few);
     }
 }
 

@@ -82,21 +82,15 @@ fn groups_are_as_large_as_it_pays() {
 
 /// But only where the GPU's shared memory holds them all.
 #[test]
-fn a_block_selects_a_large_share_by_sorting() {
-    for (kibibytes, len, k, entry) in [
-        (227, 512, 16, "warp_32x16"),
-        (227, 512, 256, "sort_block_32_segment"),
-        (227, 16_384, 64, "block_32x16384"),
-        (227, 16_384, 8192, "sort_block_32_segment"),
-        (99, 7680, 4096, "sort_block_32_segment"),
-        (99, 7681, 64, "block_32x8192"),
-    ] {
+fn a_block_can_select_by_sorting_all_keys() {
+    for (kibibytes, len, k, fits) in
+        [(227, 512, 256, true), (227, 16_384, 8192, true), (99, 7680, 4096, true), (99, 7681, 64, false)]
+    {
         let limits = DeviceLimits { smem_per_block_optin_bytes: kibibytes << 10, ..DeviceLimits::H200 };
+        let planner = Planner { limits, forced: Some(Family::Sort), ..Planner::H200 };
         let demand = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 10_000, len, k) };
-        let choice =
-            Planner { limits, ..Planner::H200 }.choose(&demand, BackendOverride::Automatic, 0).unwrap();
-        assert_eq!((choice.launch.kernel.entry, choice.whole_workspace()), (entry, 0), "{k} of {len}");
-        assert!(choice.launch.shape.shared_bytes <= kibibytes << 10);
-        assert_eq!(Family::Sort.launch(&Planner { limits, ..Planner::H200 }, &demand).is_none(), len == 7681);
+        let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
+        assert_eq!(choice.launch.kernel.entry == "sort_block_32_segment", fits, "{k} of {len}");
+        assert!(choice.launch.shape.shared_bytes <= kibibytes << 10 && choice.whole_workspace() == 0);
     }
 }
