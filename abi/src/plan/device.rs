@@ -21,6 +21,8 @@ pub struct DeviceLimits {
     pub multiprocessors: u32,
     /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
     pub cooperative: bool,
+    /// The most blocks that the caller allows such a launch, if there is a limit beside the multiprocessors.
+    pub max_cooperative_blocks: Option<u32>,
 }
 
 impl DeviceLimits {
@@ -45,13 +47,22 @@ impl DeviceLimits {
         clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
         multiprocessors: 132,
         cooperative: true,
+        max_cooperative_blocks: None,
     };
+
+    /// The multiprocessors that a cooperative launch may take.
+    pub(super) const fn cooperating_multiprocessors(&self) -> u32 {
+        match self.max_cooperative_blocks {
+            Some(most) if most < self.multiprocessors => most,
+            _ => self.multiprocessors,
+        }
+    }
 
     /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for
     /// each block: at least 1.
     #[must_use]
     pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
-        let share = self.multiprocessors as u64 / arith::max(segments, 1);
+        let share = self.cooperating_multiprocessors() as u64 / arith::max(segments, 1);
         if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
     }
 

@@ -149,8 +149,9 @@ fn members_of(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
 /// Equal shares can leave nearly half of the multiprocessors idle. Then as many segments as fit get one block
 /// more, and the others share the GPU afterwards.
 fn segments_of_first_launch(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
-    let first = limits.multiprocessors / (members_of(segments, items, limits) + 1);
-    if first == 0 || first >= segments || segments > limits.multiprocessors {
+    let multiprocessors = limits.cooperating_multiprocessors();
+    let first = multiprocessors / (members_of(segments, items, limits) + 1);
+    if first == 0 || first >= segments || segments > multiprocessors {
         return segments;
     }
     let items_of_block = |segments| items / members_of(segments, items, limits);

@@ -191,6 +191,29 @@ impl Gpu {
         Ok(self)
     }
 
+    /// The same engine, whose cooperative launches take at most so many `multiprocessors`; with 0 or 1 it
+    /// makes none. Of several limits the least counts, and a [plan](crate::Request::plan) shows it.
+    ///
+    /// Results are the same. Unlike with [`with_max_multiprocessors`](Self::with_max_multiprocessors), a call
+    /// whose fastest launches are within the limit keeps them, and the entries of a [tuning table](tuning)
+    /// for this GPU still count, whichever limit they were measured under.
+    /// [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
+    ///
+    /// ```no_run
+    /// // Half of an H200.
+    /// let gpu = cluster_topk::Gpu::new(0)?.with_max_cooperative_multiprocessors(66);
+    /// # let _ = gpu;
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    #[must_use]
+    pub fn with_max_cooperative_multiprocessors(mut self, multiprocessors: u32) -> Self {
+        let limits = &mut self.planner.limits;
+        if multiprocessors < limits.max_cooperative_blocks.unwrap_or(limits.multiprocessors) {
+            limits.max_cooperative_blocks = Some(multiprocessors);
+        }
+        self
+    }
+
     /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster.
     /// Results are the same; few long segments take longer, most of all before sm_90, where one block may
     /// have to read a whole segment.

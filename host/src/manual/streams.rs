@@ -62,15 +62,20 @@
 //! For few long segments, and to sort many items of few segments, the engine makes *cooperative* launches,
 //! whose blocks wait for each other and may need every multiprocessor. Such a launch stalls until enough are
 //! free. If a communication or persistent kernel holds some, and waits for work that is enqueued after the
-//! call, the two deadlock. Two methods prevent that, on every architecture:
+//! call, the two deadlock. Three methods make the launches smaller:
 //!
-//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules these launches
-//!   out.
+//! * [`Gpu::with_max_cooperative_multiprocessors`](crate::Gpu::with_max_cooperative_multiprocessors) keeps
+//!   these launches within a number of multiprocessors, and leaves all others as they are.
+//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules them out.
 //! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of
 //!   clusters, within a number of multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has
 //!   clusters of 8 in any case.
 //!
-//! Both can change the size of the workspace, so ask for it with the engine that will run the call.
+//! None of them is sure to prevent every deadlock. The blocks of a cluster also start together, within one
+//! group of multiprocessors, and a cluster of 16 can need nearly all of its group. So a kernel that holds a
+//! few multiprocessors of each group may stall it. [`ClusterCaps`](crate::gpu::ClusterCaps) limits the width.
+//!
+//! Each can change the size of the workspace, so ask for it with the engine that will run the call.
 //!
 //! # CUDA graphs
 //!

@@ -53,6 +53,8 @@ pub struct GpuPlan {
     pub(crate) copies_keys: bool,
     /// Whether the wanted workspace is for such a copy.
     pub(crate) wants_copy: bool,
+    /// The engine's limit on cooperative launches, whether or not the call makes one.
+    pub(crate) max_cooperative_blocks: Option<u32>,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -182,6 +184,11 @@ impl fmt::Display for GpuPlan {
         if !self.further_kernels.is_empty() {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
+        match self.max_cooperative_blocks {
+            None => {}
+            Some(0 | 1) => f.write_str("\nlimit     no cooperative launch")?,
+            Some(most) => write!(f, "\nlimit     a cooperative launch takes at most {most} multiprocessors")?,
+        }
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
                 _ if self.wants_copy => {
@@ -283,6 +290,7 @@ mod tests {
             path: KernelPath::Prefill,
             copies_keys: false,
             wants_copy: false,
+            max_cooperative_blocks: None,
         }
     }
 

@@ -57,7 +57,7 @@ structures! {
         reason,
     }
     CpuPlan { threads, splits_segments, strategy, scratch_bytes_per_worker, }
-    GpuPlan without code, path, copies_keys, wants_copy {
+    GpuPlan without code, path, copies_keys, wants_copy, max_cooperative_blocks {
         compute_capability => Text(compute_capability),
         backend => Text(backend),
         why,
@@ -177,6 +177,7 @@ mod tests {
             path: KernelPath::Prefill,
             copies_keys: false,
             wants_copy: false,
+            max_cooperative_blocks: None,
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

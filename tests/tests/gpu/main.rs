@@ -21,6 +21,7 @@ mod beyond;
 mod clusters;
 mod columns;
 mod contracts;
+mod cooperative_limit;
 mod dependent;
 mod derived_lengths;
 mod device;
@@ -144,6 +145,7 @@ fn main() -> ExitCode {
     sharded::add(&mut tests);
     gpus::add(&mut tests);
     machines::add(&mut tests);
+    cooperative_limit::add(&mut tests);
     images::add(&mut tests);
     fast_path::add(&mut tests);
     nccl::add(&mut tests);

@@ -57,6 +57,7 @@ pub(in crate::gpu) fn limits(
         clusters,
         multiprocessors,
         cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
+        max_cooperative_blocks: None,
     })
 }
 

@@ -37,8 +37,10 @@ impl Gpu {
         self.function(kernel).map(drop)
     }
 
-    /// The multiprocessors that launches are planned for.
-    pub(crate) const fn multiprocessors(&self) -> u32 {
+    /// The multiprocessors that launches are planned for. The Python package takes a share of them.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn multiprocessors(&self) -> u32 {
         self.planner.limits.multiprocessors
     }
 
@@ -69,6 +71,7 @@ impl Gpu {
             wanted_workspace: None,
             copies_keys: false,
             wants_copy: false,
+            max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
             code: self.modules.code(kernel.module),
             path: KernelPath::OfJob,
         }

@@ -86,7 +86,21 @@ impl Question {
     }
 
     fn planned(&self, workspace: u64) -> Result<Choice, NoPlan> {
-        self.planner.choose(&self.demand, self.backend, workspace)
+        match self.fastest_if_within_limit(workspace) {
+            Some(choice) => Ok(choice),
+            None => self.planner.choose(&self.demand, self.backend, workspace),
+        }
+    }
+
+    /// The choice without the limit on cooperative launches, if there is one and the choice obeys it. Fewer
+    /// blocks can have a lower estimate, so the limit could otherwise draw a call to such a launch.
+    fn fastest_if_within_limit(&self, workspace: u64) -> Option<Choice> {
+        let mut unlimited = self.planner;
+        let most = unlimited.limits.max_cooperative_blocks.take()?;
+        let choice = unlimited.choose(&self.demand, self.backend, workspace).ok()?;
+        // The workspace of the call may be that of a smaller cooperative launch, which beats a substitute.
+        let is_fastest = choice.wanted_workspace.is_none() && choice.whole_workspace() <= workspace;
+        (is_fastest && cooperative_blocks(&choice) <= most).then_some(choice)
     }
 
     /// That variant, or the planner's choice and the reason for it.
@@ -113,6 +127,14 @@ impl Question {
             entry: Some(Advice::PassedOver("its launch needs a larger workspace")),
         })
     }
+}
+
+/// The blocks of the largest cooperative launch, or 0.
+fn cooperative_blocks(Choice { launch, sort, .. }: &Choice) -> u32 {
+    let selecting = launch.is_cooperative.then_some(launch.shape);
+    let sorting = sort.filter(|sort| sort.members > 1).map(|sort| sort.shape);
+    let sorting_the_rest = sort.and_then(|sort| sort.rest).map(|rest| rest.shape);
+    [selecting, sorting, sorting_the_rest].into_iter().flatten().map(|shape| shape.blocks).max().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -91,6 +91,7 @@ impl Gpu {
             wanted_workspace: for_copy.or_else(|| wanted_workspace(planned, &steps)),
             copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
             wants_copy: for_copy.is_some(),
+            max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
         }
