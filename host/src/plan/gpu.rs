@@ -57,6 +57,8 @@ pub struct GpuPlan {
     pub(crate) wants_copy: bool,
     /// None if the planner has had no choice among launches.
     pub(crate) estimates: Option<Estimates>,
+    /// The engine's limit on cooperative launches, whether or not the call makes one.
+    pub(crate) max_cooperative_blocks: Option<u32>,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -189,6 +191,11 @@ impl fmt::Display for GpuPlan {
         if !self.further_kernels.is_empty() {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
+        match self.max_cooperative_blocks {
+            None => {}
+            Some(0 | 1) => f.write_str("\nlimit     no cooperative launch")?,
+            Some(most) => write!(f, "\nlimit     a cooperative launch takes at most {most} multiprocessors")?,
+        }
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
                 _ if self.wants_copy => {
@@ -291,6 +298,7 @@ mod tests {
             copies_keys: false,
             wants_copy: false,
             estimates: None,
+            max_cooperative_blocks: None,
         }
     }
 

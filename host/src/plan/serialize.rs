@@ -57,7 +57,7 @@ structures! {
         reason,
     }
     CpuPlan { threads, splits_segments, strategy, scratch_bytes_per_worker, }
-    GpuPlan without code, path, copies_keys, wants_copy, estimates {
+    GpuPlan without code, path, copies_keys, wants_copy, estimates, max_cooperative_blocks {
         compute_capability => Text(compute_capability),
         backend => Text(backend),
         why,
@@ -178,6 +178,7 @@ mod tests {
             copies_keys: false,
             wants_copy: false,
             estimates: None,
+            max_cooperative_blocks: None,
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

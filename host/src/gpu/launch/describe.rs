@@ -94,6 +94,7 @@ impl Gpu {
             copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
             wants_copy: for_copy.is_some(),
             estimates: Some(Estimates::of(choice, next_best)),
+            max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
         }
