@@ -4,10 +4,14 @@ It lies outside the package `cluster_topk`, whose import would cost time and cou
 """
 
 import os
+import sys
 
 
 def autoload() -> None:
-    """Patches `torch.topk` if `CLUSTER_TOPK` lists the part `topk`."""
+    """Patches `torch.topk` if `CLUSTER_TOPK` lists the part `topk`, and shows torch to a package that came first."""
+    # Another thread may still be importing that module, and then calls the function itself.
+    if watch_torch := getattr(sys.modules.get("cluster_topk._ranks"), "watch_torch", None):
+        watch_torch()
     if "topk" not in map(str.strip, os.environ.get("CLUSTER_TOPK", "").split(",")):
         return
     try:

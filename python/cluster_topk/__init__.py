@@ -9,7 +9,7 @@
 | get sparse or packed results | `sparsify`, `topk_packed` |
 | make a mask | `pack_mask`, `token_mask` |
 | replace `jax.lax.top_k` | `top_k` of the module `cluster_topk.jax` |
-| set a GPU up | `prepare`, `set_dependent_launches`, `tuning` |
+| set a GPU up | `prepare`, `set_cooperative_share`, `set_dependent_launches`, `tuning` |
 
 Results are arrays of the kind of the input, and on its device. `topk` describes the options and the exceptions that the
 functions share.
@@ -17,11 +17,11 @@ functions share.
 
 import os
 
-from . import _native, _pickles
+from . import _native, _pickles, _ranks
 from ._functions.filter_logits import filter_logits
 from ._functions.masks import pack_mask, token_mask
 from ._functions.merge import merge
-from ._functions.prepare import prepare, set_dependent_launches
+from ._functions.prepare import prepare, set_cooperative_share, set_dependent_launches
 from ._functions.route import route
 from ._functions.sample import sample
 from ._functions.sparsify import sparsify
@@ -47,6 +47,7 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
     "pack_mask",
     "token_mask",
     "prepare",
+    "set_cooperative_share",
     "set_dependent_launches",
     "tuning",
     "Options",
@@ -62,6 +63,7 @@ __version__ = _native.VERSION
 __docformat__ = "google"
 
 _pickles.keep_names()
+_ranks.watch_torch()
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_native.forget_threads)

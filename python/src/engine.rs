@@ -2,6 +2,7 @@
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
+use crate::cooperation::Share;
 use crate::dtype::{self, with_type};
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
@@ -19,7 +20,26 @@ use std::{mem, ptr};
 /// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never
 /// dropped: a CUDA graph may hold them.
 static GPUS: Mutex<Gpus> = Mutex::new(BTreeMap::new());
-type Gpus = BTreeMap<(usize, usize, bool), Arc<Gpu>>;
+type Gpus = BTreeMap<(usize, usize, bool), KeptGpu>;
+
+/// An engine, and the same under the limit of its latest call.
+struct KeptGpu {
+    whole: Gpu,
+    limited: Option<(Share, Arc<Gpu>)>,
+}
+
+impl KeptGpu {
+    const fn new(whole: Gpu) -> Self {
+        Self { whole, limited: None }
+    }
+
+    /// A call that has begun keeps its own, and so the workspace that it has asked for.
+    fn under(&mut self, share: Share) -> Arc<Gpu> {
+        self.limited.take_if(|(latest, _)| *latest != share);
+        let (_, gpu) = self.limited.get_or_insert_with(|| (share, share.limit(self.whole.clone()).into()));
+        gpu.clone()
+    }
+}
 
 static CPU: Mutex<Option<&'static Cpu>> = Mutex::new(None);
 
@@ -65,13 +85,14 @@ impl Engine {
                 Ok(Self::Cpu(cpu(py).get_or_insert_with(|| Box::leak(new.into()))))
             }
             Device::Gpu(ordinal) => {
-                if let Some(gpu) = kept_gpu(ordinal, stream) {
+                let share = Share::in_force()?;
+                if let Some(gpu) = kept_gpu(ordinal, stream, share) {
                     return Ok(Self::Gpu(gpu));
                 }
                 // Before anything is leaked.
                 tuning::table(py)?;
                 // SAFETY: it is the default stream, or the framework's current one.
-                py.detach(|| unsafe { new_gpu(ordinal, stream) }).map(Self::Gpu).map_err(raised)
+                py.detach(|| unsafe { new_gpu(ordinal, stream, share) }).map(Self::Gpu).map_err(raised)
             }
         }
     }
@@ -83,19 +104,23 @@ impl Engine {
 ///
 /// `stream` is 0, or a framework's current stream on that device.
 pub(crate) unsafe fn gpu_on(ordinal: usize, stream: usize) -> Result<Arc<Gpu>, Error> {
+    let share = Share::in_force()?;
     // SAFETY: the caller's promise.
-    let gpu = kept_gpu(ordinal, stream).map_or_else(|| unsafe { new_gpu(ordinal, stream) }, Ok)?;
+    let gpu =
+        kept_gpu(ordinal, stream, share).map_or_else(|| unsafe { new_gpu(ordinal, stream, share) }, Ok)?;
     if is_of_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
 }
 
-fn kept_gpu(ordinal: usize, stream: usize) -> Option<Arc<Gpu>> {
-    gpus().get(&(ordinal, stream, DEPENDENT_LAUNCHES.load(Ordering::Relaxed))).cloned()
+fn kept_gpu(ordinal: usize, stream: usize, share: Share) -> Option<Arc<Gpu>> {
+    gpus()
+        .get_mut(&(ordinal, stream, DEPENDENT_LAUNCHES.load(Ordering::Relaxed)))
+        .map(|kept| kept.under(share))
 }
 
 /// # Safety
 ///
 /// As for [`gpu_on`].
-unsafe fn new_gpu(ordinal: usize, stream: usize) -> Result<Arc<Gpu>, Error> {
+unsafe fn new_gpu(ordinal: usize, stream: usize, share: Share) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and
     // is used only while a framework names this handle as a live stream of this device.
     let gpu = keeping_context(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
@@ -103,15 +128,15 @@ unsafe fn new_gpu(ordinal: usize, stream: usize) -> Result<Arc<Gpu>, Error> {
     let is_dependent = DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
     let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };
     // The table is read under the lock, so that `retune` finds the engine if another follows.
-    let tuned = || gpu.with_tuning(&tuning::current_table()).into();
-    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).clone())
+    let tuned = || KeptGpu::new(gpu.with_tuning(&tuning::current_table()));
+    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).under(share))
 }
 
 /// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that
 /// it has asked for.
 pub(crate) fn retune(table: &Table) {
-    for gpu in gpus().values_mut() {
-        *gpu = Gpu::clone(gpu).with_tuning(table).into();
+    for kept in gpus().values_mut() {
+        *kept = KeptGpu::new(kept.whole.clone().with_tuning(table));
     }
 }
 

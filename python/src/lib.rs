@@ -13,6 +13,7 @@
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
+//! | `cooperation` | the share of a GPU that a cooperative launch may take |
 //! | `counters` | the zeroed counters of divided launches, for each stream and graph |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
 //! | `exchange` | how torch describes an array, and names its stream |
@@ -25,6 +26,7 @@ mod argument;
 mod array;
 mod aten;
 mod buffer;
+mod cooperation;
 mod counters;
 mod dtype;
 mod engine;
@@ -46,7 +48,9 @@ mod xla;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::aten::{aten_counts, aten_register, aten_stop_cooperating, aten_unregister};
+    use crate::aten::{aten_counts, aten_register, aten_unregister};
+    #[pymodule_export]
+    use crate::cooperation::{note_devices_of_jax, note_ranks_of_torch, set_cooperative_share};
     #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]

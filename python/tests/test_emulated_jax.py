@@ -13,6 +13,7 @@ import emulated
 import jax
 import numpy as np
 import pytest
+from launches import A100, seen_by, watching_driver
 from oracle import assert_same, expected, keys
 from process import run
 from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
@@ -259,6 +260,16 @@ def test_the_workspace_suffices_for_what_the_planner_likes_best(gpu):
         assert need <= usable(workspaces_of(dtype, (rows,), length, k), rows), (dtype, rows, length, k)
 
 
+@pytest.mark.parametrize("share", ["0", "0.03", "0.5", "0.9"])
+@pytest.mark.parametrize("gpu", [GPUS[0], GPUS[2], GPUS[-1]], ids=lambda gpu: " ".join(gpu.values()))
+def test_the_workspace_suffices_under_any_limit(gpu, share):
+    calls = [(dtype, rows, length, k) for dtype, rows, length, k in CALLS if dtype in ("uint8", "float32", "float64")]
+    # A sort of so many items may take two launches.
+    calls += [("float32", rows, 2**19, 2**18) for rows in (1, 2, 3, 5, 20, 30, 40, 60, 70, 100, 130, 200)]
+    for (dtype, rows, length, k), need in needs_on({**gpu, "CLUSTER_TOPK_COOPERATIVE_SHARE": share}, calls).items():
+        assert need <= usable(workspaces_of(dtype, (rows,), length, k), rows), (dtype, rows, length, k)
+
+
 def test_the_workspace_suffices_however_the_rows_are_divided_among_devices():
     cases = [("float32", 2**19, 50), ("int32", 3_000_000, 2048), ("float64", 20_000, 9000)]
     calls = [(dtype, 300 // parts, length, k) for dtype, length, k in cases for parts in (1, 2, 3, 6)]
@@ -307,6 +318,50 @@ with emulated.stream():
 
 def test_the_workspace_suffices_on_a_gpu_that_is_larger_than_any_today(library):
     assert run(ON_A_LARGER_GPU, XLA=library, EMULATED_MULTIPROCESSORS="400") == "None\n"
+
+
+# The workspace is that of the lowering, which knows of no limit. No graph is launched.
+UNDER_LIMITS = """
+import os, emulated, jax
+from cluster_topk import set_cooperative_share
+from cluster_topk.jax import _workspaces, top_k
+from xla_runtime import EXECUTE, INITIALIZE, Xla
+
+xla, length, k = Xla(os.environ["XLA"]), int(os.environ.get("LENGTH", LENGTH)), int(os.environ.get("K", K))
+traced = jax.jit(lambda x: top_k(x, k)).trace(jax.ShapeDtypeStruct((1, length), "float32"))
+traced.lower(lowering_platforms=("cuda",))
+sizes = [(length, "float32"), (k, "float32"), (k, "int32"), (max(_workspaces("float32", [1], length, k)), "uint8")]
+arrays, seen = [emulated.empty((1, 1, last), dtype) for last, dtype in sizes], []
+for share in (None, 1, 0.25, 0):
+    set_cooperative_share(share)
+    with emulated.stream():
+        errors = [xla.call(INITIALIZE, arrays)]
+    with emulated.graph():
+        blocks = cooperating_blocks(lambda: errors.append(xla.call(EXECUTE, arrays)))
+    seen.append(errors[0] or errors[1] or blocks)
+"""
+
+
+@pytest.fixture(scope="module")
+def a100(library, tmp_path_factory):
+    return {**A100, "XLA": library, "LD_LIBRARY_PATH": watching_driver(tmp_path_factory.mktemp("driver"))}
+
+
+@pytest.mark.parametrize(("devices", "blocks"), [(1, 108), (2, 54)])
+def test_several_devices_halve_a_cooperative_launch_unless_a_share_is_set(a100, devices, blocks):
+    assert seen_by(UNDER_LIMITS, **a100, JAX_NUM_CPU_DEVICES=str(devices)) == [blocks, 108, 27, 0]
+
+
+def test_a_call_is_initialised_again_under_a_new_limit(a100):
+    """Without a cooperative launch a cluster takes the row, which has 16 times the multiprocessors of a block."""
+    seen = seen_by(UNDER_LIMITS, **{**a100, "EMULATED_GPU": "H200"}, LENGTH=str(2**25), K="64")
+    assert (seen[1], seen[3]) == (132, 0)
+
+
+def test_a_bad_share_in_the_variable_is_named(a100):
+    error, *blocks = seen_by(UNDER_LIMITS, **a100, CLUSTER_TOPK_COOPERATIVE_SHARE="half")
+    assert error.endswith("CLUSTER_TOPK_COOPERATIVE_SHARE is 'half': it must be a number from 0 to 1")
+    assert blocks == [108, 27, 0]
 
 
 def test_an_error_of_the_library_has_its_message(xla):

@@ -25,6 +25,7 @@ LAYERS = [
     ("_sparse_calls",),
     ("_direction",),
     ("_frameworks",),
+    ("_ranks",),
     ("_console", "_locks", "_native", "_options", "_signatures", "_versions", "_warn"),
 ]
 

@@ -9,6 +9,7 @@ from conftest import ADAPTERS
 TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
 NOT_FOR_A_GPU = (
     "emulated",
+    "emulated_cooperation",
     "emulated_jax",
     "main",
     "manual",
@@ -19,6 +20,7 @@ NOT_FOR_A_GPU = (
     "signatures",
     "stored",
     "torch_anywhere",
+    "torch_cooperation",
     "torch_cuda_adapters",
     *TUNING,
     *ADAPTERS,

@@ -24,6 +24,7 @@ REQUIRED = {
     "pack_mask": "allowed",
     "token_mask": "tokens length allowed",
     "prepare": "dtype device",
+    "set_cooperative_share": "share",
     "set_dependent_launches": "enabled",
     "tuning": "path",
 }

@@ -546,8 +546,8 @@ def test_a_gpu_that_is_refused_keeps_torchs_kernel(kind):
 @with_interface
 @on_gpu
 @only_emulated
-def test_a_process_group_ends_cooperative_launches(kind):
-    """Another kernel holds all but one multiprocessor, so that a cooperative launch could never start."""
+def test_a_process_group_halves_cooperative_launches(kind):
+    """Another kernel holds half of the multiprocessors, so that a larger cooperative launch could never start."""
     program = """
         import warnings
         from torch.testing._internal.distributed.fake_pg import FakeStore
@@ -558,8 +558,17 @@ def test_a_process_group_ends_cooperative_launches(kind):
         print(x.topk(2).indices.tolist(), *counts())
         print(x.topk(40_000).indices[:2].tolist(), *counts())
     """
-    machine = {"EMULATED_CAPABILITY": "80", "EMULATED_FREE_MULTIPROCESSORS": "1"}
-    assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 1 1"]
+    machine = {"EMULATED_CAPABILITY": "80", "EMULATED_MULTIPROCESSORS": "4", "EMULATED_FREE_MULTIPROCESSORS": "2"}
+    assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 2 0"]
+
+
+@with_interface
+@on_gpu
+def test_a_bad_share_in_the_variable_leaves_calls_to_torch(kind):
+    program = "patch(); print(torch.arange(9.0).to(device).topk(2).indices.tolist(), *counts())"
+    lines, errors = in_process(kind, program, CLUSTER_TOPK_COOPERATIVE_SHARE="half")
+    assert lines == ["[8, 7] 0 1"]
+    assert "CLUSTER_TOPK_COOPERATIVE_SHARE is 'half': it must be a number from 0 to 1" in errors
 
 
 @with_interface

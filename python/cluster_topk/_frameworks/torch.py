@@ -10,6 +10,7 @@ from torch.autograd import forward_ad
 from torch.nn import Parameter
 from torch.utils.dlpack import to_dlpack
 
+from .._ranks import watch_torch
 from .._versions import is_before, require
 from .base import Framework, Way
 from .conversions import is_symbol
@@ -26,6 +27,9 @@ try:
 except ImportError:
     require(torch, "a call with tensors")
     raise
+
+# torch may have been imported after the package, and without its entry points.
+watch_torch()
 
 # Older versions lack it.
 _is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)

@@ -35,6 +35,29 @@ def set_dependent_launches(enabled: bool) -> bool:
     return _native.set_dependent_launches(enabled)
 
 
+def set_cooperative_share(share: float | None) -> float | None:
+    """Limits the cooperative launches of all later calls of the process, and returns what it was given before.
+
+    Such a launch serves few long rows, or sorts many items, and waits until all its blocks fit on the GPU. If a
+    communication kernel holds multiprocessors and waits for later work, the two deadlock. So by default it takes at
+    most half of the multiprocessors if torch's default group has more than one rank, or JAX more than one device.
+    Other groups and other libraries go unnoticed. JAX's devices are counted when it lowers a call of ours.
+
+    The variable `CLUSTER_TOPK_COOPERATIVE_SHARE` overrides that rule, and this function overrides both. The limit also
+    holds for the patched `torch.topk`, the adapters and `cluster_topk.jax.top_k`, and `plan` shows it. Results stay
+    the same, and a CUDA graph keeps what it has captured. A call may need other kernels under another limit, so warm
+    it up under the one that you capture it with.
+
+    Args:
+        share: The share of a GPU's multiprocessors that such a launch may take: from 0, for no such launch, to 1. None
+            leaves it to the variable and the rule again.
+
+    Raises:
+        ValueError, TypeError: For anything else. With such a value in the variable, calls on a GPU fail.
+    """
+    return _native.set_cooperative_share(share)
+
+
 def prepare(dtype: Any, device: Any) -> None:
     """Loads every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
 

@@ -10,11 +10,11 @@ import importlib.util
 import warnings
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import wraps
 from typing import Any, NamedTuple
 
 from .. import _native
 from .._locks import lock_of
+from .._ranks import watch_torch
 from .._versions import is_before
 from . import _log, _table
 
@@ -105,7 +105,7 @@ def _install(torch: Any, undo: ExitStack) -> None:
     if importlib.util.find_spec("torch._native"):
         importlib.import_module("torch._native")
     _table.load()
-    _watch_for_process_group(torch, undo)
+    watch_torch()
     # A build for ROCm also calls its tensors CUDA's, but has no version of it.
     for dispatch_key in ("CPU", "CUDA") if torch.version.cuda else ("CPU",):
         _register(torch, dispatch_key, undo)
@@ -142,28 +142,6 @@ def _within_torch(torch: Any, call: Callable[[], None]) -> None:
     torch.Size([Length()])
     if errors:
         raise errors[0]
-
-
-def _watch_for_process_group(torch: Any, undo: ExitStack) -> None:
-    """Ends the kernel's cooperative launches once there is a process group: they could deadlock beside NCCL.
-
-    The kernel cannot ask Python, and torch has no hook for a new group.
-    """
-    if not torch.distributed.is_available():
-        return
-    module = torch.distributed.distributed_c10d
-    set_default_group = getattr(module, "_update_default_pg", None)
-    if set_default_group is None or torch.distributed.is_initialized():
-        _native.aten_stop_cooperating()
-        return
-
-    @wraps(set_default_group)
-    def watched(*args: Any, **kwargs: Any) -> Any:
-        _native.aten_stop_cooperating()
-        return set_default_group(*args, **kwargs)
-
-    module._update_default_pg = watched
-    undo.callback(setattr, module, "_update_default_pg", set_default_group)
 
 
 def _log_counts() -> None:

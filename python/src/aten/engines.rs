@@ -5,11 +5,10 @@ use super::interface::{Failed, Interface};
 use super::selection::Declined;
 use crate::engine::gpu_on;
 use cluster_topk::env::Cpu;
-use cluster_topk::{Error, Gpu, KeyType};
-use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk::{Error, Gpu};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{process, ptr};
 
 /// The engine does fewer keys on the calling thread, so no pool is started for them.
@@ -58,11 +57,6 @@ pub(super) fn cpu(torch: &Interface, keys: usize) -> Result<Cpu, Declined> {
     })
 }
 
-/// False once torch has a process group. A cooperative launch waits until all its blocks fit on the GPU,
-/// while a kernel of NCCL keeps its multiprocessors until the other ranks have done their part. If each rank
-/// receives, selects and then sends, none gets to send.
-pub(super) static MAY_COOPERATE: AtomicBool = AtomicBool::new(true);
-
 /// A bit for each GPU that the library has refused; torch counts at most 128. To ask again could compile a
 /// kernel in every call.
 static REFUSED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
@@ -105,14 +99,7 @@ pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Decl
     // SAFETY: the place is there to be written.
     unsafe { current_stream(index, &raw mut stream) }.checked()?;
     // SAFETY: torch has just named it.
-    let gpu = Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance()) }?);
-    if MAY_COOPERATE.load(Ordering::Relaxed) {
-        Ok(gpu)
-    } else if work.needs_cooperation(&gpu) {
-        Err(Declined::Slower)
-    } else {
-        Ok(gpu.without_cooperative_launches())
-    }
+    Ok(Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance()) }?))
 }
 
 const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
@@ -120,7 +107,6 @@ const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
 /// The `k` best of so many `rows` of a `length`.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
-    pub(super) key_type: KeyType,
     pub(super) rows: usize,
     pub(super) length: usize,
     pub(super) k: usize,
@@ -142,19 +128,5 @@ impl Work {
         !self.is_sorted
             && self.k > MOST_ITEMS_ON_THE_FAST_PATH
             && self.length / MOST_KEYS_FOR_AN_ITEM <= self.k
-    }
-
-    /// Whether most of the GPU would be idle for long without a cooperative launch, while torch uses all of
-    /// it. One block then sorts the items of a row. Outside the fast path it also reads all the keys,
-    /// unless the GPU has clusters. The bounds are estimates: nobody has timed such calls.
-    fn needs_cooperation(self, gpu: &Gpu) -> bool {
-        const FEW_ROWS: usize = 32;
-        const MOST_ITEMS_FOR_A_BLOCK: usize = 1 << 15;
-        const MOST_KEYS_FOR_A_BLOCK: usize = 1 << 20;
-        let Self { key_type, rows, length, k, .. } = self;
-        let is_fast = matches!(key_type, KeyType::F32 | KeyType::F16 | KeyType::BF16)
-            && k <= MOST_ITEMS_ON_THE_FAST_PATH;
-        let shares_a_row = is_fast || gpu.compute_capability().at_least(ComputeCapability::new(9, 0));
-        rows <= FEW_ROWS && (k > MOST_ITEMS_FOR_A_BLOCK || !shares_a_row && length > MOST_KEYS_FOR_A_BLOCK)
     }
 }

@@ -53,9 +53,3 @@ pub(crate) fn aten_unregister() {
 pub(crate) fn aten_counts() -> (u64, u64) {
     (kernel::SERVED.load(Ordering::Relaxed), kernel::HANDED_BACK.load(Ordering::Relaxed))
 }
-
-/// From now on the kernel makes no cooperative launch.
-#[pyfunction]
-pub(crate) fn aten_stop_cooperating() {
-    engines::MAY_COOPERATE.store(false, Ordering::Relaxed);
-}

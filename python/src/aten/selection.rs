@@ -84,7 +84,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     if count == 0 || k == 0 {
         return Ok(new_results(None)?);
     }
-    let work = Work { key_type, rows: count, length, k, is_sorted: arguments.sorted };
+    let work = Work { rows: count, length, k, is_sorted: arguments.sorted };
     if place.kind == torch.cpu && work.is_only_a_copy() {
         return Err(Declined::Slower);
     }

@@ -1,4 +1,4 @@
-//! Kernels that are loaded ahead of their calls, and again when a table names others.
+//! Kernels that are loaded ahead of their calls, and again when a table or a limit calls for others.
 
 use super::options::Tables;
 use super::results::Outputs;
@@ -85,8 +85,12 @@ impl Preparation {
     }
 }
 
-/// Repeats all preparations for the table that the engines now follow. The next call may be captured into a
-/// graph, and could then load nothing.
+pub(crate) fn has_preparations(py: Python<'_>) -> bool {
+    !made(py).is_empty()
+}
+
+/// Repeats all preparations for the table and the limit that the engines now follow. The next call may be
+/// captured into a graph, and could then load nothing.
 pub(crate) fn prepare_again(py: Python<'_>) {
     let all = made(py).clone();
     for (ordinal, preparation) in all {

@@ -2,7 +2,7 @@
 //! interface.
 //!
 //! XLA calls them on threads of its own, and they never take the GIL. So they share no engine with the other
-//! functions, whose engines and tuning table the GIL guards.
+//! functions, whose engines and tuning table the GIL guards. They do share the limit of `cooperation`.
 //!
 //! | module | subject |
 //! | --- | --- |

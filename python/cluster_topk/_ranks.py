@@ -1,0 +1,38 @@
+"""Tells the engines whether torch's default group has more than one rank, which limits their cooperative launches.
+
+torch has no hook for a new group. To ask in each call would cost time, and the patch's kernel cannot ask Python at all.
+"""
+
+import sys
+from functools import wraps
+from typing import Any
+
+from . import _native
+
+_is_watching = False
+
+
+def watch_torch() -> None:
+    """Follows the default group from now on. Does nothing before torch is imported, or if it lacks `distributed`."""
+    global _is_watching
+    module: Any = sys.modules.get("torch.distributed.distributed_c10d")
+    if _is_watching or module is None:
+        return
+    _is_watching = True
+    set_default_group = getattr(module, "_update_default_pg", None)
+    if set_default_group is None:
+        # A group would go unnoticed, and a slower call is better than one that hangs.
+        _native.note_ranks_of_torch(True)
+        return
+
+    def note_ranks() -> None:
+        _native.note_ranks_of_torch(module.is_initialized() and module.get_world_size() > 1)
+
+    @wraps(set_default_group)
+    def watched(*args: Any, **kwargs: Any) -> Any:
+        result = set_default_group(*args, **kwargs)
+        note_ranks()
+        return result
+
+    module._update_default_pg = watched
+    note_ranks()

@@ -1,0 +1,57 @@
+"""The sizes of the launches that reach the emulated driver, by a library in front of it."""
+
+import ctypes
+import json
+import os
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from textwrap import dedent
+from typing import Any
+
+from process import run
+
+# The structures are `CUlaunchAttribute` and `CUlaunchConfig`.
+SOURCE = """
+#include <dlfcn.h>
+
+enum { COOPERATIVE = 2 };
+struct attribute { int id, gap, value[16]; };
+struct launch { unsigned grid[3], block[3], shared; void *stream; struct attribute *attributes; unsigned count; };
+
+unsigned cooperating_blocks;
+
+int cuLaunchKernelEx(struct launch *launch, void *function, void *parameters, void *extra) {
+    for (unsigned i = 0; i < launch->count; i++)
+        if (launch->attributes[i].id == COOPERATIVE && launch->grid[0] > cooperating_blocks)
+            cooperating_blocks = launch->grid[0];
+    int (*real)(void *, void *, void *, void *) = dlsym(dlopen(DRIVER, RTLD_NOW), "cuLaunchKernelEx");
+    return real(launch, function, parameters, extra);
+}
+"""
+# It has 108 multiprocessors and no clusters, so only a cooperative launch shares a row with more than 4,096 items.
+A100 = {"EMULATED_GPU": "A100", "EMULATED_RUNS_KERNELS": "0"}
+LENGTH, K = 2**21, 5000
+
+
+def watching_driver(folder: Path) -> str:
+    """Builds the library there. Returns the `LD_LIBRARY_PATH` for it."""
+    folders = map(Path, os.environ["LD_LIBRARY_PATH"].split(os.pathsep))
+    driver = next(each / "libcuda.so" for each in folders if (each / "libcuda.so").exists()).absolute()
+    command = ["cc", "-shared", "-fPIC", f'-DDRIVER="{driver}"', "-o", folder / "libcuda.so", "-Wl,--no-as-needed"]
+    subprocess.run([*command, driver, "-x", "c", "-"], input=SOURCE, text=True, check=True)
+    return os.pathsep.join([str(folder), os.environ["LD_LIBRARY_PATH"]])
+
+
+def cooperating_blocks(call: Callable[[], object]) -> int:
+    """The blocks of the call's largest cooperative launch, or 0. For a process that has that library."""
+    most = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "cooperating_blocks")
+    most.value = 0
+    call()
+    return most.value
+
+
+def seen_by(program: str, **variables: str) -> Any:
+    """Runs a program in a process of its own, and returns what it leaves in `seen`."""
+    start = "import json\nfrom launches import K, LENGTH, cooperating_blocks\n"
+    return json.loads(run(f"{start}{dedent(program)}\nprint(json.dumps(seen))", **variables).splitlines()[-1])
