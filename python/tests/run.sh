@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the wheels beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
+# Installs the wheels beside this script into a temporary folder, and runs the tests with CUDA arrays, in under three minutes.
 # Needs python3 with torch, CuPy, JAX, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
 # SLOWDOWN multiplies the time limits, as the emulated driver needs it.
 set -euo pipefail
@@ -8,7 +8,6 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 export SLOWDOWN=${SLOWDOWN:-1}
-export DEADLINE=$(($(date +%s) + 110 * SLOWDOWN))
 export PYTHONPATH=$work/site PYTHONUNBUFFERED=1
 export OMP_NUM_THREADS=1 TORCHINDUCTOR_COMPILE_THREADS=1
 # Each process of JAX would take three quarters of the GPU's memory.
@@ -22,7 +21,8 @@ cp -r "$here/tests" .
 
 # A process for each job, since one fault of a kernel makes all later calls of its process fail. The slowest are first.
 jobs=()
-IFS=, read -ra kinds <<<"${1:-torch-cuda,cupy,jax-cuda}"
+arrays=${1:-torch-cuda,cupy,jax-cuda}
+IFS=, read -ra kinds <<<"$arrays"
 for kind in "${kinds[@]}"; do
     if [[ $kind == jax* ]]; then
         jobs+=("$kind test_jax.py "{large_calls,key_types,transforms,"not large_calls and not key_types and not transforms"})
@@ -40,7 +40,7 @@ for kind in "${kinds[@]}"; do
     jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_jobs.py,test_filter.py,test_slices.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_merging.py,test_option_table.py})
 done
 
-job() { # job "KIND FILE [KEYWORDS]"
+job() { # job "KINDS FILE [KEYWORDS]"
     local kind file keywords status=0 log left=$((DEADLINE - $(date +%s)))
     read -r kind file keywords <<<"$1"
     log=$(mktemp -p .)
@@ -48,15 +48,22 @@ job() { # job "KIND FILE [KEYWORDS]"
         python3 -m pytest -v -rfEs --tb=short -W ignore -p no:cacheprovider -p pytest_timeout -p _hypothesis_pytestplugin --timeout $((90 * SLOWDOWN)) \
         "tests/$file" --arrays="$kind" -k "$keywords" >"$log" 2>&1 || status=$?
     echo "$1: status $status: $(tail -n 1 "$log" | tr -d =)" >>summary
-    grep '^SKIPPED' "$log" >>summary || true
+    grep -E '^(SKIPPED|saw )' "$log" >>summary || true
     if ((status != 0)); then
         printf '\n### %s\n%s\n' "$1" "$(grep -v PASSED "$log")" >>failures
         return 1
     fi
 }
 export -f job
+export PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 DEADLINE
 status=0
-printf '%s\0' "${jobs[@]}" | PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 xargs -0 -n 1 -P "$(getconf _NPROCESSORS_ONLN)" bash -c 'job "$1"' _ || status=1
+# Alone, since it needs the GPU for itself.
+if [[ $arrays =~ cuda|cupy ]]; then
+    DEADLINE=$(($(date +%s) + 60 * SLOWDOWN))
+    PYTEST_ADDOPTS=-s job "$arrays test_stalls.py" || status=1
+fi
+DEADLINE=$(($(date +%s) + 110 * SLOWDOWN))
+printf '%s\0' "${jobs[@]}" | xargs -0 -n 1 -P "$(getconf _NPROCESSORS_ONLN)" bash -c 'job "$1"' _ || status=1
 [[ ! -e failures ]] || cat failures
 cat summary
 exit $status
