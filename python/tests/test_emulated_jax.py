@@ -327,7 +327,7 @@ from cluster_topk import set_cooperative_share
 from cluster_topk.jax import _workspaces, top_k
 from xla_runtime import EXECUTE, INITIALIZE, Xla
 
-xla, length, k = Xla(os.environ["XLA"]), int(os.environ.get("LENGTH", LENGTH)), int(os.environ.get("K", K))
+xla, length, k = Xla(os.environ["XLA"]), int(os.environ.get("LENGTH", LENGTH)), K
 traced = jax.jit(lambda x: top_k(x, k)).trace(jax.ShapeDtypeStruct((1, length), "float32"))
 traced.lower(lowering_platforms=("cuda",))
 sizes = [(length, "float32"), (k, "float32"), (k, "int32"), (max(_workspaces("float32", [1], length, k)), "uint8")]
@@ -354,7 +354,7 @@ def test_several_devices_halve_a_cooperative_launch_unless_a_share_is_set(a100, 
 
 def test_a_call_is_initialised_again_under_a_new_limit(a100):
     """Without a cooperative launch a cluster takes the row, which has 16 times the multiprocessors of a block."""
-    seen = seen_by(UNDER_LIMITS, **{**a100, "EMULATED_GPU": "H200"}, LENGTH=str(2**25), K="64")
+    seen = seen_by(UNDER_LIMITS, **{**a100, "EMULATED_GPU": "H200"}, LENGTH=str(2**25))
     assert (seen[1], seen[3]) == (132, 0)
 
 

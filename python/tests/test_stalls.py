@@ -3,6 +3,7 @@
 The lines that begin with `saw` tell what has happened; pytest shows them with `-s`.
 """
 
+import io
 import re
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -19,16 +20,18 @@ pytestmark = [
     pytest.mark.skipif(IS_CUDA_EMULATED, reason="the emulated driver runs no two kernels at once"),
 ]
 LENGTH = 2**26
-# Only a cooperative launch gives such a row more than 16 multiprocessors. For the second, another one sorts.
-KS = [64, 2**18]
-# The most channels of older and of newer versions of NCCL.
-HELD = [32, 64]
+# With so many items, only a cooperative launch gives a row more than 16 multiprocessors.
+K = 8192
+# These are also sorted by one.
+LARGE_K = 2**18
+# NCCL has at most so many channels, and a block for each.
+MOST_HELD = 64
 
 
 @pytest.fixture(scope="module")
 def holder() -> Holder:
     holder = Holder()
-    if holder.multiprocessors < 2 * max(HELD):
+    if holder.multiprocessors < 2 * MOST_HELD:
         pytest.skip(f"half of {holder.multiprocessors} multiprocessors is less than is held")
     return holder
 
@@ -101,8 +104,8 @@ def test_the_holder_waits_for_its_release_but_not_for_ever(holder: Holder) -> No
     assert 0.5 < abandoned.seconds < 2
 
 
-@pytest.mark.parametrize("k", KS)
-@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, 64)])
+@pytest.mark.parametrize("k", [K, LARGE_K])
+@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, MOST_HELD)])
 def test_a_long_row_stalls_only_without_the_limit(
     kind: Kind, holder: Holder, row: np.ndarray, share: float, held: int, k: int
 ) -> None:
@@ -124,11 +127,11 @@ def test_the_patch_stalls_only_in_a_group_of_one_rank(kind: Kind, holder: Holder
     kind.xp.distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=ranks)
     try:
         with patch():
-            has_stalled, results = observed(kind, holder, 32, f"torch.topk, world size {ranks}", lambda: x.topk(64))
+            has_stalled, results = observed(kind, holder, 32, f"torch.topk, world size {ranks}", lambda: x.topk(K))
     finally:
         kind.xp.distributed.destroy_process_group()
     assert counts().served > served
-    assert_largest(row, 64, results)
+    assert_largest(row, K, results)
     assert has_stalled == (ranks == 1)
 
 
@@ -137,7 +140,7 @@ def calls_with_wide_clusters(x: Any) -> dict[tuple[int, str], tuple[Any, int, st
     found = {}
     for length in (2**bits for bits in range(15, 25)):
         for k in (64, 2048, 8192):
-            text = plan(x[:length], k)
+            text = plan(x[:length], k, file=io.StringIO())
             width = re.search(r"a cluster of (8|16) thread blocks", text)
             launch = re.search(r"^launch +(.*, kernel (\w+))", text, re.MULTILINE)
             if width and launch:
@@ -146,7 +149,7 @@ def calls_with_wide_clusters(x: Any) -> dict[tuple[int, str], tuple[Any, int, st
 
 
 @pytest.mark.only("torch-cuda")
-@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, 64), (0, 32)])
+@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, MOST_HELD), (0, 32)])
 def test_no_cluster_stalls_under_a_limit(kind: Kind, holder: Holder, row: np.ndarray, share: float, held: int) -> None:
     """The blocks of a cluster need room in one group of multiprocessors. Without a limit this only tells."""
     set_cooperative_share(share)
