@@ -16,7 +16,8 @@ pub(super) const MOST_MULTIPROCESSORS: u32 = 256;
 /// Returns the bytes of workspace that suffice for a call on every GPU.
 ///
 /// Which launch the planner prefers turns on small differences between GPUs, so this counts all that it could
-/// take. None of them needs more on a GPU with fewer multiprocessors, or under a limit on cooperative launches.
+/// take. None of them needs more on a GPU with fewer multiprocessors, or under a limit on cooperative
+/// launches.
 #[pyfunction]
 pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -> PyResult<u64> {
     let Some(&(.., key_type)) = DATA_TYPES.iter().find(|&&(.., each)| dtype::name(each) == dtype) else {
