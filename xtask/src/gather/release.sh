@@ -19,7 +19,7 @@ if [[ $name == release ]]; then
     plan+=(first-calls=15 fit=150 fit-options=120)
     plan+=(anywhere=140 torch=70 torch-programs=70 torch-training=250 jax=60 jax-programs=200)
 else
-    plan=(warm=30 sanitizers=400 python=120 candle=40)
+    plan=(warm=30 sanitizers=400 python=180 candle=40)
 fi
 declare -A seconds
 for part in "${plan[@]}"; do seconds[${part%=*}]=${part#*=}; done
