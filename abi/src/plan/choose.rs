@@ -53,8 +53,11 @@ impl Planner {
             Variant { form: choice.variant.form, ..rival.variant } != choice.variant
                 || (rival.variant != choice.variant && !rival.launch.is_same_work(&choice.launch))
         };
+        // A choice that obeys a limit on cooperative launches is kept, even if a smaller one looks faster.
+        let least_time = if self.limits.max_cooperative_blocks.is_some() { choice.time } else { 0 };
+        let could_serve = |rival: &Choice| rival.whole_workspace() <= workspace && rival.time >= least_time;
         let rivals = Variant::all().filter(|&one| call.wants(one)).filter_map(|one| offer(&call, one));
-        let others = rivals.filter(|rival| is_other_launch(rival) && rival.whole_workspace() <= workspace);
+        let others = rivals.filter(|rival| is_other_launch(rival) && could_serve(rival));
         others.min_by_key(|rival| rival.time)
     }
 

@@ -3,11 +3,11 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
-use super::kernels::{calls, divided};
+use super::kernels::{calls, named};
 use super::work::indexer::Indexer;
 use cluster_topk::requirement::OutputOrdering;
-use cluster_topk_abi::plan::BlockSize::{T256, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode, Variant};
+use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
@@ -102,22 +102,24 @@ fn short_lengths(rows: usize) -> Vec<usize> {
     Vec::from_iter((0..rows).map(|row| 6 * 2048 - row * 2731 % (4 * 2048)))
 }
 
-/// The busiest block on normally distributed scores, in the planner's launch unless one is forced.
+/// The busiest block on normally distributed scores, in the launches that suit an H200.
 fn instructions() {
-    let two_large_blocks = Variant::of(Family::ServingCluster(T1024)).next();
     let mut too_costly = Vec::new();
     // The most instructions, and the most barriers of the block and of the cluster.
-    for (lengths, pitch, k, forced, most, barriers) in [
-        (vec![4096], 4096, 512, None, 8000.0, [7, 0]),
-        (vec![131_072], 131_072, 2048, None, 17_200.0, [9, 3]),
-        (short_lengths(32), 131_072, 2048, None, 20_000.0, [8, 3]),
+    for (lengths, pitch, k, launch, most, barriers) in [
+        (vec![4096], 4096, 512, "serving-t256", 8000.0, [7, 0]),
+        (vec![131_072], 131_072, 2048, "serving-cluster-t512-w16", 17_200.0, [9, 3]),
+        (short_lengths(32), 131_072, 2048, "serving-cluster-t512-w4", 20_000.0, [8, 3]),
         // The first block of each cluster has its row alone.
-        (short_lengths(32), 131_072, 2048, two_large_blocks, 31_000.0, [7, 0]),
-        (vec![32_768; 128], 32_768, 2048, None, 57_500.0, [9, 0]),
-        (vec![1 << 20], 1 << 20, 2048, Some(divided(Family::Serving(T1024))), 60_200.0, [19, 0]),
+        (short_lengths(32), 131_072, 2048, "serving-cluster-t1024-w2", 31_000.0, [7, 0]),
+        (vec![32_768; 128], 32_768, 2048, "serving-t1024", 57_500.0, [9, 0]),
+        (vec![1 << 20], 1 << 20, 2048, "serving-t1024-divided", 60_200.0, [19, 0]),
     ] {
-        let call =
-            Indexer { ordering: OutputOrdering::SortedByIndex, forced, ..Indexer::of(&lengths, pitch, k) };
+        let call = Indexer {
+            ordering: OutputOrdering::SortedByIndex,
+            forced: Some(named(launch)),
+            ..Indexer::of(&lengths, pitch, k)
+        };
         let work = call.work(|_, score| score);
         let has_few_barriers = work.path[0] <= barriers[0] && work.path[1] <= barriers[1];
         if work.steps.len() != 1 || work.busiest > most || !has_few_barriers {
@@ -129,18 +131,15 @@ fn instructions() {
 
 /// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
 fn instructions_of_other_keys() {
-    let one_block = Variant::of(Family::Serving(T1024)).next();
-    let widest_cluster = Variant::of(Family::ServingCluster(T1024)).find(|variant| variant.width == 16);
-    assert!(one_block.is_some() && widest_cluster.is_some());
-    for (len, pitch, k, forced) in [
-        (4096, 4096, 512, None),
-        (131_072, 131_072, 2048, None),
-        (12_000, 131_072, 2048, one_block),
-        (32_768, 32_768, 2048, one_block),
-        (1 << 20, 1 << 20, 2048, widest_cluster),
+    for (len, pitch, k, launch) in [
+        (4096, 4096, 512, "serving-t256"),
+        (131_072, 131_072, 2048, "serving-cluster-t512-w16"),
+        (12_000, 131_072, 2048, "serving-t1024"),
+        (32_768, 32_768, 2048, "serving-t1024"),
+        (1 << 20, 1 << 20, 2048, "serving-cluster-t1024-w16"),
     ] {
         let lengths = [len];
-        let call = Indexer { forced, ..Indexer::of(&lengths, pitch, k) };
+        let call = Indexer { forced: Some(named(launch)), ..Indexer::of(&lengths, pitch, k) };
         let in_both_orders = [call, Indexer { ordering: OutputOrdering::SortedByIndex, ..call }];
         let of_f32 = |key: &dyn Fn(usize, f32) -> f32| in_both_orders.map(|call| call.work(key));
         let in_runs = |run: usize| {

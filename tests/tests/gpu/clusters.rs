@@ -4,10 +4,11 @@
 use super::device::Device;
 use super::harness::{Outcome, Tests};
 use cluster_topk::env::BackendOverride;
-use cluster_topk::gpu::ClusterCaps;
+use cluster_topk::gpu::{ClusterCaps, Forced};
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
 use cluster_topk::prelude::*;
-use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS, STAGE_CAPS, WIDTH_CAPS};
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::cover::{PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::harness::run;
@@ -56,6 +57,9 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
                     ..ClusterCaps::NONE
                 };
                 let runner = device.runner.on_clusters(caps);
+                // The planner might take narrower clusters than the cap allows.
+                let width = max_cluster_width.unwrap_or(u32::MAX).min(device.widest_cluster());
+                let runner = runner.with_variant(Forced::Width(1 << width.ilog2()));
                 for (pair, k) in PAIRS.into_iter().zip([1, 100, len / 3, len - 1, len]) {
                     let requirement = Requirement::of(pair, Order::Unsorted);
                     let written = Written::KeysAndIndices(IndexType::U32);
@@ -200,18 +204,14 @@ fn plans(device: &'static Device) -> Outcome {
     let stream = device.stream();
     let keys = stream.alloc_zeros::<f32>(64 * 131_072).expect("the GPU has room");
     let mut out = stream.alloc_zeros::<f32>(64 * 64).expect("the GPU has room");
-    let mut plan =
-        |caps: ClusterCaps, choice: BackendOverride, count: usize, len: usize| -> (Plan, GpuPlan) {
-            let gpu = device.runner.gpu().clone().with_cluster_caps(caps).expect("the caps are usable");
-            let env = Env::gpu(gpu).require((GpuToGpu, PreferLargerIndex, Unsorted)).backend(choice);
-            let plan =
-                max_keys(Segments::rows(&keys, count, len), 64, &mut out).plan(&env).expect("it is served");
-            let gpu = of_gpu(&plan).clone();
-            (plan, gpu)
-        };
-    // A small GPU takes the grid backend for 64 segments.
-    let is_large = device.multiprocessors() >= 132;
-    let long = "longer segments than the baseline covers";
+    let mut plan = |caps: ClusterCaps, family: Family, count: usize, len: usize| -> (Plan, GpuPlan) {
+        let gpu = device.runner.gpu().clone().with_cluster_caps(caps).expect("the caps are usable");
+        let env = Env::gpu(gpu.with_variant(family)).require((GpuToGpu, PreferLargerIndex, Unsorted));
+        let plan =
+            max_keys(Segments::rows(&keys, count, len), 64, &mut out).plan(&env).expect("it is served");
+        let gpu = of_gpu(&plan).clone();
+        (plan, gpu)
+    };
     for max_cluster_width in WIDTH_CAPS {
         for max_resident_chunks in STAGE_CAPS {
             for (count, len) in [(1, 100), (64, 8192), (64, 20_000), (5, 131_072), (64, 131_072)] {
@@ -221,15 +221,10 @@ fn plans(device: &'static Device) -> Outcome {
                     read_once_max_k: 0,
                     ..ClusterCaps::NONE
                 };
-                let (choice, why) = if is_large && len > MAX_LENGTH {
-                    (BackendOverride::Automatic, long)
-                } else {
-                    (BackendOverride::ForceCluster, "forced")
-                };
-                let (plan, gpu) = plan(caps, choice, count, len);
-                let cluster = gpu.cluster.as_ref().expect("it is forced, or the segments are long");
+                let (plan, gpu) = plan(caps, Family::ClusterRadix, count, len);
+                let cluster = gpu.cluster.as_ref().expect("it is forced");
                 println!("{plan}");
-                assert_eq!((gpu.backend, gpu.why), (Backend::Cluster, why));
+                assert_eq!((gpu.backend, gpu.why), (Backend::Cluster, "forced"));
                 let chunks = (len * size_of::<f32>()).div_ceil(CHUNK) as u32;
                 assert!(gpu.cluster_width <= chunks.next_power_of_two(), "{plan}");
                 assert_eq!(cluster.chunks_per_block, chunks.div_ceil(gpu.cluster_width), "{plan}");
@@ -245,8 +240,7 @@ fn plans(device: &'static Device) -> Outcome {
             }
         }
     }
-    // Few segments and a small k: the blocks read the keys once.
-    let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::ForceCluster, 1, 200_000);
+    let (plan, gpu) = plan(ClusterCaps::NONE, Family::SampledCluster, 1, 200_000);
     let cluster = gpu.cluster.as_ref().expect("it is forced");
     assert_eq!(cluster.width_reason, WidthReason::ReadsOnce, "{plan}");
     assert!(plan.to_string().contains("read once: up to"), "{plan}");

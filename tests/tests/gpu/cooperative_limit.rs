@@ -41,6 +41,14 @@ fn cooperating_blocks(plan: &GpuPlan) -> u32 {
     selecting.max(sorting).unwrap_or(0)
 }
 
+/// The printed plan. The next best launch may be one that a limit changes.
+fn without_rival(plan: &GpuPlan) -> String {
+    let own_part = |line: &str| {
+        line.split("; n").next().filter(|_| line.starts_with("estimate")).unwrap_or(line).to_owned()
+    };
+    Vec::from_iter(plan.to_string().lines().map(own_part)).join("\n")
+}
+
 fn only_larger_launches_change() {
     let whole = Gpu::new(0).unwrap();
     let (mut kept, mut changed) = (0, 0);
@@ -59,7 +67,7 @@ fn only_larger_launches_change() {
                 if cooperating_blocks(&before) > limit {
                     changed += 1;
                 } else {
-                    assert_eq!(after.to_string().replace(line, ""), before.to_string(), "{shape:?}");
+                    assert_eq!(without_rival(&after).replace(line, ""), without_rival(&before), "{shape:?}");
                     kept += 1;
                 }
             }

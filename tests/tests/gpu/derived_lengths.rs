@@ -24,7 +24,7 @@ fn in_each_kernel(gpu: &Gpu) {
     {
         let form = Form { next_n, has_starts, are_ends };
         for (gpu, shape, kernel) in [
-            (gpu, [7, 200, 9], "warp_options"),
+            (&forced(Family::Warp), [7, 200, 9], "warp_options"),
             (&forced(Family::Serving(T256)), [7, 2000, 100], "serving_32"),
             (&forced(Family::ServingCluster(T256)), [3, 12_000, 100], "serving_cluster"),
             (&forced(Family::Prefill(PrefillSize::T64)), [7, 2000, 100], "prefill_32"),

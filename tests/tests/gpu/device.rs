@@ -4,7 +4,7 @@ use super::harness::{Outcome, Skip};
 use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk::{Error, Gpu};
+use cluster_topk::{Error, Gpu, max_keys};
 use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS};
 use cluster_topk_tests::harness::{Answer, run};
 use cluster_topk_tests::key::TestKey;
@@ -113,6 +113,14 @@ impl Device {
     pub(crate) fn multiprocessors(&self) -> usize {
         let count = self.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
         count.expect("the driver knows it") as usize
+    }
+
+    /// The blocks of the widest cluster that the engine launches on it; 1 without clusters.
+    pub(crate) fn widest_cluster(&self) -> u32 {
+        let keys = self.stream().alloc_zeros::<f32>(1 << 18).expect("the GPU has room");
+        let mut best = self.stream().alloc_zeros::<f32>(1).expect("the GPU has room");
+        let variants = max_keys(&keys, 1, &mut best).every_variant(self.runner.env()).expect("it is served");
+        variants.iter().map(|variant| variant.width).max().expect("one serves it")
     }
 
     /// Whether the device launches clusters.

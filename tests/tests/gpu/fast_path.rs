@@ -8,6 +8,7 @@ use cluster_topk::env::ForceCluster;
 use cluster_topk::plan::{GpuPlan, KernelPath};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Mask, PageTable, Plan};
+use cluster_topk_abi::plan::{BlockSize, Family, PrefillSize};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 const ROWS: usize = 4;
@@ -22,7 +23,16 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("fast_path::columns_take_it_from_a_copy", &h200, columns);
 }
 
+/// The serving kernel takes every call that it can, whatever the estimates.
 fn env() -> Env<cluster_topk::Gpu> {
+    env_of(Family::Serving(BlockSize::T512))
+}
+
+fn env_of(family: Family) -> Env<cluster_topk::Gpu> {
+    Env::gpu(Device::get().unwrap().runner.gpu().clone().with_variant(family))
+}
+
+fn unforced_env() -> Env<cluster_topk::Gpu> {
     Env::gpu(Device::get().unwrap().runner.gpu().clone())
 }
 
@@ -95,22 +105,24 @@ fn obstacles() {
     assert_eq!(obstacle(of!(Segments::ragged(&keys, &halves), K)), "the offsets of the segments");
     let smallest = select(Smallest, rows(), K).indices(&mut out).skip_negative_infinity();
     assert_eq!(obstacle(smallest.plan(&env)), "`skip_negative_infinity`");
-    let forced = env.clone().backend(ForceCluster);
+    let forced = unforced_env().backend(ForceCluster);
     assert_eq!(obstacle(max_indices(rows(), K, &mut out).plan(&forced)), "the forced backend");
-    // A warp is faster for so short a row.
-    assert_eq!(path(of!(Segments::rows(&keys, ROWS, 100), 8)), KernelPath::Other);
+    // Nothing rules it out if another kernel is taken.
+    let short = max_indices(Segments::rows(&keys, ROWS, 100), 8, &mut out);
+    assert_eq!(path(short.plan(&env_of(Family::Warp))), KernelPath::Other);
 }
 
 fn prefills() {
     let (keys, lengths, mut out) = (zeros::<f32>(4096 * 4096), zeros::<i64>(4096), zeros::<i64>(4096 * 1024));
     let rows = || Segments::rows(&keys, 4096, DeferredSequence::new(&lengths).bounds(0..=4096));
-    let ascending = env().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+    let prefill = env_of(Family::Prefill(PrefillSize::T128));
+    let ascending = prefill.clone().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     assert_eq!(path(max_indices(rows(), 1024, &mut out).plan(&ascending)), KernelPath::Prefill);
     let missed = |plan| match path(plan) {
         KernelPath::Usual { no_prefill: Some(obstacle), .. } => obstacle.argument,
         path => panic!("{path}"),
     };
-    assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&env())), "the order");
+    assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&prefill)), "the order");
     let skipping = max_indices(rows(), 1024, &mut out).skip_negative_infinity();
     assert_eq!(missed(skipping.plan(&ascending)), "`skip_negative_infinity`");
 }
@@ -125,11 +137,12 @@ fn columns() {
     assert_eq!(of_gpu(&along_axis).workspace_bytes, bytes as u64);
 
     // A few short segments take one launch.
-    let tiny = max_indices(Segments::axis(&keys, [1, 3, 2]), 2, &mut out).plan(&env).unwrap();
+    let tiny = max_indices(Segments::axis(&keys, [1, 3, 2]), 2, &mut out).plan(&unforced_env()).unwrap();
     let GpuPlan { kernel, further_kernels, workspace_bytes, .. } = of_gpu(&tiny);
     assert_eq!((*kernel, further_kernels.len(), *workspace_bytes), ("compact_32_write", 0, 0), "{tiny}");
-    let many =
-        max_indices(Segments::axis(&keys, [1, 16, LENGTH]), 1, &mut zeros::<u32>(LENGTH)).plan(&env).unwrap();
+    let many = max_indices(Segments::axis(&keys, [1, 16, LENGTH]), 1, &mut zeros::<u32>(LENGTH))
+        .plan(&unforced_env())
+        .unwrap();
     assert!(is_copied(&many), "{many}");
 
     // Interleaved rows need no workspace, and are copied only if they have enough.

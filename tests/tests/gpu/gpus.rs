@@ -15,11 +15,10 @@ use half::bf16;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    for (name, gpu) in GPUS {
+    for (name, _) in GPUS {
         let checks = [("EMULATED_GPU", name), ("EMULATED_RUNS_KERNELS", "0")];
         tests.add_on_emulated(&format!("gpus::{name}_takes_every_launch"), &checks, every_launch);
-        let test = move || the_indexers_call(gpu.multiprocessors);
-        tests.add_on_emulated(&format!("gpus::{name}_answers_the_indexer"), &checks[..1], test);
+        tests.add_on_emulated(&format!("gpus::{name}_answers_the_indexer"), &checks[..1], the_indexers_call);
     }
     let without =
         [("EMULATED_GPU", "A100"), ("EMULATED_RUNS_KERNELS", "0"), ("EMULATED_COOPERATIVE_LAUNCH", "0")];
@@ -85,8 +84,8 @@ fn launch<K: Key>(gpu: &Gpu, shape @ Shape { segments, row, k }: Shape) {
     }
 }
 
-/// One long row with its length on the device: the answer is right, and several multiprocessors work on it.
-fn the_indexers_call(multiprocessors: u32) {
+/// One long row with its length on the device: the answer is right, and the call takes the fast path.
+fn the_indexers_call() {
     let (gpu, shape) = (Device::get().unwrap().runner.gpu(), Shape { segments: 1, row: 131_072, k: 2048 });
     macro_rules! check {
         ($key:ty) => {
@@ -104,7 +103,7 @@ fn the_indexers_call(multiprocessors: u32) {
                 max_indices(rows, shape.k, &mut out).paged(PageTable::rows(&numbers, 2048), 64).fill_with(0);
             let env = Env::gpu(gpu.clone()).require_contract(Contract::WEAKEST).unwrap();
             let plan = request.workspace(&mut workspace).plan(&env).unwrap();
-            assert!(of_gpu(&plan).blocks >= (multiprocessors / 4).min(8), "{plan}");
+            assert!(of_gpu(&plan).path.is_fast(), "{plan}");
         };
     }
     check!(f32);

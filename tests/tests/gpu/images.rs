@@ -8,6 +8,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, Fallback, KernelCode};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use emulated_driver::GPUS;
 use std::path::PathBuf;
@@ -124,7 +125,7 @@ impl Images {
 /// Loads the kernel of a call, and runs it unless it is machine code. Gives what the plan then says of the
 /// code, and what the output holds.
 fn select(gpu: &Gpu) -> (Result<KernelCode, Error>, Vec<u32>) {
-    let (stream, env) = (gpu.stream(), Env::gpu(gpu.clone()));
+    let (stream, env) = (gpu.stream(), Env::gpu(gpu.clone().with_variant(Family::Network)));
     let keys = stream.clone_htod(&[3u32, 9, 4]).unwrap();
     let mut best = stream.clone_htod(&[77u32]).unwrap();
     let request = max_keys(&keys, 1, &mut best);

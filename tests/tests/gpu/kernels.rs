@@ -120,6 +120,11 @@ fn of_indexer<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
+/// The variant of that name.
+pub(crate) fn named(name: &str) -> Variant {
+    Variant::all().find(|variant| variant.to_string() == name).expect("a variant has that name")
+}
+
 /// The divided launch of a family, if it has one.
 pub(crate) fn divided_if_any(family: Family) -> Option<Variant> {
     Variant::of(family).find(|variant| variant.form == Form::Divided)
@@ -192,7 +197,14 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
 
 /// Those for keys of type `K`.
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
-    let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_variant(family);
+    // Within a family, too, nothing is left to the estimates.
+    let forced = |family: Family| {
+        let gpu = gpu.clone().with_max_multiprocessors(4).unwrap().with_variant(family);
+        match family {
+            Family::SampledCooperative => gpu.with_variant(named("sampled-cooperative")),
+            _ => gpu.with_variant(Forced::Width(4)),
+        }
+    };
     let mut all: Vec<Call> = Vec::new();
     for &family in Family::ALL {
         for form in [KernelForm::Plain, KernelForm::Options, KernelForm::Ascending] {
@@ -275,8 +287,7 @@ pub(crate) const THROUGH_RING: ClusterCaps =
 
 /// The kernels of cluster radix that only caps or a large `k` reach. `gpu` forces that family.
 fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
-    let capped =
-        |caps| gpu.clone().with_cluster_caps(ClusterCaps { max_cluster_width: Some(2), ..caps }).unwrap();
+    let capped = |caps| gpu.clone().with_cluster_caps(caps).unwrap().with_variant(Forced::Width(2));
     let call = |kernel: KernelName, gpu, k| Call {
         gpu,
         shape: Shape { segments: 1, row: beyond_the_ring::<K>(), k },
@@ -289,6 +300,6 @@ fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
         call(kernel_for!(width_of::<K>(), "radix_ring"), capped(THROUGH_RING), 50),
         // Too many items for delegates. More than one block sorts them.
         call(large_k, capped(ClusterCaps::NONE), 16_500),
-        call(large_k, capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), 3000),
+        call(large_k, capped(ClusterCaps::NONE).with_variant(Forced::Width(1)), 3000),
     ]
 }

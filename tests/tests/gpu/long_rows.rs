@@ -16,11 +16,11 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::long_rows", |device| in_small_blocks(device.runner.gpu(), 0..KINDS));
-    tests.add("sanitized::long_rows", |device| in_every_launch(device.runner.gpu(), 0..2));
+    tests.add("sanitized::long_rows", |device| in_every_launch(device, device.runner.gpu(), 0..2));
     // On a GPU each group has a process, and one group of all these would outlast the others by far.
     for (part, seeds) in (1..).zip([2..2 * KINDS, 2 * KINDS..4 * KINDS, 4 * KINDS..6 * KINDS]) {
         let name = format!("long_rows_{part}::in_every_launch");
-        tests.add(name, move |device| in_every_launch(device.runner.gpu(), seeds.clone()));
+        tests.add(name, move |device| in_every_launch(device, device.runner.gpu(), seeds.clone()));
     }
     tests.add_skippable("long_rows_4::under_dependent_launch", under_dependent_launch);
     tests.add("small::skewed_scores", |device| skewed(device.runner.gpu()));
@@ -119,14 +119,15 @@ fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
     }
 }
 
-fn in_every_launch(gpu: &Gpu, seeds: Range<u64>) {
+fn in_every_launch(device: &Device, gpu: &Gpu, seeds: Range<u64>) {
+    let widest = device.widest_cluster();
     for (size, row) in [(T256, 70_000), (T512, 140_000), (T1024, 300_000)] {
         let blocks = gpu.clone().with_variant(Family::Serving(size));
         let clusters =
             |width| gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width));
         let dividing =
             divided_if_any(Family::Serving(size)).map(|divided| blocks.clone().with_variant(divided));
-        let launches = [blocks, clusters(2), clusters(16)].into_iter().chain(dividing);
+        let launches = [blocks, clusters(2), clusters(widest)].into_iter().chain(dividing);
         for (first, gpu) in (0..).step_by(1002).zip(launches) {
             for seed in seeds.clone() {
                 let k = [2048, 512, 4096, 1, 2047][seed as usize % 5];
@@ -167,7 +168,7 @@ fn skewed(gpu: &Gpu) {
 /// The adapters launch their kernels so. `dependent` has calls that follow each other.
 fn under_dependent_launch(device: &'static Device) -> Outcome {
     device.has_clusters()?;
-    in_every_launch(&device.runner.gpu().clone().with_dependent_launches(), 0..2 * KINDS);
+    in_every_launch(device, &device.runner.gpu().clone().with_dependent_launches(), 0..2 * KINDS);
     Ok(())
 }
 

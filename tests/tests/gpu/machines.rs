@@ -4,6 +4,7 @@
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::env::{BackendOverride, BestAvailable};
+use cluster_topk::gpu::Forced;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Gpu};
@@ -32,7 +33,8 @@ pub(crate) fn add(tests: &mut Tests) {
         "machines::compiler_fails_for_one_kernel",
         &[("EMULATED_JIT_FAILS", "network_32(")],
         || {
-            on_the_cpu(&Env::best_available(), "cannot compile");
+            let network = Gpu::new(0).unwrap().with_variant(Family::Network);
+            on_the_cpu(&Env::new(BestAvailable::with(Ok(network))), "cannot compile");
             select(Gpu::new(0).unwrap(), 1000, 3);
         },
     );
@@ -133,8 +135,10 @@ fn refused(error: Error, why: &str) {
 fn narrow_clusters() {
     let most: u32 = std::env::var("EMULATED_CLUSTER_WIDTH").unwrap().parse().unwrap();
     for (length, k) in [(20_000, 8), (300_000, 8), (40_000, 5000)] {
-        let (_, width) = select_by(BackendOverride::ForceCluster, Gpu::new(0).unwrap(), length, k);
-        assert!(width <= most && (width >= most.min(2) || k > 8), "{width} blocks for {length} keys");
+        let width_on = |gpu| select_by(BackendOverride::ForceCluster, gpu, length, k).1;
+        let gpu = Gpu::new(0).unwrap();
+        let [planned, widest] = [gpu.clone(), gpu.with_variant(Forced::Width(most))].map(width_on);
+        assert!(planned <= most && widest == most, "{planned} and {widest} blocks for {length} keys");
     }
 }
 

@@ -3,6 +3,7 @@
 use super::eligible::run_case;
 use super::harness::Tests;
 use super::jobs::captured;
+use super::kernels::named;
 use cluster_topk::Direction::Largest;
 use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
 use cluster_topk::gpu::{DeviceMemory, DeviceViewMut};
@@ -28,8 +29,8 @@ pub(crate) fn add(tests: &mut Tests) {
         magnitudes::<f64>(gpu, 500);
     });
     tests.add("small::magnitudes_without_a_workspace", |device| {
-        let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
-        // The rows are too long for the network, which never needs one.
+        // Warps take a copy of the magnitudes, and the rows are too long for the network.
+        let gpu = device.runner.gpu().clone().with_variant(named("warp-around"));
         let (keys, mut best) = (upload(&gpu, &[1, -3, 2].repeat(10_000)), upload(&gpu, &[0; 100]));
         let (request, env) =
             (max_keys(Segments::rows(&keys, 100, 300), 1, &mut best).by_magnitude(), Env::gpu(gpu.clone()));

@@ -2,7 +2,7 @@
 
 use super::harness::Tests;
 use super::hostile::change;
-use super::kernels::divided;
+use super::kernels::{divided, named};
 use super::work::counting;
 use super::work::indexer::Indexer;
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, DeviceRepr};
@@ -37,20 +37,21 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("streamed::changing_lengths_spoil_no_other_call", &settings, changing_lengths);
 }
 
-/// Rows, their pitch, one in how many is long, and the most instructions, barriers and dependent loads.
-type Limits = (usize, usize, usize, f64, u32, u32);
+/// The launch, rows, their pitch, one in how many is long, and the most instructions, barriers and dependent
+/// loads.
+type Limits = (&'static str, usize, usize, usize, f64, u32, u32);
 
 /// The first three are a launch of blocks, one of clusters, and a divided one.
 const SHAPES: &[Limits] = &[
-    (128, 32_768, 1, 56_000.0, 7, 8),
-    (64, 131_072, 12, 62_500.0, 9, 8),
+    ("serving-t1024", 128, 32_768, 1, 56_000.0, 7, 8),
+    ("serving-cluster-t1024-w2", 64, 131_072, 12, 62_500.0, 9, 8),
     // These 26 long rows, as many as `gpu-bench --lengths mixed` has, get five blocks each. A warp then
     // reads seven turns of f32 keys.
-    (256, 262_144, 10, 60_500.0, 14, 14),
+    ("serving-t512-divided", 256, 262_144, 10, 60_500.0, 14, 14),
     // These 21 get six.
-    (256, 262_144, 12, 60_500.0, 14, 13),
-    (64, 131_072, 1, 63_500.0, 9, 8),
-    (1, 1 << 20, 1, 55_000.0, 14, 8),
+    ("serving-t512-divided", 256, 262_144, 12, 60_500.0, 14, 13),
+    ("serving-cluster-t1024-w2", 64, 131_072, 1, 63_500.0, 9, 8),
+    ("serving-cluster-t512-w16", 1, 1 << 20, 1, 55_000.0, 14, 8),
 ];
 
 /// Each kind of launch once, or with all seeds every shape.
@@ -58,14 +59,15 @@ fn some_shapes() -> &'static [Limits] {
     &SHAPES[..(some(SHAPES.len() as u64) as usize).max(3)]
 }
 
-/// The instructions of the busiest block, in the planner's launch. No long row is a multiple of four keys.
+/// The instructions of the busiest block. No long row is a multiple of four keys.
 fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder, shapes: &[Limits]) {
-    for &(rows, pitch, period, most, most_barriers, most_loads) in shapes {
+    for &(launch, rows, pitch, period, most, most_barriers, most_loads) in shapes {
         let is_long = |row: usize| row % period == 5 % period;
         let length =
             |row: usize| if is_long(row) { pitch - 1 - row % 3 } else { K / 2 + row * 2731 % (7 * K / 2) };
         let lengths = &Vec::from_iter((0..rows).map(length));
-        let work = Indexer { nans, ..Indexer::of(lengths, pitch, K) }.work(|_, score| key_of(score));
+        let work = Indexer { nans, forced: Some(named(launch)), ..Indexer::of(lengths, pitch, K) }
+            .work(|_, score| key_of(score));
         assert!(work.steps.len() == 1 && work.busiest <= most, "{rows} x {pitch}: {work:?}");
         let [block_barriers, cluster_barriers, loads] = work.path;
         assert!(block_barriers + cluster_barriers <= most_barriers, "{rows} x {pitch}: {work:?}");

@@ -12,6 +12,7 @@ use cluster_topk::{Error, Gpu, Key, PageTable, Plan, Request};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use std::fs;
+use std::iter::zip;
 use std::time::Duration;
 
 const ROWS: usize = 2;
@@ -21,29 +22,24 @@ const K: usize = 50;
 pub(crate) fn add(tests: &mut Tests) {
     macro_rules! add {
         ($test:ident, $times:literal) => {
-            tests.add_on_emulated(
-                concat!("tuning::", stringify!($test)),
-                &[("EMULATED_TIMES", $times)],
-                $test,
-            );
+            tests.add_on_emulated(concat!("tuning::", stringify!($test)), &[], || {
+                dictate($times);
+                $test();
+            });
         };
     }
-    // The planner chooses `serving-t512` for the call of these tests.
-    add!(the_fastest_wins, "serving_32_t1024/1=5 serving_32_t256/1=7 *=10");
-    add!(a_wrong_one_never_wins, "serving_32_t1024/1=5 serving_32_t256/1=7 *=10");
-    add!(a_wrong_choice_of_the_planner_is_replaced, "serving_32_t1024/1=12 *=13");
+    add!(the_fastest_wins, "A=5 B=7 *=10");
+    add!(a_wrong_one_never_wins, "A=5 B=7 *=10");
+    add!(a_wrong_choice_of_the_planner_is_replaced, "A=12 *=13");
     add!(any_choice_of_ties_is_judged, "*=10");
     add!(payloads_and_pitches_are_judged_and_timed, "*=10");
     // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of
     // each round.
-    add!(
-        noise_changes_nothing,
-        "serving_32_t256/1=9.8 serving_cluster_32_t512/2=5:5:5:5:5:5:10 serving_32_t1024/1=1:1:1:10:10:10:1:1:1:10 *=10"
-    );
-    add!(an_entry_counts_where_it_was_measured, "serving_32_t1024/1=5 *=10");
+    add!(noise_changes_nothing, "B=9.8 C=5:5:5:5:5:5:10 A=1:1:1:10:10:10:1:1:1:10 *=10");
+    add!(an_entry_counts_where_it_was_measured, "A=5 *=10");
     add!(an_entry_needs_its_workspace, "sampled_cooperative_32/1=2 *=10");
     add!(the_ascending_order_has_its_own_entries, "*=10");
-    add!(a_winner_that_was_not_reached_again_competes_once, "serving_32_t1024/1=5 *=10");
+    add!(a_winner_that_was_not_reached_again_competes_once, "A=5 *=10");
     add!(further_launches_compete_only_for_options_that_the_serving_kernel_lacks, "*=10");
     add!(untried_variants_that_are_gone_do_not_keep_a_class_open, "*=10");
     add!(ranks_share_a_file, "*=10");
@@ -55,6 +51,38 @@ pub(crate) fn add(tests: &mut Tests) {
         every_variant_is_right(device.runner.gpu());
     });
     tests.add("small::no_tuning_during_a_capture", not_during_a_capture);
+}
+
+/// A launch of [`Call`], with its kernel and the blocks of its clusters.
+#[derive(Clone, Copy)]
+struct Rival {
+    name: &'static str,
+    kernel: &'static str,
+    width: u32,
+}
+
+/// Three launches that the planner does not choose.
+fn rivals() -> [Rival; 3] {
+    let gpu = gpu();
+    let planned = Call::new(&gpu).of(K).variants(&Env::gpu(gpu.clone())).unwrap()[0].to_string();
+    let all = [
+        Rival { name: "serving-t1024", kernel: "serving_32_t1024", width: 1 },
+        Rival { name: "serving-t256", kernel: "serving_32_t256", width: 1 },
+        Rival { name: "serving-cluster-t512-w2", kernel: "serving_cluster_32_t512", width: 2 },
+        Rival { name: "serving-cluster-t1024-w2", kernel: "serving_cluster_32_t1024", width: 2 },
+    ];
+    let mut others = all.into_iter().filter(|rival| rival.name != planned);
+    [(); 3].map(|()| others.next().unwrap())
+}
+
+/// Sets the times of the emulated driver. `A`, `B` and `C` stand for the [`rivals`].
+fn dictate(times: &str) {
+    let named = |times: String, (letter, rival): (char, Rival)| {
+        times.replace(letter, &format!("{}/{}", rival.kernel, rival.width))
+    };
+    let times = zip(['A', 'B', 'C'], rivals()).fold(times.to_owned(), named);
+    // SAFETY: the test has a process of its own, in which no other thread reads the environment now.
+    unsafe { std::env::set_var("EMULATED_TIMES", times) };
 }
 
 /// A call with many ties at its k-th keys, and the CPU's answer to it.
@@ -121,10 +149,7 @@ fn the_fastest_wins() {
     let mut call = Call::new(&gpu);
     let (untuned, report) = (call.plan(&gpu), call.tune(&gpu));
     let (winner, text) = (report.winner().unwrap(), report.to_string());
-    assert!(
-        winner.name.starts_with("serving-t1024") && (winner.microseconds().unwrap() - 5.0).abs() < 0.1,
-        "{text}"
-    );
+    assert!(winner.name == rivals()[0].name && (winner.microseconds().unwrap() - 5.0).abs() < 0.1, "{text}");
     assert!(
         text.lines().any(|line| line.starts_with(&winner.name) && line.ends_with("5.00  winner")),
         "{text}"
@@ -137,7 +162,7 @@ fn the_fastest_wins() {
     table.save(&file).unwrap();
     let [tuned, loaded] = [table, Table::load(&file).unwrap()].map(|table| gpu.clone().with_tuning(&table));
     let plan = call.plan(&tuned);
-    assert!(of_gpu(&plan).kernel == "serving_32_t1024" && plan.reason.contains(&winner.name), "{plan}");
+    assert!(of_gpu(&plan).kernel == rivals()[0].kernel && plan.reason.contains(&winner.name), "{plan}");
     assert_ne!(of_gpu(&plan).kernel, of_gpu(&untuned).kernel);
     assert_eq!(call.plan(&loaded), plan);
     // The class has the `k` from 33 to 64.
@@ -164,12 +189,13 @@ fn with_lazy_kernel(gpu: Gpu, kernel: &'static str) -> Gpu {
 }
 
 fn a_wrong_one_never_wins() {
-    let gpu = with_lazy_kernel(gpu(), "serving_32_t1024");
+    let [fastest, second, _] = rivals();
+    let gpu = with_lazy_kernel(gpu(), fastest.kernel);
     let report = Call::new(&gpu).tune(&gpu);
     for trial in report.trials() {
-        assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t1024"), "{report}");
+        assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with(fastest.name), "{report}");
     }
-    assert!(report.winner().unwrap().name.starts_with("serving-t256"), "{report}");
+    assert_eq!(report.winner().unwrap().name, second.name, "{report}");
     assert!(report.to_string().contains("WRONG RESULT"), "{report}");
 }
 
@@ -181,7 +207,7 @@ fn a_wrong_choice_of_the_planner_is_replaced() {
     // That also compares the outputs with the CPU's answer.
     let report = call.tune(&gpu);
     assert_eq!(report.planned().unwrap().outcome, Outcome::Wrong, "{report}");
-    assert!(report.winner().unwrap().name.starts_with("serving-t1024"), "{report}");
+    assert_eq!(report.winner().unwrap().name, rivals()[0].name, "{report}");
 }
 
 /// These kernels write every slot, and all write the same, so only the keys can tell that they are wrong.
@@ -232,10 +258,7 @@ fn noise_changes_nothing() {
     let report = Call::new(&gpu).tune(&gpu);
     let time =
         |name: &str| report.trials().iter().find(|trial| trial.name == name).unwrap().microseconds().unwrap();
-    assert_eq!(
-        ["serving-t256", "serving-cluster-t512-w2", "serving-t1024"].map(|name| (10.0 * time(name)).round()),
-        [98.0, 75.0, 100.0]
-    );
+    assert_eq!(rivals().map(|rival| (10.0 * time(rival.name)).round()), [100.0, 98.0, 75.0]);
     assert_eq!(report.winner(), report.planned(), "{report}");
 }
 
@@ -345,7 +368,7 @@ fn the_ascending_order_has_its_own_entries() {
 fn a_winner_that_was_not_reached_again_competes_once() {
     let gpu = gpu();
     let (mut call, env) = (Call::new(&gpu), Env::gpu(gpu.clone()));
-    let rivals = ["serving-t1024".to_owned()];
+    let rivals = [rivals()[0].name.to_owned()];
     let mut table = Table::new();
     for limit in [Duration::MAX, Duration::ZERO] {
         table.insert(&call.of(K).tune_among(&env, limit, Some(&rivals)).unwrap());
@@ -373,14 +396,15 @@ fn untried_variants_that_are_gone_do_not_keep_a_class_open() {
     let (mut call, file) = (Call::new(&gpu), folder.path().join("table.json"));
     let report = call.of(K).tune_among(&Env::gpu(gpu.clone()), Duration::MAX, Some(&[])).unwrap();
     table_of(&report).save(&file).unwrap();
-    let untried = r#""untried":["block-pipelined","block-around","serving-t256-divided","serving-t1024"]"#;
+    let left = rivals()[0].name;
+    let untried = &format!(r#""untried":["block-pipelined","block-around","serving-t256-divided","{left}"]"#);
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""untried":[]"#, untried)).unwrap();
 
     let mut table = Table::load(&file).unwrap();
     let env = |table: &Table| Env::gpu(gpu.clone().with_tuning(table));
     assert!(!call.of(K).is_tuned(&env(&table)).unwrap());
     let rest = call.of(K).tune_within(&env(&table), Duration::MAX).unwrap();
-    assert_eq!(Vec::from_iter(rest.trials()[1..].iter().map(|trial| &trial.name)), ["serving-t1024"]);
+    assert_eq!(Vec::from_iter(rest.trials()[1..].iter().map(|trial| &trial.name)), [left]);
     table.insert(&rest);
     assert!(call.of(K).is_tuned(&env(&table)).unwrap());
 }

@@ -96,7 +96,7 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
 }
 
 #[test]
-fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
+fn without_clusters_a_long_row_with_options_needs_no_workspace_but_names_the_fastest() {
     for (width, k, sorts) in
         [(KeyWidth::W16, 2048, false), (KeyWidth::W32, 2048, false), (KeyWidth::W32, 3000, true)]
     {
@@ -109,10 +109,11 @@ fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
                     .unwrap()
             };
             let (with, without) = (of(u64::MAX), of(0));
-            assert!(with.launch.shape.blocks >= 16, "{with:?}");
-            let wanted = without.wanted_workspace.unwrap();
             assert!(without.demand.has_options && without.workspace_bytes() == 0, "{without:?}");
-            assert_eq!((of(wanted), of(wanted - 1).launch == with.launch), (with, false));
+            assert_eq!(without.wanted_workspace.unwrap_or(0), with.whole_workspace(), "{without:?}");
+            if let Some(wanted) = without.wanted_workspace {
+                assert_eq!((of(wanted), of(wanted - 1).launch == with.launch), (with, false));
+            }
         }
     }
 }

@@ -76,7 +76,12 @@ fn rows_with_lengths_need_no_workspace() {
         let demand = Demand { is_known: false, lengths_vary: true, ..Demand::rows(width, 1, 1 << 22, k) };
         for planner in [AMPERE, Planner::H200] {
             let choice = planner.choose(&demand, Automatic, 0).unwrap();
-            assert!(choice.whole_workspace() == 0 && choice.wanted_workspace.is_some(), "{choice:?}");
+            let wanted = super::choice(&planner, &demand).whole_workspace();
+            assert_eq!(
+                (choice.whole_workspace(), choice.wanted_workspace.unwrap_or(0)),
+                (0, wanted),
+                "{choice:?}"
+            );
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use super::call::{Call, logits};
 use super::counts::{counted, counting, stream};
-use crate::kernels::divided;
+use crate::kernels::{divided, named};
 use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::plan::BlockSize::T1024;
+use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -13,8 +13,7 @@ use rand::RngExt;
 /// One row in ten is full, and the others have 1,024 to 8,192 keys. Each multiprocessor runs one block.
 pub(super) fn multiprocessors_read_alike() {
     let stream = &stream();
-    // For the first two the planner takes clusters.
-    for (rows, pitch, is_pinned) in [(1, 1 << 20, true), (64, 1 << 17, true), (256, 1 << 18, false)] {
+    for (rows, pitch, size) in [(1, 1 << 20, T1024), (64, 1 << 17, T1024), (256, 1 << 18, T512)] {
         let length = |row: usize| if row % 10 == 3 || rows == 1 { pitch } else { 1024 + row * 2731 % 7168 };
         let (rng, mut keys) = (&mut rng(3), vec![0f32; rows * pitch]);
         (0..rows).for_each(|row| keys[row * pitch..][..length(row)].fill_with(|| rng.random()));
@@ -24,13 +23,13 @@ pub(super) fn multiprocessors_read_alike() {
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch)).pitch(pitch);
         let gpu = Gpu::on(stream.clone()).unwrap();
-        let env = Env::gpu(if is_pinned { gpu.with_variant(divided(Family::Serving(T1024))) } else { gpu });
+        let env = Env::gpu(gpu.with_variant(divided(Family::Serving(size))));
         let env = env.require((NotGuaranteed, Unspecified, Unsorted));
         let request = max_indices(segments, 2048, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
         let (kernel, blocks) =
-            if is_pinned { ("serving_divided_32_t1024", 132) } else { ("serving_divided_32_t512", 264) };
+            if size == T1024 { ("serving_divided_32_t1024", 132) } else { ("serving_divided_32_t512", 264) };
         // Up to half of the blocks are kept for the short rows, which have few keys.
         let most_halves = if rows == 1 { 3 } else { 4 };
         assert!(2 * work.most_read <= most_halves * work.read / blocks, "{rows} x {pitch}: {work:?}");
@@ -62,11 +61,24 @@ pub(super) fn counters_spare_the_fill() {
 
 pub(super) fn short_rows_in_wide_buffers() {
     let stream = &stream();
-    let work = Call { length: Some(3000), ..Call::plain(1, 1 << 22, 64) }.of_normal_keys(stream);
+    let work = Call {
+        length: Some(3000),
+        variant: Some(named("serving-t1024-divided")),
+        ..Call::plain(1, 1 << 22, 64)
+    }
+    .of_normal_keys(stream);
     assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{work:?}");
-    for pitch in [16_384, 131_072, 1 << 20] {
-        for length in [60, 3000, 8000, 16_000] {
-            let call = Call { length: Some(length), ..Call::plain(1, pitch, 64) };
+    let wide = [
+        (16_384, "serving-t1024"),
+        (131_072, "serving-cluster-t256-w16"),
+        (1 << 20, "serving-cluster-t512-w16"),
+    ];
+    for (pitch, launch) in wide {
+        for (length, own_launch) in
+            [(60, "serving-t256"), (3000, "serving-t256"), (8000, "serving-t512"), (16_000, "serving-t1024")]
+        {
+            let call =
+                Call { length: Some(length), variant: Some(named(launch)), ..Call::plain(1, pitch, 64) };
             let work = call.of_normal_keys(stream);
             assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{call:?}: {work:?}");
             if length <= call.k {
@@ -80,12 +92,9 @@ pub(super) fn short_rows_in_wide_buffers() {
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred
             // instructions for any row. A short row is spread over all of them.
-            let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
-            // The blocks of a divided launch, which has a workspace, add up the lengths and hand over
-            // candidates.
-            let most = if work.workspace > 0 { 3.2 } else { 2.9 };
+            let own = Call { pitch: length, variant: Some(named(own_launch)), ..call }.of_normal_keys(stream);
             assert!(
-                work.steps.len() == 1 && work.busiest <= most * own.busiest,
+                work.steps.len() == 1 && work.busiest <= 2.9 * own.busiest,
                 "{call:?}: {work:?}, {own:?}"
             );
         }
@@ -99,12 +108,16 @@ pub(super) fn ragged_segments_by_their_mean() {
     let offsets: Vec<u32> = (0..=segments).map(|segment| segment * 200).collect();
     let (keys, offsets) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&offsets).unwrap());
     let mut out = stream.alloc_zeros::<u32>(segments as usize * 8).unwrap();
-    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let env_of = |family: Family| Env::gpu(Gpu::on(stream.clone()).unwrap().with_variant(family));
     let stated = counted(stream, &keys, || {
-        max_indices(Segments::ragged(&keys, &offsets).max_length(200), 8, &mut out).run(&env).unwrap()
+        max_indices(Segments::ragged(&keys, &offsets).max_length(200), 8, &mut out)
+            .run(&env_of(Family::Warp))
+            .unwrap()
     });
     let unknown = counted(stream, &keys, || {
-        max_indices(Segments::ragged(&keys, &offsets), 8, &mut out).run(&env).unwrap()
+        max_indices(Segments::ragged(&keys, &offsets), 8, &mut out)
+            .run(&env_of(Family::Serving(T512)))
+            .unwrap()
     });
     // The second launch finds nothing to do. A block has eight segments there, and four otherwise.
     assert!(

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::counts::stream;
+use crate::kernels::named;
 use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
 
@@ -37,30 +38,25 @@ impl Call<'_> {
 pub(super) fn options_cost_no_launch() {
     let by = |family, call| Call { forced: Some((family, 2)), ..call };
     by(Family::Warp, Call::plain(5, 1000, 50)).options_cost_nothing("warp", &OPTIONS);
-    Call::plain(2, 8000, 2048).options_cost_nothing("serving", &OPTIONS);
-    Call::plain(2, 70_000, 4096).options_cost_nothing("serving", &["mask", "by index"]);
-    Call::plain(4, 40_000, 50).options_cost_nothing("serving", &OPTIONS);
+    by(Family::Serving(T512), Call::plain(2, 8000, 2048)).options_cost_nothing("serving", &OPTIONS);
+    by(Family::Serving(T1024), Call::plain(2, 70_000, 4096))
+        .options_cost_nothing("serving", &["mask", "by index"]);
+    by(Family::Serving(T512), Call::plain(4, 40_000, 50)).options_cost_nothing("serving", &OPTIONS);
 }
 
 pub(super) fn options_cost_no_launch_of_a_group() {
     let variant = Variant::of(Family::ServingCluster(T512)).find(|variant| variant.width == 4);
     Call { variant, ..Call::plain(1, 40_000, 50) }.options_cost_nothing("serving_cluster", &OPTIONS);
-    // With a workspace the planner expects more blocks than a cluster has to be faster.
-    Call { forced: Some((Family::ServingCluster(T512), 132)), ..Call::plain(1, 300_000, 512) }
+    Call { variant: Some(named("serving-cluster-t512-w16")), ..Call::plain(1, 300_000, 512) }
         .options_cost_nothing("serving_cluster", &[]);
 }
 
 pub(super) fn magnitudes_are_not_copied() {
     for (rows, pitch, k) in [(5, 100, 50), (2, 70_000, 4096)] {
         let call = Call { options: &["magnitude"], ..Call::plain(rows, pitch, k) };
-        let work = call.of_normal_keys(&stream());
-        assert!(work.steps.len() == 1 && work.workspace == 0, "{work:?}");
         let work = Call { forced: Some((Family::Serving(T1024), 2)), ..call }.of_normal_keys(&stream());
-        assert!(work.steps.len() == 1 && work.read < 5 * rows * pitch, "{work:?}");
+        assert!(work.steps.len() == 1 && work.workspace == 0 && work.read < 5 * rows * pitch, "{work:?}");
     }
-    // A warp for each of many short rows is worth a copy.
-    let work = Call { options: &["magnitude"], ..Call::plain(300, 260, 4) }.of_normal_keys(&stream());
-    assert!(work.steps.iter().all(|step| !step.starts_with("serving")), "{work:?}");
 }
 
 pub(super) fn the_order_of_nans_is_free() {

@@ -2,25 +2,25 @@
 
 use super::call::{Call, logits};
 use super::counts::{counted, counting, stream};
+use crate::kernels::named;
 use cluster_topk::NanOrder;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, Form, ServingMode, Variant};
 
-/// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so
-/// the smallest block has its own limit.
+/// The calls of an indexer for one row.
 pub(super) fn the_fast_path() {
     let stream = &stream();
-    for (pitch, k, forced, most, cluster_barriers) in [
-        (4096, 255, Some((Family::Serving(T256), 132)), 7000.0, 0),
+    for (pitch, k, launch, most, cluster_barriers) in [
+        (4096, 255, "serving-t256", 7000.0, 0),
         // With a selected key for each thread a block writes by index: more instructions, less waiting.
-        (4096, 512, Some((Family::Serving(T256), 132)), 7600.0, 0),
-        (4096, 512, None, 9000.0, 0),
-        (8192, 2048, None, 16_700.0, 0),
-        (131_072, 2048, None, 16_000.0, 3),
+        (4096, 512, "serving-t256", 7600.0, 0),
+        (8192, 2048, "serving-t512", 16_700.0, 0),
+        (131_072, 2048, "serving-cluster-t512-w16", 16_000.0, 3),
     ] {
+        let variant = Some(named(launch));
         let call =
-            Call { length: Some(pitch), options: &["pages", "fill"], forced, ..Call::plain(1, pitch, k) };
+            Call { length: Some(pitch), options: &["pages", "fill"], variant, ..Call::plain(1, pitch, k) };
         let work = call.of_normal_keys(stream);
         assert!(
             work.steps.len() == 1 && work.busiest <= most && work.path[1..] == [cluster_barriers, 1],
@@ -39,21 +39,28 @@ pub(super) fn the_fast_path() {
     }
 }
 
-/// Where the serving kernel was faster than the plain ones on an H200.
+/// The serving kernel needs no lengths and no options for it.
 pub(super) fn plain_calls_take_the_fast_path() {
     let stream = &stream();
-    for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
-        let work = Call::plain(rows, pitch, 2048).of_normal_keys(stream);
+    let by = |launch, call| Call { variant: Some(named(launch)), ..call }.of_normal_keys(stream);
+    for (rows, pitch, launch) in [
+        (1, 8192, "serving-t512"),
+        (1, 32_768, "serving-cluster-t256-w8"),
+        (8, 32_768, "serving-cluster-t256-w8"),
+        (1, 131_072, "serving-cluster-t512-w16"),
+    ] {
+        let work = by(launch, Call::plain(rows, pitch, 2048));
         assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving")), "{work:?}");
         assert_eq!(work.path[2], 1, "{rows} x {pitch}: {work:?}");
     }
-    let work = Call::plain(1, 1 << 20, 1024).of_normal_keys(stream);
+    let work = by("serving-cluster-t1024-w16", Call::plain(1, 1 << 20, 1024));
     assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving_cluster")), "{work:?}");
     assert!(work.stages.contains("long") && !work.stages.contains("general"), "{work:?}");
     // Indices of 64 bits, a row that ends within a vector, and Python's default take it, too. Integers do
     // not.
-    let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
-    let stable = Env::gpu(counting(stream)).require((GpuToGpu, PreferSmallerIndex, StableSorted));
+    let gpu = counting(stream).with_variant(named("serving-cluster-t256-w8"));
+    let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
+    let stable = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, StableSorted));
     let floats = logits(stream, 32_768);
     let odd = logits(stream, 32_767);
     let integers = stream.clone_htod(&Vec::from_iter(0..32_768u32)).unwrap();
@@ -74,7 +81,7 @@ pub(super) fn plain_calls_take_the_fast_path() {
     let work = counted(stream, &floats, || {
         max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
     });
-    assert!(matches!(&work.steps[..], [kernel] if !kernel.starts_with("serving")), "{work:?}");
+    assert!(work.steps.len() == 1 && work.stages.contains("general"), "{work:?}");
 }
 
 /// On the general path the loads are those of the length, of the keys, and of the page table.
@@ -114,6 +121,10 @@ pub(super) fn a_stream_is_under_way_and_has_few_barriers() {
             length: Some(pitch),
             options: &["pages", "fill"],
             forced: Some((family, multiprocessors)),
+            variant: Variant::of(family)
+                .take_while(|one| one.width <= multiprocessors)
+                .filter(|one| one.form == Form::Usual)
+                .last(),
             ..plain
         };
         let work = call.of_normal_keys(stream);

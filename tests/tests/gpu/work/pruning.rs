@@ -1,4 +1,4 @@
-//! The plans of calls that take much of a few long rows.
+//! The grid's plans for calls that take much of a few long rows.
 
 use super::counts::stream;
 use crate::long::LongKey;
@@ -6,11 +6,12 @@ use cluster_topk::Direction::Largest;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Gpu, Mask, Plan, kth_largest};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::bf16;
 
 pub(super) fn few_long_rows_get_the_whole_gpu() {
-    let gpu = &Gpu::on(stream()).unwrap();
+    let gpu = &Gpu::on(stream()).unwrap().with_variant(Family::SampledCooperative);
     whatever_the_options::<f32>(gpu, [1, 50_000_000, 25_000_000]);
     for (rows, len) in [(1, 4 << 20), (4, 2 << 20)] {
         for k in [len / 100, len / 2] {

@@ -30,7 +30,8 @@ pub(super) fn no_keys_are_a_cliff_for_the_network() {
 pub(super) fn the_network_orders_by_magnitude_and_index_itself() {
     let stream = &stream();
     for options in [&["magnitude"][..], &["by index"], &["magnitude", "by index", "nans"]] {
-        let work = Call { options, ..Call::plain(300, 4, 2) }.of_normal_keys(stream);
+        let work = Call { options, forced: Some((Family::Network, 8)), ..Call::plain(300, 4, 2) }
+            .of_normal_keys(stream);
         assert_eq!((work.steps, work.workspace), (vec!["network_32".into()], 0), "{options:?}");
     }
 }
@@ -38,7 +39,7 @@ pub(super) fn the_network_orders_by_magnitude_and_index_itself() {
 /// 2:4 pruning, and the best classes of each pixel.
 pub(super) fn the_network_selects_for_other_jobs() {
     let stream = &stream();
-    let (keys, env) = (logits(stream, 1 << 19), Env::gpu(counting(stream)));
+    let (keys, env) = (logits(stream, 1 << 19), Env::gpu(counting(stream).with_variant(Family::Network)));
     let mut out = stream.alloc_zeros::<f32>(1 << 19).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(8 << 20).unwrap();
 

@@ -9,7 +9,7 @@ use crate::key::TestKey;
 use crate::request::{Options, Request};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::{BackendOverride, Env};
-use cluster_topk::gpu::ClusterCaps;
+use cluster_topk::gpu::{ClusterCaps, Forced};
 use cluster_topk::plan::{EnginePlan, GpuPlan, Plan};
 use cluster_topk::requirement::{NotGuaranteed, Unsorted, Unspecified};
 use cluster_topk::{Error, Gpu};
@@ -124,6 +124,12 @@ impl GpuRunner {
         Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
+    /// The same runner, on which that variant serves every call that it can.
+    #[must_use]
+    pub fn with_variant(&self, name: impl Into<Forced>) -> Self {
+        Self { caps: self.caps, ..self.forcing(self.gpu.clone().with_variant(name), self.backend) }
+    }
+
     /// A runner on this one's stream that forces the grid backend.
     #[must_use]
     pub fn on_grid(&self) -> Self {
@@ -190,10 +196,13 @@ impl GpuRunner {
         match (self.backend, &gpu.cluster) {
             (BackendOverride::Automatic, _) => {}
             (BackendOverride::ForceBaseline, None) => assert_eq!(gpu.grid, None, "{plan}"),
-            // The serving kernel stands in for options that the grid lacks.
-            (BackendOverride::ForceGrid, None) if gpu.kernel.starts_with("serving") => {
-                assert_eq!(gpu.grid, None)
-            }
+            // The serving kernel stands in for options that the grid lacks, perhaps behind a launch of warps.
+            (BackendOverride::ForceGrid, None)
+                if [gpu.kernel]
+                    .iter()
+                    .chain(&gpu.further_kernels)
+                    .any(|kernel| kernel.starts_with("serving"))
+                    && gpu.grid.is_none() => {}
             (BackendOverride::ForceGrid, None) => {
                 let grid = gpu.grid.as_ref().expect("the plan says how the grid backend works");
                 assert_eq!(
