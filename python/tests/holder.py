@@ -4,6 +4,7 @@ It calls the driver itself, so that it serves beside every framework and needs n
 """
 
 import ctypes
+import os
 import time
 from collections.abc import Callable
 from ctypes import byref, c_int, c_size_t, c_uint32, c_void_p
@@ -58,6 +59,9 @@ class Seen(NamedTuple):
 
 class Holder:
     def __init__(self) -> None:
+        # Streams share the GPU's queues, by default 8, and work behind the holder in its queue may wait for it. JAX
+        # has more streams than that. This counts only if the process has not used CUDA yet.
+        os.environ["CUDA_DEVICE_MAX_CONNECTIONS"] = "32"
         self.driver = ctypes.CDLL("libcuda.so.1")
         self.call("cuInit", 0)
         self.context = self.made("cuDevicePrimaryCtxRetain", 0)
