@@ -35,6 +35,7 @@ def test_every_function_obeys_the_share_on_every_stream(a100: dict[str, str]) ->
     program = """
     import numpy as np
     offsets = emulated.asarray(np.int64([0, LENGTH]))
+    ids = emulated.empty((1, LENGTH), "int64")
 
     def on_a_new_stream():
         with emulated.stream():
@@ -49,6 +50,7 @@ def test_every_function_obeys_the_share_on_every_stream(a100: dict[str, str]) ->
         "sparsify": lambda: sparsify(x, K, by_magnitude=True),
         "topk_packed": lambda: topk_packed(x[0], K, offsets=offsets, size=K),
         "Accumulator": lambda: Accumulator(K).add(x),
+        "merge": lambda: merge([x, x], [ids, ids], K),
     }
     seen = {name: [] for name in calls}
     for share in (None, 0.5, 0.1, 0.01, 0, 1):
@@ -58,6 +60,15 @@ def test_every_function_obeys_the_share_on_every_stream(a100: dict[str, str]) ->
     """
     seen = seen_by(START + program, **a100)
     assert seen == {name: [108, 54, 10, 0, 0, 108] for name in seen}
+
+
+def test_the_tuner_obeys_the_share(a100: dict[str, str], tmp_path: Path) -> None:
+    program = f"""
+    set_cooperative_share(0.1)
+    with tuning({str(tmp_path / "table.json")!r}, seconds=250):
+        seen = cooperating_blocks(lambda: topk(x[:, : 2**17], K))
+    """
+    assert seen_by(START + program, **a100) == 10
 
 
 def test_both_launches_of_a_sort_obey_the_share(a100: dict[str, str]) -> None:
