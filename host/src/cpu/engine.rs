@@ -4,7 +4,7 @@ use crate::cpu::runtime::parallel::{Pool, for_each_chunk};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::validate::HostShape;
 #[cfg(feature = "rayon")]
-use {crate::error::Error, crate::error::ThreadPoolError, std::sync::Arc};
+use {crate::cpu::runtime::lent::Lent, crate::error::Error, crate::error::ThreadPoolError, std::sync::Arc};
 
 /// The CPU engine: the whole contract, deterministic at every level.
 ///
@@ -67,6 +67,16 @@ impl Cpu {
     #[must_use]
     pub const fn with_pool(pool: Arc<rayon::ThreadPool>) -> Self {
         Self { pool: Pool::Own(pool) }
+    }
+
+    /// The CPU engine on so many `threads` of another library. It is for the Python package, and may change.
+    ///
+    /// `run(count, work)` must call `work` `count` times, as far as it can at once, and return when all are
+    /// done. It may be called from within `work`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_lent_threads(threads: usize, run: fn(usize, &(dyn Fn() + Sync))) -> Self {
+        Self { pool: if threads > 1 { Pool::Lent(Lent { threads, run }) } else { Pool::CallingThread } }
     }
 }
 

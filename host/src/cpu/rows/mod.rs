@@ -15,7 +15,7 @@ use crate::cpu::io::output::{Beside, Pitches, Row, RowPayload, RowsOut, StridedV
 use crate::cpu::ranks::Order;
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::parallel::Pool;
-use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
+use crate::cpu::runtime::workers::{MIN_KEYS_PER_TASK, Workers};
 use crate::error::Error;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
@@ -119,12 +119,22 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     }
     let untaken = Mutex::new(Some(all));
     let work = || context.serial(iter::from_fn(|| context.take(&untaken)));
-    if threads > 1 {
+    if threads > 1 && (pool.nests() || !is_best_shared_within(shape, threads)) {
         pool.run_beside(threads.min(tasks) - 1, &work)
     } else {
         work()
     }
     Ok(())
+}
+
+/// Whether threads that cannot do both should share one segment after another, and not take a segment each.
+/// That would leave most of them idle. But they share little more than the reading of the keys, so the items
+/// must be few. The bounds are estimates.
+fn is_best_shared_within(shape: &HostShape<'_>, threads: usize) -> bool {
+    const FEWEST_KEYS_FOR_AN_ITEM: u64 = 256;
+    Workers::of(shape.max_size as usize, shape.total_keys, threads) == Workers::Pool
+        && 2 * shape.num_segments <= threads
+        && shape.max_k <= shape.max_size / FEWEST_KEYS_FOR_AN_ITEM
 }
 
 /// Calls `select` with the segments of each task, and with ordinary rows for their outputs.

@@ -1,5 +1,7 @@
 //! What the engine uses of the machine: threads, scratch memory, vector instructions and prefetching.
 
+#[cfg(feature = "rayon")]
+pub(crate) mod lent;
 #[cfg_attr(not(feature = "rayon"), path = "serial.rs")]
 pub(super) mod parallel;
 pub(super) mod prefetch;

@@ -1,8 +1,9 @@
-//! The threads of the CPU engine: a rayon pool. `serial.rs` has the same functions for a build without the
-//! feature `rayon`.
+//! The threads of the CPU engine: a rayon pool, or [lent](super::lent) ones. `serial.rs` has the same
+//! functions for a build without the feature `rayon`.
 //!
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
+use super::lent::Lent;
 use rayon::prelude::*;
 use std::error::Error as _;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -24,6 +25,7 @@ pub(crate) enum Pool {
     #[default]
     Global,
     Own(Arc<rayon::ThreadPool>),
+    Lent(Lent),
     CallingThread,
 }
 
@@ -33,12 +35,18 @@ impl Pool {
     pub(crate) fn threads(&self) -> usize {
         match self {
             Self::Own(pool) => pool.current_num_threads(),
+            Self::Lent(lent) => lent.threads,
             Self::Global if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
                 rayon::current_num_threads()
             }
             // With one thread the engine calls nothing of rayon.
             Self::Global | Self::CallingThread => 1,
         }
+    }
+
+    /// Whether idle threads can help with a segment while others work on further segments.
+    pub(crate) const fn nests(&self) -> bool {
+        !matches!(self, Self::Lent(_))
     }
 
     /// Runs `work` where the functions of this module use this pool.
@@ -51,6 +59,7 @@ impl Pool {
     fn install_dyn(&self, work: &mut (dyn FnMut() + Send)) {
         match self {
             Self::Own(pool) => pool.install(work),
+            Self::Lent(lent) => lent.install(work),
             Self::Global | Self::CallingThread => work(),
         }
     }
@@ -66,6 +75,7 @@ impl Pool {
         match self {
             Self::Own(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
             Self::Global => rayon::in_place_scope(|scope| share(scope, others, work)),
+            Self::Lent(lent) => (lent.run)(others + 1, work),
             Self::CallingThread => work(),
         }
     }
@@ -78,7 +88,10 @@ pub(crate) fn for_each_chunk<T: Send>(
     work: impl Fn(usize, &mut [T]) + Send + Sync,
 ) {
     fn repeat(count: usize, work: &(dyn Fn() + Sync)) {
-        (0..count).into_par_iter().for_each(|_| work());
+        match Lent::installed() {
+            Some(lent) => lent.repeat(count, work),
+            None => (0..count).into_par_iter().for_each(|_| work()),
+        }
     }
     let count = items.len().div_ceil(len);
     let chunks = Mutex::new(items.chunks_mut(len).enumerate());
@@ -91,5 +104,19 @@ pub(crate) fn for_each_chunk<T: Send>(
 }
 
 pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T]) {
-    items.par_sort_unstable_by(|a, b| b.cmp(a));
+    let descending = |a: &T, b: &T| b.cmp(a);
+    let Some(Lent { threads, .. }) = Lent::installed() else {
+        return items.par_sort_unstable_by(descending);
+    };
+    // The first levels of a quicksort, a loop for each, until every thread has a part.
+    let part = items.len().div_ceil(threads.next_power_of_two()).max(1);
+    for level in (0..threads.next_power_of_two().ilog2()).rev() {
+        let half = part << level;
+        for_each_chunk(items, 2 * half, |_, both| {
+            if both.len() > half {
+                both.select_nth_unstable_by(half, descending);
+            }
+        });
+    }
+    for_each_chunk(items, part, |_, part| part.sort_unstable_by(descending));
 }

@@ -11,6 +11,10 @@ impl Pool {
         1
     }
 
+    pub(crate) const fn nests(&self) -> bool {
+        true
+    }
+
     pub(crate) fn install<T>(&self, work: impl FnOnce() -> T) -> T {
         work()
     }
