@@ -12,6 +12,7 @@ use crate::requirement::Requirements;
 use core::marker::PhantomData;
 
 mod eligible;
+mod grid;
 mod indices;
 mod kth;
 mod pitch;

@@ -141,3 +141,21 @@ fn buffers_end_with_the_last_element_used() {
         |rows: i32, len: usize| shape!(Segments::rows(&KEYS, rows, 3), Deferred::new(&ks[..len])).map(|_| ());
     assert_eq!((one(1, 1), one(0, 0), one(1, 0)), (Ok(()), Ok(()), too_short(BufferName::Ks, 1, 0)));
 }
+
+#[test]
+fn rows_on_a_grid_lie_within_the_keys() {
+    let on_grid = |rows: i32, dimensions: &'static [[usize; 2]]| {
+        let mut out = [0; 99];
+        let Request { call, .. } = max_keys(Segments::rows(&KEYS, rows, 2).pitch(0), 1, &mut out);
+        HostShape::resolve(&call)?.on_grid(&call, dimensions)
+    };
+    let permuted = vec![(0, 2, 1), (6, 2, 1), (2, 2, 1), (8, 2, 1), (4, 2, 1), (10, 2, 1)];
+    assert_eq!(segments(on_grid(6, &[[2, 6], [3, 2]])), (permuted, 12));
+    let too_short = Error::BufferTooShort { buffer: BufferName::Keys, required: 13, given: 12 };
+    assert_eq!(on_grid(6, &[[2, 7], [3, 2]]).err(), Some(too_short));
+    for (rows, dimensions) in
+        [(5, &[[2, 6], [3, 2]][..]), (1, &[]), (0, &[[0, 1]]), (2, &[[usize::MAX, 0]; 2])]
+    {
+        assert_eq!(on_grid(rows, dimensions).err(), Some(Error::NotRows));
+    }
+}

@@ -3,6 +3,7 @@
 use super::context::Context;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES, Method};
 use crate::cpu::io::output::{Row, RowsOut, StridedValues};
+use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
@@ -15,6 +16,18 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     #[inline(never)]
     pub(super) fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
         dispatch(InBatches { context: self, method, segments, out });
+    }
+
+    /// Prefetches the fronts of the segments of a batch. The hardware does not foresee where these lie.
+    #[inline(never)]
+    fn prefetch_rows(&self, segments: Range<usize>) {
+        // More of each was no faster.
+        const BYTES: usize = 4 * LINE;
+        let lanes = &mut [HostSegment { start: 0, len: 0, k: 0 }; LANES][..segments.len()];
+        self.shape.look_up(segments.start, lanes);
+        for &mut HostSegment { start, len, .. } in lanes {
+            Prefetcher::new(&self.keys[start..][..len], BYTES).step();
+        }
     }
 
     /// Writes the rows of the batch that starts with segment `first`. `out` starts with the row of segment
@@ -63,6 +76,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
         let mut selector = BatchSelector::new(method, context.keys);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);
+        let is_scattered = prefetches && shape.is_scattered();
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
             // Looking up a short segment takes as long as selecting from it. So a batch reuses the first
@@ -75,6 +89,9 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
                 (extremes, holds_first_segments) = (Extremes::of(lanes), base.is_some());
             }
             let base = base.unwrap_or(0);
+            if is_scattered {
+                context.prefetch_rows(first + LANES..segments.end.min(first + 2 * LANES));
+            }
             // Empty segments may start beyond the buffer.
             let keys = context.keys.get(base..).unwrap_or_default();
             let batch =

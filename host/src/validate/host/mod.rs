@@ -1,5 +1,6 @@
 //! A call whose numbers all lie in host memory, resolved segment by segment.
 
+mod grid;
 mod indices;
 mod resolve;
 
@@ -9,6 +10,7 @@ use crate::call::Form;
 use crate::memory::{HostMemory, Memory};
 use cluster_topk_abi::params::Axis;
 use core::convert::Infallible;
+use grid::Grid;
 
 /// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +45,7 @@ pub(crate) struct HostSegment {
 enum Layout<'a> {
     Axis { axis: Axis, length: usize },
     Rows { pitch: usize, size: Values<'a> },
+    Grid { grid: Grid<'a>, length: usize },
     StartedRows { pitch: usize, size: Values<'a>, starts: IntView<'a, HostMemory>, stride: usize },
     Ragged { offsets: IntView<'a, HostMemory>, stride: usize },
     Windows { begins: IntView<'a, HostMemory>, ends: IntView<'a, HostMemory>, stride: usize },
@@ -56,6 +59,9 @@ impl core::fmt::Debug for Layout<'_> {
             }
             Self::Rows { pitch, size } | Self::StartedRows { pitch, size, .. } => {
                 f.debug_struct("Rows").field("pitch", pitch).field("size", size).finish_non_exhaustive()
+            }
+            Self::Grid { grid, length } => {
+                f.debug_struct("Grid").field("grid", grid).field("length", length).finish()
             }
             Self::Ragged { stride, .. } => {
                 f.debug_struct("Ragged").field("stride", stride).finish_non_exhaustive()
@@ -146,15 +152,27 @@ impl HostShape<'_> {
     /// Whether all segments have one length and one `k`.
     pub(crate) const fn is_uniform(&self) -> bool {
         self.has_one_k()
-            && matches!(self.layout, Layout::Axis { .. } | Layout::Rows { size: Values::Same(_), .. })
+            && matches!(
+                self.layout,
+                Layout::Axis { .. } | Layout::Grid { .. } | Layout::Rows { size: Values::Same(_), .. }
+            )
+    }
+
+    /// Whether they are the rows of a grid, and most lie far from the row before.
+    pub(crate) const fn is_scattered(&self) -> bool {
+        matches!(self.layout, Layout::Grid { grid, length } if grid.pitch() > 2 * length)
     }
 
     /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call,
     /// moved by that many elements.
     #[inline]
-    pub(crate) const fn repeats_first_segments(&self, first: usize, count: usize) -> Option<usize> {
+    pub(crate) fn repeats_first_segments(&self, first: usize, count: usize) -> Option<usize> {
         match self.layout {
             Layout::Rows { pitch, .. } if self.is_uniform() => Some(first.saturating_mul(pitch)),
+            Layout::Grid { grid, .. } if self.is_uniform() => {
+                let (start, in_run) = grid.find(first);
+                (count <= in_run).then_some(start)
+            }
             Layout::Axis { axis, .. } if self.is_uniform() => {
                 let place = first % axis.inner as usize;
                 if place == 0 || place + count <= axis.inner as usize {
@@ -178,6 +196,14 @@ impl HostShape<'_> {
                 };
                 Ok(())
             });
+            return;
+        }
+        if let Layout::Grid { grid, length } = self.layout {
+            let (mut start, mut in_run) = (0, 0);
+            for (i, to) in (first..).zip(out) {
+                (start, in_run) = if in_run > 1 { (start + grid.pitch(), in_run - 1) } else { grid.find(i) };
+                *to = HostSegment { start, len: length, k: self.k.get(i) };
+            }
             return;
         }
         let Layout::Ragged { offsets, stride } = self.layout else {
@@ -204,6 +230,7 @@ impl HostShape<'_> {
                 // An empty row may lie anywhere, even where the product overflows.
                 HostSegment { start: i.saturating_mul(pitch), len: size.get(i), k }
             }
+            Layout::Grid { grid, length } => HostSegment { start: grid.find(i).0, len: length, k },
             Layout::StartedRows { pitch, size, starts, stride } => {
                 let within = Values::Each(starts).get(i).saturating_mul(stride);
                 HostSegment { start: i.saturating_mul(pitch).saturating_add(within), len: size.get(i), k }

@@ -1,6 +1,6 @@
 //! The checks of a call whose numbers all lie in host memory.
 
-use super::{Derived, HostSegment, HostShape, Layout, Values, window};
+use super::{Derived, Grid, HostSegment, HostShape, Layout, Values, window};
 use crate::args::{IntView, Lowered, Source};
 use crate::call::{Call, Form, KthOut, Pages, PayloadOut, SizeRule};
 use crate::error::{ArgumentName, BufferName, Error};
@@ -148,14 +148,38 @@ impl<'a> HostShape<'a> {
                 shape.check_mask_rows(map, rows.count(words.len(), num_segments))?;
             }
         }
-        let elements = shape.count_keys(stride);
-        long_enough(BufferName::Keys, elements, keys)?;
-        if let PayloadOut::Values { width, input, .. } = &call.payload {
-            long_enough(BufferName::Values, elements, input.len() / width)?;
-        }
+        shape.check_inputs(call)?;
         shape.check_outputs(call)?;
         shape.check_indices(call)?;
         Ok(shape)
+    }
+
+    /// The shape of the `call` that it was resolved from, if its rows lie on a grid with these `dimensions`.
+    pub(crate) fn on_grid<K: Key>(
+        mut self,
+        call: &Call<'a, '_, K, HostMemory>,
+        dimensions: &'a [[usize; 2]],
+    ) -> Result<Self, Error> {
+        let (Layout::Rows { size: Values::Same(length @ 1..), .. }, Some(grid)) =
+            (self.layout, Grid::new(dimensions, self.num_segments))
+        else {
+            return Err(Error::NotRows);
+        };
+        self.layout = Layout::Grid { grid, length };
+        self.check_inputs(call)?;
+        self.check_indices(call)?;
+        Ok(self)
+    }
+
+    /// Also counts the keys.
+    #[inline]
+    fn check_inputs<K: Key>(&mut self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
+        let elements = self.count_keys(call.element_stride);
+        long_enough(BufferName::Keys, elements, call.keys.len())?;
+        if let PayloadOut::Values { width, input, .. } = &call.payload {
+            long_enough(BufferName::Values, elements, input.len() / width)?;
+        }
+        Ok(())
     }
 
     /// Counts the keys of all segments and returns how many elements the key buffer must hold.
@@ -168,6 +192,10 @@ impl<'a> HostShape<'a> {
             Layout::Rows { pitch, size: Values::Same(size) } => {
                 self.total_keys = self.num_segments as u128 * size as u128;
                 row_elements(self.num_segments as u64, pitch as u64, size as u64, stride)
+            }
+            Layout::Grid { grid, length } => {
+                self.total_keys = self.num_segments as u128 * length as u128;
+                grid.last_start() + row_elements(1, 0, length as u64, stride)
             }
             Layout::Rows { pitch, size } => {
                 let mut elements = 0;
