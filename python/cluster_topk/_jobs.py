@@ -57,6 +57,7 @@ def _with_signed_padding(framework: Framework, ids: Any) -> Any:
     """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
     if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
         return ids
+    framework.expect_memory("ids", ids)
     with framework.working(ids):
         wide = framework.converted(ids, "int64")
         return framework.module.where(wide != 2**32 - 1, wide, -1)

@@ -21,6 +21,7 @@ def _flattened_mask(framework: Framework, x: Any, mask: Any) -> Any:
         mask = framework.listed(x, "mask", mask, "int32")
     if not issubclass(type(mask), framework.array):
         return mask
+    framework.expect_memory("mask", mask)
     if mask.shape == x.shape:
         with framework.working(mask):
             return mask.reshape((-1,))

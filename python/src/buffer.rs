@@ -21,6 +21,13 @@ impl Buffer {
         Self { len: usize::MAX >> 16, ..self }
     }
 
+    /// The part behind so many of its `elements`.
+    pub(crate) const fn skip(self, elements: usize) -> Self {
+        assert!(elements <= self.len);
+        let address = self.address + elements * crate::dtype::size(self.dtype);
+        Self { address, len: self.len - elements, ..self }
+    }
+
     pub(crate) fn overlaps(self, other: Self) -> bool {
         let end = |buffer: Self| buffer.address + buffer.len * crate::dtype::size(buffer.dtype);
         self.address.max(other.address) < end(self).min(end(other))

@@ -175,7 +175,8 @@ pub(crate) fn forget_threads(py: Python<'_>) {
 }
 
 /// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's
-/// current device.
+/// current device. A thread that had none keeps that of the first GPU, as after a kernel of the framework.
+/// That of another would change its current device.
 pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     // SAFETY: opens the driver's library, which runs no more than its initialisers.
     static HAS_DRIVER: LazyLock<bool> = LazyLock::new(|| unsafe { sys::is_culib_present() });
@@ -186,12 +187,19 @@ pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Res
     let done = call();
     if let Ok(context) = before
         && result::ctx::get_current() != before
+        && (context.is_some() || !is_first_gpu_current())
     {
         // SAFETY: null, or the context that this thread had a moment ago. The call's result matters more than
         // a failure here.
         let _ = unsafe { result::ctx::set_current(context.unwrap_or(ptr::null_mut())) };
     }
     done
+}
+
+fn is_first_gpu_current() -> bool {
+    let mut device = 0;
+    // SAFETY: the place is there to be written.
+    unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().is_ok() && result::device::get(0) == Ok(device)
 }
 
 /// Whether the engine's stream is being captured into a CUDA graph. If the driver fails, it does so again in

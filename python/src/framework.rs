@@ -18,6 +18,9 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 
+/// What errors call an array that the framework has made for the call.
+const NEW: &str = "a new array";
+
 pub(crate) struct Framework<'py> {
     import: Import<'py>,
     /// The first array of the call. New ones are made on its device.
@@ -57,6 +60,22 @@ impl<'py> Import<'py> {
         object: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
+        /// A view of freed storage has its offset for an address, and no storage is this large. Most memory
+        /// lies beyond, which spares most calls the question.
+        const BEYOND_ANY_OFFSET: u64 = 1 << 42;
+        let array = self.described(name, object, allowed)?;
+        if array.buffer.is_none_or(|buffer| (buffer.address as u64) < BEYOND_ANY_OFFSET) && name != NEW {
+            self.adapter.call_method1(intern!(object.py(), "expect_memory"), (name, &array.object))?;
+        }
+        Ok(array)
+    }
+
+    fn described(
+        &self,
+        name: &'static str,
+        object: &Bound<'py, PyAny>,
+        allowed: &[KeyType],
+    ) -> PyResult<Array<'py>> {
         // Not `isinstance`, which believes a mock's `__class__`.
         let (given, required) = (object.get_type(), &self.class);
         if !given.is(required) {
@@ -65,7 +84,7 @@ impl<'py> Import<'py> {
             }
             let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
             if !inner.is(object) {
-                return self.array(name, &inner, allowed);
+                return self.described(name, &inner, allowed);
             }
         }
         // The framework's own error names no argument, and may come with kilobytes of C++ frames.
@@ -286,6 +305,18 @@ impl<'py> Framework<'py> {
         self.import(array.name, view, &[array.dtype])
     }
 
+    /// A view of a new array of one dimension, which keeps that alive. The `strides` count elements.
+    pub(crate) fn strided(
+        &self,
+        array: &Array<'py>,
+        shape: &[usize],
+        strides: &[usize],
+    ) -> PyResult<Array<'py>> {
+        let py = self.py();
+        let arguments = (&array.object, PyTuple::new(py, shape)?, PyTuple::new(py, strides)?);
+        self.import(array.name, self.call(intern!(py, "strided"), arguments)?, &[array.dtype])
+    }
+
     pub(crate) fn assign(&self, to: &Array<'py>, from: &Array<'py>) -> PyResult<()> {
         self.call(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }
@@ -293,7 +324,7 @@ impl<'py> Framework<'py> {
     /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
     /// does.
     fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<Held<'py>> {
-        let array = self.output("a new array", object, shape, &[dtype])?;
+        let array = self.output(NEW, object, shape, &[dtype])?;
         let buffer =
             array.contiguous.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;
         Ok(Held { array, buffer })

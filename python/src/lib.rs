@@ -46,7 +46,9 @@ mod xla;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::aten::{aten_counts, aten_register, aten_stop_cooperating, aten_unregister};
+    use crate::aten::{
+        aten_counts, aten_limit_memory, aten_register, aten_stop_cooperating, aten_unregister,
+    };
     #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]

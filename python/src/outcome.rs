@@ -54,6 +54,8 @@ pub(crate) struct Layout<'a> {
     pub(crate) moved: Option<(usize, &'a [usize])>,
     /// The [`common_pitch`] of this result and others.
     pub(crate) pitch: Option<usize>,
+    /// How many elements the engine writes if the result has only some of them, and its strides among these.
+    pub(crate) among: Option<(usize, &'a [usize])>,
 }
 
 pub(crate) struct Outcome<'py> {
@@ -72,19 +74,24 @@ impl<'py> Outcome<'py> {
     pub(crate) fn prepare(
         inputs: &Inputs<'_, 'py>,
         target: Target<'py>,
-        (Layout { shape, moved, pitch }, dtype): (Layout<'_>, KeyType),
+        (Layout { shape, moved, pitch, among }, dtype): (Layout<'_>, KeyType),
         ahead: Option<&Object<'py>>,
         keys: Buffer,
     ) -> PyResult<Self> {
         let framework = inputs.framework;
-        let array = match (target, moved) {
-            (Target::New, None) => {
+        let array = match target {
+            Target::New if moved.is_none() && among.is_none() => {
                 let Held { array, buffer } = framework.allocate(shape, dtype, ahead)?;
                 return Ok(Self { array, buffer, temporary: None });
             }
-            (Target::New, Some(_)) => framework.allocate(shape, dtype, None)?.array,
-            (Target::Given(array), _) => array,
+            Target::New => framework.allocate(shape, dtype, None)?.array,
+            Target::Given(array) => array,
         };
+        if let Some((elements, strides)) = among {
+            let all = framework.allocate(&[elements], dtype, ahead)?;
+            let own = framework.strided(&all.array, shape, strides)?;
+            return Ok(Self { array, buffer: all.buffer, temporary: Some((own, None)) });
+        }
         let is_free =
             |buffer: &Buffer| buffer.dtype == dtype && !keys.overlaps(*buffer) && !inputs.overlaps(*buffer);
         let own = if pitch.is_some() { array.buffer } else { array.contiguous.filter(is_free) };

@@ -320,6 +320,13 @@ def moveaxis(x, source, to):
     return ndarray(x.memory, np.moveaxis(x.view_, source, to))
 
 
+def _as_strided(x, shape, strides):
+    return ndarray(x.memory, np.lib.stride_tricks.as_strided(x.view_, shape, strides))
+
+
+lib = SimpleNamespace(stride_tricks=SimpleNamespace(as_strided=_as_strided))
+
+
 def broadcast_to(x, shape):
     return ndarray(x.memory, np.broadcast_to(x.view_, shape))
 

@@ -195,8 +195,9 @@ def test_every_view_along_every_dimension(kind, view):
 @on_cpu
 def test_keys_that_are_not_aligned(kind):
     x = torch.frombuffer(bytearray(b"\0" + tied(kind, 20).numpy().tobytes()), dtype=torch.float32, offset=1)
-    with patched(1):
+    with patched(2):
         assert_equal(x.topk(5), by_sorting(tied(kind, 20), 5))
+        assert_equal(x[3].topk(1), by_sorting(tied(kind, 20)[3], 1))
 
 
 @with_interface
@@ -241,8 +242,8 @@ def test_an_unsorted_call_repeats_in_a_checkpoint(kind, use_reentrant):
 @on_cpu
 def test_large_windows_that_overlap_are_not_copied(kind):
     keys = distinct(kind, 2, 10_000)
-    for size, served in [(16, 1), (1024, 0)]:
-        windows = keys.unfold(1, size, 1)
+    repeated = keys[..., None].expand(2, 10_000, 1024)
+    for windows, served in [(keys.unfold(1, 16, 1), 1), (keys.unfold(1, 1024, 1), 1), (repeated, 0)]:
         with patched(served, handed_back=1 - served):
             ours = windows.topk(2)
         assert_equal(ours, windows.topk(2))
@@ -438,7 +439,7 @@ def test_the_variable_its_threads_and_a_fork(kind):
     """
     lines, errors = in_process(kind, program, CLUSTER_TOPK="sampler, topk", PYTHONWARNINGS="ignore::DeprecationWarning")
     counted = "cluster_topk: torch.topk: 2 calls were served, and 0 handed back to torch"
-    assert (lines, errors) == (["True 0", "True 3", "0", "(True, 3)", counted], "")
+    assert (lines, errors) == (["True 0", "True 0", "0", "(True, 3)", counted], "")
 
 
 @on_cpu

@@ -100,6 +100,7 @@ def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
     if value is not None and not isinstance(value, Tensor):
         raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
     TORCH.expect_local(name, value)
+    TORCH.expect_memory(name, value)
     return value.detach() if value is not None and value.requires_grad else value
 
 
@@ -155,6 +156,7 @@ def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
         if not isinstance(to, Tensor):
             continue
         TORCH.expect_local(name, to)
+        TORCH.expect_memory(name, to)
         if to.dtype != result.dtype:
             raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
         if to.device != result.device:

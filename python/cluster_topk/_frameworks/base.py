@@ -96,6 +96,10 @@ class Framework(ABC):
         """A view in which `dim` is the first dimension."""
         return self.module.moveaxis(x, dim, 0)
 
+    def strided(self, x: Any, shape: tuple[int, ...], strides: tuple[int, ...]) -> Any:
+        """A view of a new array, with strides that count elements."""
+        return self.module.lib.stride_tricks.as_strided(x, shape, tuple(each * x.dtype.itemsize for each in strides))
+
     def smaller(self, one: int, other: int) -> int:
         """`min` of two integers, which in a trace may be symbols."""
         return min(one, other)
@@ -114,6 +118,10 @@ class Framework(ABC):
 
     def expect_local(self, name: str, x: Any) -> None:
         """Refuses an array whose elements are divided among processes."""
+        return
+
+    def expect_memory(self, name: str, x: Any) -> None:
+        """Refuses an array whose memory has been freed under it."""
         return
 
     def unwrapped(self, name: str, x: Any) -> Any:

@@ -50,4 +50,8 @@ def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
 
         return TORCH.compiled_way(x), TORCH
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
-    return framework.way(x, out), framework
+    way = framework.way(x, out)
+    if way == "operator":
+        # torch may read it before the operator does.
+        framework.expect_memory(name, x)
+    return way, framework

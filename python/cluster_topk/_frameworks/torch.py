@@ -18,6 +18,7 @@ try:
     from torch._C import (
         _are_functorch_transforms_active,
         _dispatch_tls_is_dispatch_key_excluded,
+        _has_storage,
         _len_torch_dispatch_stack,
         _len_torch_function_stack,
     )
@@ -147,6 +148,9 @@ class Torch(Framework):
         # `vmap` has no rule for `moveaxis`.
         return x.movedim(dim, 0)
 
+    def strided(self, x: Tensor, shape: tuple[int, ...], strides: tuple[int, ...]) -> Tensor:
+        return x.as_strided(shape, strides)
+
     def smaller(self, one: int, other: int) -> Any:
         return torch.sym_min(one, other) if is_symbol(one) or is_symbol(other) else min(one, other)
 
@@ -167,6 +171,15 @@ class Torch(Framework):
                 f"{name} is a DTensor, which only topk, select and route take, and only if their first argument is "
                 "one: pass its to_local() for this rank's part, or its full_tensor()"
             )
+
+    def expect_memory(self, name: str, x: Any) -> None:
+        # Tensors of a trace, of a transform and of other classes need no memory of their own.
+        if _is_compiling() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
+            return
+        if is_functorch_wrapped_tensor(x) or not _has_storage(x):
+            return
+        if not x.untyped_storage().nbytes() and not x.is_meta and x.numel():
+            raise BufferError(f"{name} has elements, but no memory: its storage has been freed")
 
     def unwrapped(self, name: str, x: Any) -> Any:
         if type(x) is Parameter:

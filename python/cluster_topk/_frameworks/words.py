@@ -39,6 +39,7 @@ def mask_words(
     if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
         return None
     framework.expect_local("mask", mask)
+    framework.expect_memory("mask", mask)
     options = {name: value for name, value in (options or {}).items() if value is not None}
     has_begins = any(name in options for name in ("starts", "offsets", "begins"))
     if has_begins and has_row_map:

@@ -17,6 +17,7 @@ def pack_mask(allowed: Any) -> Any:
     """
     framework = framework_of("allowed", allowed)
     framework.expect_local("allowed", allowed)
+    framework.expect_memory("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
     if not allowed.shape:
@@ -32,6 +33,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     """
     framework = framework_of("tokens", tokens)
     framework.expect_local("tokens", tokens)
+    framework.expect_memory("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
     length = plain_integer(length)

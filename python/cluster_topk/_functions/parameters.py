@@ -98,6 +98,7 @@ def with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any
     if isinstance(ks, (list, tuple)):
         ks = framework.listed(logits, "ks", ks, "int64")
     if issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
+        framework.expect_memory("ks", ks)
         with framework.working(ks):
             wide = framework.converted(ks, "int64")
             ks = framework.module.where((wide < 0) | (wide >= least), wide, least)

@@ -83,8 +83,10 @@ def topk(
     Args:
         x: An array of torch, NumPy or CuPy, of integers of 8 to 64 bits, float16, bfloat16, float32 or float64. It may
             be any view. Along the last dimension it is read in place if its rows are evenly spaced and no stride is
-            negative; `plan` says if it is copied. Along another dimension a GPU first copies the keys to rows, unless
-            they are very few, or rows in memory, as in a transposed view. All other arrays are of its kind and on its
+            negative. From 1 MiB on, so is a view with cropped or permuted leading dimensions, unless an option
+            shortens rows or maps indices, or a GPU would need many launches for a small part of an array. `plan`
+            says if it is copied. Along another dimension a GPU first copies the keys to rows, unless they are very
+            few, or rows in memory, as in a transposed view. All other arrays are of its kind and on its
             device, or are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a
             sharded `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
         k: The length of the results along `dim`; at most that of `x`.
@@ -152,7 +154,7 @@ def topk(
         IndexError: `x` has no dimension `dim`.
         OverflowError: 64 bits cannot hold a number.
         MemoryError: The CPU engine cannot allocate its scratch memory.
-        BufferError: DLPack cannot describe an array.
+        BufferError: DLPack cannot describe an array, or the storage of a tensor has been freed.
         RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
     if input is not None or axis is not UNSAID:

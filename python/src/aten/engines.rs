@@ -1,62 +1,12 @@
-//! The engine of a call: on the CPU with as many threads as torch has, and on a GPU on torch's current
-//! stream.
+//! The engine of a call on a GPU, on torch's current stream, and the calls for which torch is faster.
 
 use super::interface::{Failed, Interface};
 use super::selection::Declined;
 use crate::engine::gpu_on;
-use cluster_topk::env::Cpu;
 use cluster_topk::{Error, Gpu, KeyType};
 use cluster_topk_abi::arch::ComputeCapability;
-use std::cell::RefCell;
-use std::mem::ManuallyDrop;
+use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::{process, ptr};
-
-/// The engine does fewer keys on the calling thread, so no pool is started for them.
-const FEWEST_KEYS_TO_SHARE: usize = 1 << 15;
-
-/// Threads, and the process that has them.
-struct Pool {
-    cpu: ManuallyDrop<Cpu>,
-    asked_for: u32,
-    process: u32,
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        // The child of a fork lacks the threads, and their locks may be held for ever.
-        if self.process == process::id() {
-            // SAFETY: it is not used again.
-            unsafe { ManuallyDrop::drop(&mut self.cpu) }
-        }
-    }
-}
-
-thread_local! {
-    /// As in torch, each calling thread has a number of threads, and helpers, of its own. So there is no lock
-    /// that a fork could find held.
-    static POOL: RefCell<Option<Pool>> = const { RefCell::new(None) };
-}
-
-/// The engine for a call with so many `keys`.
-pub(super) fn cpu(torch: &Interface, keys: usize) -> Result<Cpu, Declined> {
-    let mut asked_for = 1;
-    if keys >= FEWEST_KEYS_TO_SHARE {
-        // SAFETY: the place is there to be written.
-        unsafe { (torch.functions.threads)(&raw mut asked_for) }.checked()?;
-    }
-    let alone = Cpu::with_threads(1)?;
-    if asked_for <= 1 {
-        return Ok(alone);
-    }
-    POOL.with_borrow_mut(|pool| {
-        let process = process::id();
-        pool.take_if(|pool| (pool.asked_for, pool.process) != (asked_for, process));
-        // Where no pool can be started, the calling thread does the work.
-        let start = || ManuallyDrop::new(Cpu::with_threads(asked_for as usize).unwrap_or(alone));
-        Ok(Cpu::clone(&pool.get_or_insert_with(|| Pool { cpu: start(), asked_for, process }).cpu))
-    })
-}
 
 /// False once torch has a process group. A cooperative launch waits until all its blocks fit on the GPU,
 /// while a kernel of NCCL keeps its multiprocessors until the other ranks have done their part. If each rank

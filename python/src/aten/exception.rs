@@ -12,6 +12,7 @@ use super::selection::Arguments;
 use super::tensor::Tensor;
 use crate::array::Dims;
 use std::cell::Cell;
+use std::ffi::CStr;
 
 thread_local! {
     /// The owner of the last stand-in, which no frame can be.
@@ -24,6 +25,8 @@ pub(super) struct BadCall {
     torch: &'static Interface,
     arguments: Arguments,
     again: Option<(OwnKernel, Handle)>,
+    /// The words, if we have found the fault ourselves.
+    cause: Option<&'static CStr>,
 }
 
 impl BadCall {
@@ -39,7 +42,13 @@ impl BadCall {
             STAND_IN.try_with(|owner| owner.set(Some(stand_in))).map_err(|_| Failed)?;
             Ok::<_, Failed>((kernel, handle))
         };
-        Self { torch, arguments, again: again().ok() }
+        Self { torch, arguments, again: again().ok(), cause: None }
+    }
+
+    /// A call whose keys lack their memory. torch's kernel does not always check that, so it is not asked.
+    pub(super) const fn without_memory(torch: &'static Interface, arguments: Arguments) -> Self {
+        let cause = c"topk: the tensor has elements, but its storage has been freed or is too small for them";
+        Self { torch, arguments, again: None, cause: Some(cause) }
     }
 
     /// Throws, and so never returns.
@@ -48,7 +57,7 @@ impl BadCall {
     ///
     /// It is the thread's last `BadCall`, and the frames up to torch's are as the module requires.
     pub(super) unsafe fn throw(self) {
-        let Self { torch, arguments: Arguments { k, dim, largest, sorted }, again } = self;
+        let Self { torch, arguments: Arguments { k, dim, largest, sorted }, again, cause } = self;
         if let Some((kernel, stand_in)) = again {
             // SAFETY: the thread keeps the stand-in, and a handle is the address of an `at::Tensor`.
             let results = unsafe { kernel(stand_in, k, dim, largest, sorted) };
@@ -56,10 +65,11 @@ impl BadCall {
             unsafe { release(torch, results) };
         }
         // The failure has not recurred, or torch lacks the kernel's symbol.
-        let cause = match torch.last_error {
+        let cause = match (cause, torch.last_error) {
+            (Some(cause), _) => cause.as_ptr(),
             // SAFETY: it takes nothing, and returns a text that the thread keeps.
-            Some(last_error) => unsafe { last_error() },
-            None => c"".as_ptr(),
+            (None, Some(last_error)) => unsafe { last_error() },
+            (None, None) => c"".as_ptr(),
         };
         // SAFETY: a text has at least its final zero.
         let is_known = unsafe { *cause } != 0;

@@ -8,8 +8,8 @@ use cluster_topk::KeyType;
 use libloading::Library;
 use std::ffi::{CStr, c_char, c_void};
 use std::path::Path;
-use std::ptr;
 use std::sync::OnceLock;
+use std::{process, ptr};
 
 /// The address of an `at::Tensor`.
 pub(super) type Handle = *mut c_void;
@@ -38,6 +38,8 @@ impl Status {
 }
 
 pub(super) type Getter<T> = unsafe extern "C" fn(Handle, *mut T) -> Status;
+/// It gets the begin and the end of a part of a loop, and the context.
+type Part = unsafe extern "C" fn(i64, i64, *mut c_void);
 type Constant = unsafe extern "C" fn() -> i32;
 
 /// The `std::tuple<Tensor, Tensor>` of C++. A type with a destructor is returned in memory that the caller
@@ -70,6 +72,8 @@ functions! {
     dtype = "aoti_torch_get_dtype": Getter<i32>,
     device_type = "aoti_torch_get_device_type": Getter<i32>,
     device_index = "aoti_torch_get_device_index": Getter<i32>,
+    storage_bytes = "aoti_torch_get_storage_size": Getter<i64>,
+    storage_offset = "aoti_torch_get_storage_offset": Getter<i64>,
     /// Unlike the next, it does not give a lazy clone memory of its own.
     const_data = "torch_get_const_data_ptr": Getter<*const c_void>,
     mutable_data = "torch_get_mutable_data_ptr": Getter<*const c_void>,
@@ -83,6 +87,8 @@ functions! {
     copy = "aoti_torch_copy_": unsafe extern "C" fn(Handle, Handle, i32) -> Status,
     release = "aoti_torch_delete_tensor_object": unsafe extern "C" fn(Handle) -> Status,
     threads = "torch_get_num_threads": unsafe extern "C" fn(*mut u32) -> Status,
+    /// The begin and the end of a loop, the most that one thread does alone, the body, and its context.
+    parallel_for = "torch_parallel_for": unsafe extern "C" fn(i64, i64, i64, Part, *mut c_void) -> Status,
     is_grad_enabled = "aoti_torch_grad_mode_is_enabled": unsafe extern "C" fn() -> bool,
     set_grad_enabled = "aoti_torch_grad_mode_set_enabled": unsafe extern "C" fn(bool),
     /// The name of an operator, its overload, and a stack as a [`Kernel`] has it.
@@ -116,6 +122,8 @@ pub(super) struct Interface {
     /// `at::cpu::topk` and `at::cuda::topk`. They are no part of the stable interface, so nothing depends on
     /// them but the class and the words of an exception. Their symbols spell out their parameters.
     pub(super) own_kernels: [Option<OwnKernel>; 2],
+    /// The id of the process that has looked them up.
+    pub(super) process: u32,
     /// It keeps the functions loaded.
     _library: Library,
 }
@@ -151,6 +159,7 @@ impl Interface {
             own_kernels: ["_ZN2at3cpu4topkERKNS_6TensorEllbb", "_ZN2at4cuda4topkERKNS_6TensorEllbb"]
                 // SAFETY: the symbols give the parameters, and the operator's schema the result.
                 .map(|symbol| unsafe { required(&library, symbol) }.ok()),
+            process: process::id(),
             _library: library,
         };
         Ok(INTERFACE.get_or_init(|| interface))

@@ -14,6 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(super) static SERVED: AtomicU64 = AtomicU64::new(0);
 pub(super) static HANDED_BACK: AtomicU64 = AtomicU64::new(0);
 
+/// By torch's kernel for CUDA.
+const MOST_ITEMS_SORTED_IN_PLACE: i64 = 4096;
+
 /// The kernel. An exception passes through this frame; `exception` says what that forbids.
 ///
 /// # Safety
@@ -51,9 +54,12 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
         }
         not_served => {
             HANDED_BACK.fetch_add(1, Ordering::Relaxed);
-            let stays_torchs = match not_served {
+            let takes_torchs_order = match not_served {
                 // Older versions would also log the exception, with its frames.
                 Ok(Err(Declined::Arguments)) => return Some(BadCall::like(&x, arguments)),
+                Ok(Err(Declined::Storage)) => return Some(BadCall::without_memory(torch, arguments)),
+                // Its sort would need scratch memory, too.
+                Ok(Err(Declined::Room)) => arguments.k > MOST_ITEMS_SORTED_IN_PLACE,
                 Ok(Err(Declined::Dtype | Declined::Gpu | Declined::Slower)) => true,
                 Ok(Err(Declined::Library(error))) => report(&x, &error),
                 Ok(_) => false,
@@ -62,11 +68,11 @@ unsafe fn answer(stack: *mut u64) -> Option<BadCall> {
                     false
                 }
             };
-            if stays_torchs || arguments.sorted {
+            if takes_torchs_order || arguments.sorted {
                 hand_back(&x, arguments)
             } else {
-                // If a checkpoint runs the call again, the library may serve it, and then sorts. But memory may
-                // not suffice for a sort.
+                // If a checkpoint runs the call again, the library may serve it, and then sorts. But memory
+                // may not suffice for a sort.
                 hand_back(&x, Arguments { sorted: true, ..arguments }).or_else(|_| hand_back(&x, arguments))
             }
         }

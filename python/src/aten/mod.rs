@@ -8,7 +8,9 @@
 //! | `kernel` | the function that torch calls; which calls it hands back, and what it tells the user |
 //! | `exception` | how a bad call becomes torch's own exception |
 //! | `selection` | a call that is served: its views, its results and its copies |
-//! | `engines` | the threads of a call on the CPU, and the engine of one on a GPU |
+//! | `order` | what torch's order has with `sorted=False`, and ours must have, too |
+//! | `room` | whether scratch memory fits |
+//! | `threads`, `engines` | the engine of a call on the CPU, and of one on a GPU |
 //! | `tensor` | a reference to a tensor |
 //! | `interface` | torch's functions |
 
@@ -16,8 +18,11 @@ mod engines;
 mod exception;
 mod interface;
 mod kernel;
+mod order;
+mod room;
 mod selection;
 mod tensor;
+mod threads;
 
 use interface::{Interface, Registration};
 use pyo3::exceptions::PyRuntimeError;
@@ -46,6 +51,12 @@ pub(crate) fn aten_register(extension: PathBuf, dispatch_key: CString) -> PyResu
 #[pyfunction]
 pub(crate) fn aten_unregister() {
     REGISTRATIONS.lock().unwrap_or_else(PoisonError::into_inner).clear();
+}
+
+/// Tells the kernel which share of a GPU's memory torch may use, or of that of each.
+#[pyfunction]
+pub(crate) fn aten_limit_memory(fraction: f64, index: Option<usize>) {
+    room::limit(fraction, index);
 }
 
 /// Returns how many calls the kernel has served, and how many it has handed back.

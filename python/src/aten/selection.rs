@@ -2,11 +2,16 @@
 
 use super::engines::{self, Work};
 use super::interface::Failed;
+use super::order::{is_sorted_by_torch, put_kth_last};
+use super::room::has_room;
 use super::tensor::{Tensor, dense_strides};
+use super::threads;
 use crate::array::Dims;
 use crate::buffer::Buffer;
+use crate::dtype;
 use crate::topk::plain::Plain;
 use crate::topk::rows::{Reading, Rows, around};
+use crate::topk::uneven::{Demand, Uneven};
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 
@@ -38,6 +43,10 @@ pub(super) enum Declined {
     /// torch, too, refuses this `k` or `dim`.
     Arguments,
     Dtype,
+    /// The storage of the keys is too small for them.
+    Storage,
+    /// Scratch memory might not fit.
+    Room,
     /// The library has refused this GPU in an earlier call.
     Gpu,
     /// torch's kernel is expected to be faster, for every call with this shape and these arguments.
@@ -68,21 +77,20 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     let [outer, length, inner] = around(shape, dim);
     let count = outer.saturating_mul(inner);
 
-    let empty = |shape: &[usize], innermost, dtype| {
-        Tensor::empty(torch, (shape, &dense_strides(shape, innermost)), torch.dtype(dtype), place)
-    };
     let mut of_results = Dims::from_slice(shape);
     if let Some(items) = of_results.get_mut(dim) {
         *items = k;
     }
-    let new_results = |innermost| {
-        Ok::<_, Failed>([
-            empty(&of_results, innermost, key_type)?,
-            empty(&of_results, innermost, KeyType::I64)?,
-        ])
+    let new_results = || {
+        let strides = dense_strides(&of_results, None);
+        let empty = |dtype| Tensor::empty(torch, (&of_results, &strides), torch.dtype(dtype), place);
+        Ok::<_, Failed>([empty(key_type)?, empty(KeyType::I64)?])
     };
     if count == 0 || k == 0 {
-        return Ok(new_results(None)?);
+        return Ok(new_results()?);
+    }
+    if !x.has_memory(key_type)? {
+        return Err(Declined::Storage);
     }
     let work = Work { key_type, rows: count, length, k, is_sorted: arguments.sorted };
     if place.kind == torch.cpu && work.is_only_a_copy() {
@@ -90,60 +98,99 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     }
     let gpu = (place.kind != torch.cpu).then(|| engines::gpu(torch, place.index, work)).transpose()?;
 
-    let in_place = |x: &Tensor| {
-        Ok::<_, Failed>(x.view(key_type)?.and_then(|view| Rows::in_place(view, dim, Reading::Any)))
+    let demand = Demand { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
+    let found = in_place(x, key_type, demand)?;
+    // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in
+    // place.
+    if found.is_none() && gpu.is_none() && count.saturating_mul(length) > MOST_COPIED.max(2 * x.span()?) {
+        return Err(Declined::Slower);
+    }
+    // Before any scratch memory, which must not take their room.
+    let results = new_results()?;
+    let scratch = |shape: &[usize], strides: &[i64], elements: usize, dtype| {
+        if !has_room(gpu.as_ref(), elements.saturating_mul(dtype::size(dtype))) {
+            return Err(Declined::Room);
+        }
+        Ok(Tensor::empty(torch, (shape, strides), torch.dtype(dtype), place)?)
     };
     let copy;
-    let (rows, keys) = match in_place(x)? {
+    let (rows, keys, uneven) = match found {
         Some(found) => found,
-        // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in place.
-        None if gpu.is_none() && count.saturating_mul(length) > MOST_COPIED.max(2 * x.span()?) => {
-            return Err(Declined::Slower);
-        }
         None => {
-            copy = empty(shape, Some(dim).filter(|_| inner > 1), key_type)?;
+            let strides = dense_strides(shape, Some(dim).filter(|_| inner > 1));
+            copy = scratch(shape, &strides, count.saturating_mul(length), key_type)?;
             copy.copy_from(x)?;
-            in_place(&copy)?.expect("a new tensor is aligned, and has rows without gaps")
+            in_place(&copy, key_type, demand)?.expect("a new tensor is aligned, and has rows without gaps")
         }
     };
-    // The engine then writes `dim` as the last dimension, which it is not.
+
+    // The engine may write more rows than the results have, or write `dim` as the last dimension.
+    let cover = uneven.as_ref().and_then(Uneven::cover);
+    let items = cover.map_or(count, |cover| cover.rows) * k;
     let is_moved = matches!(rows, Rows::Pitched { .. }) && inner > 1;
-    let written = new_results(is_moved.then_some(dim))?;
+    let other_strides = match cover {
+        Some(cover) => Some(cover.strides_of_items(k).iter().map(|&stride| stride as i64).collect()),
+        None => is_moved.then(|| dense_strides(&of_results, Some(dim))),
+    };
+    let temporaries = match &other_strides {
+        Some(strides) => Some([
+            scratch(&of_results, strides, items, key_type)?,
+            scratch(&of_results, strides, items, KeyType::I64)?,
+        ]),
+        None => None,
+    };
+    let [values, indices] = temporaries.as_ref().unwrap_or(&results);
     // A checkpoint may run the call again, and needs the same order. The CPU gives that under any contract.
-    let is_sorted = arguments.sorted || gpu.is_some();
+    let is_sorted = arguments.sorted || gpu.is_some() || is_sorted_by_torch(k, length);
     let ordering = if is_sorted { OutputOrdering::StableSorted } else { OutputOrdering::Unsorted };
     let call = Plain {
         contract: Contract { ordering, ..Contract::DEFAULT },
         direction: if arguments.largest { Direction::Largest } else { Direction::Smallest },
         keys,
         rows,
+        uneven: uneven.as_ref(),
         k,
-        values: written[0].buffer(count * k, key_type)?,
-        indices: written[1].buffer(count * k, KeyType::I64)?,
+        values: values.buffer(items, key_type)?,
+        indices: indices.buffer(items, KeyType::I64)?,
     };
-    match gpu {
+    match &gpu {
         None => {
-            let cpu = engines::cpu(torch, count.saturating_mul(length))?;
             // SAFETY: the tensors are alive and on the CPU, and the results are new. As with torch's kernel,
             // the user's other threads leave the keys alone meanwhile.
-            unsafe { call.on_cpu(cpu) }?;
+            unsafe { call.on_cpu(threads::cpu(torch, count, length)?) }?;
+            if !is_sorted && k > 1 {
+                let written = if is_moved { [count, k, 1] } else { [outer, k, inner] };
+                // SAFETY: as above; the engine has written them in that shape.
+                unsafe { put_kth_last(torch, [call.values, call.indices], written, call.direction) };
+            }
         }
         Some(gpu) => {
             let workspace = |bytes| -> Result<(Tensor, Buffer), Declined> {
-                let tensor = empty(&[bytes], None, KeyType::U8)?;
+                let tensor = scratch(&[bytes], &[1], bytes, KeyType::U8)?;
                 let buffer = tensor.buffer(bytes, KeyType::U8)?;
                 Ok((tensor, buffer))
             };
             // SAFETY: the tensors are alive and on that GPU, and all but the keys are new. torch uses and
             // frees them in the order of its current stream, which is the engine's. The order with other
             // streams is the user's, as for torch's kernel.
-            unsafe { call.on_gpu(gpu, workspace) }?;
+            unsafe { call.on_gpu(gpu.clone(), workspace) }?;
         }
     }
-    if !is_moved {
-        return Ok(written);
+    for (result, written) in results.iter().zip(temporaries.iter().flatten()) {
+        result.copy_from(written)?;
     }
-    let results = new_results(None)?;
-    results.iter().zip(&written).try_for_each(|(result, written)| result.copy_from(written))?;
     Ok(results)
+}
+
+/// The rows of `x` and their memory, unless the keys must be copied first.
+fn in_place(
+    x: &Tensor,
+    key_type: KeyType,
+    demand: Demand,
+) -> Result<Option<(Rows, Buffer, Option<Uneven>)>, Failed> {
+    let Some(view) = x.view(key_type)? else { return Ok(None) };
+    Ok(match Rows::in_place(view, demand.dim, Reading::Any) {
+        Some((rows, keys)) => Some((rows, keys, None)),
+        None => Uneven::of(view, demand).map(|(rows, uneven)| (rows, view.buffer, Some(uneven))),
+    })
 }

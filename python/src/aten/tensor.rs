@@ -3,6 +3,7 @@
 use super::interface::{Failed, Getter, Handle, Interface};
 use crate::array::{Dims, View};
 use crate::buffer::Buffer;
+use crate::dtype;
 use cluster_topk::KeyType;
 use std::mem::{ManuallyDrop, MaybeUninit};
 use std::{ptr, slice};
@@ -108,11 +109,19 @@ impl Tensor {
         Ok(1 + reaches.sum::<usize>())
     }
 
+    /// Whether its storage holds all its elements, of which there are some. A program may have freed or
+    /// shrunk it, as FSDP does.
+    pub(super) fn has_memory(&self, dtype: KeyType) -> Result<bool, Failed> {
+        let functions = &self.torch.functions;
+        let elements = self.get(functions.storage_bytes)? as usize / dtype::size(dtype);
+        Ok(self.get(functions.storage_offset)? as usize + self.span()? <= elements)
+    }
+
     /// The elements, of which there are some, for reading. None if they are unaligned.
     pub(super) fn view(&self, dtype: KeyType) -> Result<Option<View<'_>>, Failed> {
         let address = self.get(self.torch.functions.const_data)?.expose_provenance();
         if address == 0 {
-            // Its storage has been freed.
+            // A storage may have a size and no memory.
             return Err(Failed);
         }
         Ok(View::new(address, dtype, self.shape()?, self.for_each_dimension(self.torch.functions.strides)?))

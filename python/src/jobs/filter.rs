@@ -53,7 +53,7 @@ pub(crate) fn filter_logits<'py>(
         let rows = MaskedRows::of(inputs, logits, None)?;
         let target = out.map(Target::Given);
         let pitch = common_pitch(&[&target], &[], inputs, rows.keys);
-        let layout = Layout { shape: &shape, moved: None, pitch };
+        let layout = Layout { shape: &shape, moved: None, pitch, among: None };
         let outcome =
             Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, dtype), None, rows.keys)?;
         run(Source::Apart(rows), outcome.buffer, pitch.unwrap_or(length))?;

@@ -94,6 +94,7 @@ fn outcomes<'py>(
         shape,
         moved: None,
         pitch: dtype.and(common_pitch(&[&experts, &weights], &[], inputs, logits)),
+        among: None,
     };
     let prepare = |target: Option<_>, dtype| {
         Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, dtype), None, logits)

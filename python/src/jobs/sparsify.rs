@@ -83,7 +83,8 @@ pub(crate) fn sparsify<'py>(
         let target = out.map(Target::Given);
         let moved = with_last(&rows, length);
         let pitch = common_pitch(&[&target], &[], inputs, keys.keys).filter(|_| !is_whole && !is_moved);
-        let layout = Layout { shape: &shape, moved: is_moved.then_some((dim, &moved[..])), pitch };
+        let layout =
+            Layout { shape: &shape, moved: is_moved.then_some((dim, &moved[..])), pitch, among: None };
         let outcome =
             Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, written), None, keys.keys)?;
         run(Source::Apart(keys), outcome.buffer, pitch.unwrap_or(length))?;

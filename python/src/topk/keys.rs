@@ -3,6 +3,7 @@
 use super::options::{Options, Tables};
 use super::ragged::Ragged;
 use super::rows::{Reading, Rows, around, check_starts};
+use super::uneven::{Cover, Demand, Uneven};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
 use crate::error::raised;
@@ -14,6 +15,9 @@ use pyo3::prelude::*;
 pub(super) struct Keys<'py> {
     pub(super) buffer: Buffer,
     pub(super) rows: Rows,
+    /// What else it takes to read them, if those of `x` are not evenly spaced. Boxed, since few calls have
+    /// it.
+    pub(super) uneven: Option<Box<Uneven>>,
     /// How the only row is cut, if it is.
     pub(super) ragged: Option<Ragged>,
     pub(super) tables: Tables,
@@ -32,16 +36,23 @@ pub(super) struct Keys<'py> {
     pub(super) is_moved: bool,
 }
 
+/// What the function and its results mean for the keys.
+pub(super) struct Terms {
+    /// Whether `k` may exceed the length of the rows.
+    pub(super) may_exceed: bool,
+    /// See [`Demand`].
+    pub(super) has_row_results: bool,
+}
+
 impl<'py> Keys<'py> {
-    /// Takes the options that say where the rows are, and which of their keys count. `k` `may_exceed` their
-    /// length.
+    /// Takes the options that say where the rows are, and which of their keys count.
     #[inline]
     pub(super) fn of(
         inputs: &mut Inputs<'_, 'py>,
         x: &Array<'py>,
         options: &mut Options<'py>,
         [dim, k]: [i128; 2],
-        may_exceed: bool,
+        Terms { may_exceed, has_row_results }: Terms,
     ) -> PyResult<Self> {
         let ragged = Ragged::of(options, inputs, x)?;
         let (dim, k) = checked(&x.shape, dim, k, may_exceed || ragged.is_some())?;
@@ -62,7 +73,6 @@ impl<'py> Keys<'py> {
             (_, Some(_)) => Reading::Rows,
             _ => Reading::Any,
         };
-        let (rows, buffer, copy) = Rows::of(inputs.framework, x, dim, reading)?;
         let [_, length, inner] = around(&x.shape, dim);
         if let (Some(starts), Some(lengths), Device::Cpu) =
             (tables.starts, tables.lengths, inputs.framework.device)
@@ -76,10 +86,43 @@ impl<'py> Keys<'py> {
             || tables.skips_negative_infinity
             || ragged.is_some()
             || k > length;
+        // What an option has for each row would have to follow the rows of each call.
+        let is_plain = !may_be_short && k > 0 && tables.index_offsets.is_none() && tables.pages.is_none();
+        let demand = Demand { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
+        let (rows, buffer, uneven, copy) =
+            if let Some((rows, buffer)) = x.view().and_then(|x| Rows::in_place(x, dim, reading)) {
+                (rows, buffer, None, None)
+            } else if let Some(view) = x.view().filter(|_| is_plain)
+                && let Some((rows, uneven)) = Uneven::of(view, demand)
+            {
+                (rows, view.buffer, Some(Box::new(uneven)), None)
+            } else {
+                let (rows, buffer, copy) = Rows::of(inputs.framework, x, dim, reading)?;
+                (rows, buffer, None, copy)
+            };
         // The results of ragged rows have one more dimension in front.
         let dim = if ragged.is_some() { dim + 1 } else { dim };
-        let is_moved = matches!(rows, Rows::Pitched { .. }) && inner > 1;
-        Ok(Self { buffer, rows, ragged, tables, copy, dim, k, shape, of_rows, may_be_short, is_moved })
+        let is_moved = inner > 1
+            && matches!(rows, Rows::Pitched { .. })
+            && uneven.as_deref().and_then(Uneven::cover).is_none();
+        Ok(Self {
+            buffer,
+            rows,
+            uneven,
+            ragged,
+            tables,
+            copy,
+            dim,
+            k,
+            shape,
+            of_rows,
+            may_be_short,
+            is_moved,
+        })
+    }
+
+    pub(super) fn cover(&self) -> Option<&Cover> {
+        self.uneven.as_ref()?.cover()
     }
 }
 

@@ -10,6 +10,7 @@ mod results;
 pub(crate) mod rows;
 mod run;
 mod selection;
+pub(crate) mod uneven;
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
@@ -25,7 +26,7 @@ use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
 use fill::Filling;
-use keys::Keys;
+use keys::{Keys, Terms};
 use options::{Options, nan_order, needs, read};
 use prepare::Preparation;
 pub(crate) use prepare::prepare_again;
@@ -82,7 +83,11 @@ pub(crate) fn plan<'py>(
     };
     with_call(adapter, arguments, wanted, of, |call| {
         let Answer::Plan(plan) = call.run(Goal::Plan, None)? else { unreachable!("it was the goal") };
-        let note = if call.is_copied { "\nx is copied first, for its layout" } else { "" };
+        let note = match (&call.keys.copy, &call.keys.uneven) {
+            (Some(_), _) => "\nx is copied first, for its layout".into(),
+            (_, Some(uneven)) => uneven.note(),
+            _ => String::new(),
+        };
         Ok(format!("{}{note}", plan.to_string().trim_end()))
     })
 }
@@ -157,14 +162,18 @@ struct Call<'c, 'py> {
     framework: &'c Framework<'py>,
     selection: Selection<'c>,
     outcomes: &'c Outputs<Option<Outcome<'py>>>,
-    /// Whether the engine reads a copy of `x`.
-    is_copied: bool,
+    keys: &'c Keys<'py>,
 }
 
 impl<'py> Call<'_, 'py> {
     fn run(&self, goal: Goal<'_>, variant: Option<Variant>) -> PyResult<Answer> {
-        // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-        unsafe { run::run(self.framework, &self.selection, goal, variant) }
+        let Self { framework, selection, keys, .. } = self;
+        match &keys.uneven {
+            // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
+            None => unsafe { run::run(framework, selection, goal, variant) },
+            // SAFETY: as above.
+            Some(uneven) => unsafe { run::run_uneven(framework, (selection, uneven), goal, variant) },
+        }
     }
 
     fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {
@@ -193,7 +202,8 @@ fn with_call<'py, T>(
 
         let (framework, x) = &Framework::of(adapter, "x", &x, &KeyType::ALL)?;
         let inputs = &mut Inputs::new(framework);
-        let keys = &Keys::of(inputs, x, options, [dim, k], of == Function::Select)?;
+        let terms = Terms { may_exceed: of == Function::Select, has_row_results: wanted.has_row_results() };
+        let keys = &Keys::of(inputs, x, options, [dim, k], terms)?;
         let named = read(&mut options.index_dtype, |given| framework.dtype(given, INDICES))?;
         let has_kth = wanted.has_kth();
         let (targets, index) = wanted.imported(framework, keys, named)?;
@@ -202,7 +212,7 @@ fn with_call<'py, T>(
         let fill = filling.bytes();
         let outcomes = targets.prepared(inputs, keys, (index, pitch), filling)?;
 
-        let &Keys { buffer, rows, ragged, k, ref tables, ref copy, .. } = keys;
+        let &Keys { buffer, rows, ragged, k, ref tables, .. } = keys;
         let outputs = &outcomes.buffers()?;
         let selection = Selection {
             direction,
@@ -217,7 +227,7 @@ fn with_call<'py, T>(
             outputs,
             pitch,
         };
-        then(&Call { framework, selection, outcomes: &outcomes, is_copied: copy.is_some() })
+        then(&Call { framework, selection, outcomes: &outcomes, keys })
     })
 }
 

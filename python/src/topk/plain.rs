@@ -3,8 +3,9 @@
 use super::options::Tables;
 use super::results::Outputs;
 use super::rows::Rows;
-use super::run::{Goal, OnCpu, OnGpu, WorkspaceBytes};
-use super::selection::{Action, Selection};
+use super::run::{Goal, OnCpu, OnGpu, OnGrid, WorkspaceBytes};
+use super::selection::Selection;
+use super::uneven::Uneven;
 use crate::buffer::{Addressed, Buffer};
 use crate::engine::keeping_context;
 use cluster_topk::env::Cpu;
@@ -12,24 +13,30 @@ use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::requirement::Contract;
 use cluster_topk::{Direction, Env, Error, Gpu, NanOrder};
 
-pub(crate) struct Plain {
+pub(crate) struct Plain<'r> {
     pub(crate) direction: Direction,
     pub(crate) contract: Contract,
     pub(crate) keys: Buffer,
     pub(crate) rows: Rows,
+    /// What else it takes to read the rows, on the engine of the call.
+    pub(crate) uneven: Option<&'r Uneven>,
     pub(crate) k: usize,
     pub(crate) values: Buffer,
     pub(crate) indices: Buffer,
 }
 
-impl Plain {
+impl Plain<'_> {
     /// # Safety
     ///
     /// The buffers lie in the host's memory, and are as [`Addressed`] requires.
     pub(crate) unsafe fn on_cpu(&self, cpu: Cpu) -> Result<(), Error> {
-        let action = OnCpu(Env::new(cpu).require_contract(self.contract)?, Goal::Results);
-        // SAFETY: the caller's promise.
-        unsafe { self.apply(action) }.map(drop)
+        let env = Env::new(cpu).require_contract(self.contract)?;
+        self.with_selection(|selection| match self.uneven.and_then(Uneven::grid) {
+            // SAFETY: the caller's promise.
+            None => unsafe { selection.apply(OnCpu(env, Goal::Results)) }.map(drop),
+            // SAFETY: as above.
+            Some(grid) => unsafe { selection.apply(OnGrid(env, grid)) },
+        })
     }
 
     /// Enqueues or captures the call. `allocate` gives a workspace of so many bytes, with its owner.
@@ -44,22 +51,23 @@ impl Plain {
         allocate: impl FnOnce(usize) -> Result<(Owner, Buffer), E>,
     ) -> Result<(), E> {
         let env = Env::gpu(gpu).require_contract(self.contract)?;
+        let runs = self.uneven.and_then(Uneven::runs);
         // SAFETY: the caller's promise.
-        let bytes = unsafe { self.apply(WorkspaceBytes(&env)) }?;
+        let bytes = self.with_selection(|all| unsafe { all.first_run(runs).apply(WorkspaceBytes(&env)) })?;
         let held = (bytes > 0).then(|| allocate(bytes)).transpose()?;
-        // SAFETY: as above.
-        let workspace = held.as_ref().map(|&(_, buffer)| unsafe { DeviceMemory::written(buffer) });
-        // SAFETY: as above.
-        keeping_context(|| unsafe { self.apply(OnGpu(&env, workspace, Goal::Results)) })?;
+        let one = |each: &Selection<'_>| {
+            // SAFETY: as above. Runs use it one after another, in the order of the stream.
+            let workspace = held.as_ref().map(|&(_, buffer)| unsafe { DeviceMemory::written(buffer) });
+            // SAFETY: as above.
+            unsafe { each.apply(OnGpu(&env, workspace, Goal::Results)) }.map(drop)
+        };
+        keeping_context(|| self.with_selection(|all| all.for_each_run(runs, one)))?;
         Ok(())
     }
 
-    /// # Safety
-    ///
-    /// As for [`Selection::apply`].
-    unsafe fn apply<'a, M: Addressed, A: Action<'a, M>>(&self, action: A) -> A::Output {
-        let Self { direction, contract, keys, rows, k, values, indices } = *self;
-        let selection = Selection {
+    fn with_selection<T>(&self, work: impl FnOnce(&Selection<'_>) -> T) -> T {
+        let Self { direction, contract, keys, rows, k, values, indices, .. } = *self;
+        work(&Selection {
             direction,
             contract,
             nans: NanOrder::Largest,
@@ -71,8 +79,6 @@ impl Plain {
             fill: None,
             outputs: &Outputs { values: Some(values), indices: Some(indices), ..Outputs::default() },
             pitch: None,
-        };
-        // SAFETY: the caller's promise.
-        unsafe { selection.apply(action) }
+        })
     }
 }

@@ -36,6 +36,9 @@ macro_rules! outputs {
 }
 outputs!(7: values indices raw_indices item_counts kth_values better_counts tie_counts);
 
+/// So many results, the first, have `k` items for each row. The others have one element.
+const WITH_ITEMS: usize = 3;
+
 /// What the caller has said about a result.
 #[derive(Default)]
 pub(super) enum Wanted<'py> {
@@ -86,6 +89,11 @@ impl<'py> Outputs<Wanted<'py>> {
         !(self.kth_values.is_no() && self.better_counts.is_no() && self.tie_counts.is_no())
     }
 
+    /// Whether a result has one element for each row.
+    pub(super) const fn has_row_results(&self) -> bool {
+        self.has_kth() || !self.item_counts.is_no()
+    }
+
     /// Imports the caller's arrays. Also returns the type of the indices, which these choose unless it is
     /// `named`.
     #[inline]
@@ -133,7 +141,9 @@ impl<'py> Outputs<Option<Target<'py>>> {
     pub(super) fn pitch(&self, inputs: &Inputs<'_, 'py>, keys: &Keys<'py>) -> Option<usize> {
         let all = self.each();
         let is_as_written = keys.dim + 1 == keys.shape.len() && keys.tables.ks.is_none();
-        common_pitch(&all[..3], &all[3..], inputs, keys.buffer).filter(|_| is_as_written)
+        let (with_items, others) = all.split_at(WITH_ITEMS);
+        common_pitch(with_items, others, inputs, keys.buffer)
+            .filter(|_| is_as_written && keys.cover().is_none())
     }
 
     /// Allocates what is missing.
@@ -146,9 +156,19 @@ impl<'py> Outputs<Option<Target<'py>>> {
         filling: &Filling<'py>,
     ) -> PyResult<Outputs<Option<Outcome<'py>>>> {
         let moved = keys.is_moved.then(|| with_last(&keys.of_rows, keys.k));
-        let items =
-            Layout { shape: &keys.shape, moved: moved.as_deref().map(|moved| (keys.dim, moved)), pitch };
-        let each_row = Layout { shape: &keys.of_rows, moved: None, pitch: None };
+        let mut items = Layout {
+            shape: &keys.shape,
+            moved: moved.as_deref().map(|moved| (keys.dim, moved)),
+            pitch,
+            among: None,
+        };
+        let mut each_row = Layout { shape: &keys.of_rows, moved: None, pitch: None, among: None };
+        let strides;
+        if let Some(cover) = keys.cover() {
+            strides = [cover.strides_of_items(keys.k), cover.strides_of_rows()];
+            items.among = Some((cover.rows * keys.k, &strides[0]));
+            each_row.among = Some((cover.rows, &strides[1]));
+        }
         let prepare = |target: Option<_>, layout, dtype, ahead| {
             target
                 .map(|target| Outcome::prepare(inputs, target, (layout, dtype), ahead, keys.buffer))
@@ -168,6 +188,15 @@ impl<'py> Outputs<Option<Target<'py>>> {
 }
 
 impl Outputs<Option<Buffer>> {
+    /// The parts behind so many `rows`, whose items lie at this `pitch`.
+    pub(super) fn skip(&self, rows: usize, pitch: usize) -> Self {
+        let mut all = Self::default();
+        for (place, (to, buffer)) in all.each_mut().into_iter().zip(self.each()).enumerate() {
+            *to = buffer.map(|buffer| buffer.skip(if place < WITH_ITEMS { rows * pitch } else { rows }));
+        }
+        all
+    }
+
     /// See [`Buffer::endless`].
     pub(super) fn endless(&self) -> Self {
         let mut all = Self::default();

@@ -46,7 +46,7 @@ impl Rows {
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }
 
-    /// None if the keys must be copied first.
+    /// None if the rows are not evenly spaced.
     pub(crate) fn in_place(x: View<'_>, dim: usize, reading: Reading) -> Option<(Self, Buffer)> {
         let buffer = x.buffer;
         let all = 0..x.shape.len();

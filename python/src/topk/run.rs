@@ -1,6 +1,7 @@
 //! A selection on the engine of its arrays.
 
 use super::selection::{Action, Selection};
+use super::uneven::Uneven;
 use crate::buffer::{Addressed, Buffer, Written};
 use crate::counters::counting;
 use crate::engine::{Engine, is_capturing, keeping_context};
@@ -101,6 +102,34 @@ pub(super) unsafe fn run(
     done.map_err(raised)
 }
 
+/// The same for rows that have no common pitch. In any goal but the results one call stands for all.
+///
+/// # Safety
+///
+/// As for [`run`].
+pub(super) unsafe fn run_uneven(
+    framework: &Framework<'_>,
+    (selection, uneven): (&Selection<'_>, &Uneven),
+    goal: Goal<'_>,
+    variant: Option<Variant>,
+) -> PyResult<Answer> {
+    // SAFETY: the caller's promise.
+    let one = |each: &Selection<'_>| unsafe { run(framework, each, goal, variant) };
+    if goal != Goal::Results {
+        return one(&selection.first_run(uneven.runs()));
+    }
+    if let Some(grid) = uneven.grid()
+        && let Engine::Cpu(cpu) = Engine::of(framework)?
+    {
+        let env = Env::new(cpu.clone()).require_contract(selection.contract).map_err(raised)?;
+        // SAFETY: as in `run`.
+        framework.py().detach(|| unsafe { selection.apply(OnGrid(env, grid)) }).map_err(raised)?;
+    } else {
+        selection.for_each_run(uneven.runs(), |each| one(each).map(drop))?;
+    }
+    Ok(Answer::None)
+}
+
 /// Loads the kernels of a selection, whose buffers may be any.
 pub(super) fn load_kernels(gpu: &Gpu, selection: &Selection<'_>) -> Result<(), Error> {
     let env = Env::gpu(gpu.clone()).require_contract(selection.contract)?;
@@ -126,6 +155,19 @@ impl<'a> Action<'a, HostMemory> for OnCpu<'_> {
             Goal::Results => request.run(&self.0).map(|()| Answer::None),
             Goal::Kernels | Goal::Variants | Goal::Status | Goal::Tuning(_) => Ok(Answer::None),
         }
+    }
+}
+
+/// Gives the results for the rows of an [`Uneven::Grid`].
+pub(super) struct OnGrid<'a>(pub(super) Env<Cpu>, pub(super) &'a [[usize; 2]]);
+
+impl<'a> Action<'a, HostMemory> for OnGrid<'a> {
+    type Output = Result<(), Error>;
+    fn on<K: Key, S: Argument<'a, HostMemory>, O>(
+        self,
+        request: Request<'a, 'a, K, HostMemory, S, O>,
+    ) -> Self::Output {
+        request.run_on_grid(&self.0, self.1)
     }
 }
 

@@ -5,6 +5,7 @@ use super::options::{IndexOffsets, Lengths, Tables};
 use super::ragged::Ragged;
 use super::results::Outputs;
 use super::rows::Rows;
+use super::uneven::Runs;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::inputs::bounded;
@@ -54,6 +55,28 @@ macro_rules! written {
 }
 
 impl Selection<'_> {
+    /// Calls `work` with the selection of each of the `runs`, whose rows are those of this one. Without runs
+    /// it gets this one.
+    #[inline]
+    pub(super) fn for_each_run<E>(
+        &self,
+        runs: Option<&Runs>,
+        mut work: impl FnMut(&Selection<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(runs) = runs else { return work(self) };
+        let pitch = self.pitch.unwrap_or(self.k);
+        runs.starts().try_for_each(|(element, row)| {
+            let outputs = &self.outputs.skip(row, pitch);
+            work(&Selection { keys: self.keys.skip(element), outputs, ..self.first_run(Some(runs)) })
+        })
+    }
+
+    /// That of the first of the `runs`. All have its plan, and its size of workspace.
+    pub(super) fn first_run(&self, runs: Option<&Runs>) -> Self {
+        let pitch = runs.map(|runs| runs.result_step * self.pitch.unwrap_or(self.k)).or(self.pitch);
+        Self { pitch, ..*self }
+    }
+
     /// # Safety
     ///
     /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs.

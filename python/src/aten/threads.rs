@@ -1,0 +1,66 @@
+//! The engine of a call on the CPU, which works on torch's own threads. So it follows their number and their
+//! binding to cores, and starts none.
+
+use super::interface::{Failed, Interface};
+use cluster_topk::env::Cpu;
+use std::any::Any;
+use std::ffi::c_void;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::process;
+use std::sync::{Mutex, PoisonError};
+
+/// Neither torch nor the engine shares fewer keys between threads.
+pub(super) const FEWEST_KEYS_TO_SHARE: usize = 1 << 15;
+
+/// The engine for so many `rows` of a `length`.
+pub(super) fn cpu(torch: &Interface, rows: usize, length: usize) -> Result<Cpu, Failed> {
+    let mut threads = 1;
+    // In the child of a fork OpenMP may wait for ever for the parent's threads. torch never shares a single
+    // row, so a program may rely on such a call there.
+    let may_share = || rows > 1 || process::id() == torch.process;
+    if rows.saturating_mul(length) >= FEWEST_KEYS_TO_SHARE && may_share() {
+        // SAFETY: the place is there to be written.
+        unsafe { (torch.functions.threads)(&raw mut threads) }.checked()?;
+    }
+    Ok(Cpu::with_lent_threads(threads as usize, |count, work| {
+        let torch = Interface::get().expect("a call has made this engine");
+        for_each_part(torch, count, 1, &|part| part.for_each(|_| work()));
+    }))
+}
+
+struct Loop<'w> {
+    work: &'w (dyn Fn(Range<usize>) + Sync),
+    /// It must not unwind through OpenMP.
+    panic: Mutex<Option<Box<dyn Any + Send>>>,
+}
+
+/// Calls `work` with parts of `0..count`, on several threads if there are more than a `grain`. A panic of
+/// `work` reaches the caller, who hands the call back; so does a failure of torch.
+pub(super) fn for_each_part(
+    torch: &Interface,
+    count: usize,
+    grain: usize,
+    work: &(dyn Fn(Range<usize>) + Sync),
+) {
+    /// # Safety
+    ///
+    /// `context` is the address of a live [`Loop`].
+    unsafe extern "C" fn part(begin: i64, end: i64, context: *mut c_void) {
+        // SAFETY: the caller's promise. Threads may share a loop.
+        let Loop { work, panic } = unsafe { &*context.cast::<Loop<'_>>() };
+        if let Err(payload) = catch_unwind(AssertUnwindSafe(|| work(begin as usize..end as usize))) {
+            *panic.lock().unwrap_or_else(PoisonError::into_inner) = Some(payload);
+        }
+    }
+    let shared = Loop { work, panic: Mutex::new(None) };
+    let context = (&raw const shared).cast_mut().cast();
+    // SAFETY: the loop outlives the call, which returns when all parts are done.
+    let status = unsafe { (torch.functions.parallel_for)(0, count as i64, grain as i64, part, context) };
+    if let Some(payload) = shared.panic.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        resume_unwind(payload);
+    }
+    if status.checked().is_err() {
+        resume_unwind(Box::new("torch could not share the work between its threads"));
+    }
+}
