@@ -48,7 +48,7 @@ mod xla;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::aten::{aten_counts, aten_register, aten_unregister};
+    use crate::aten::{aten_counts, aten_limit_memory, aten_register, aten_unregister};
     #[pymodule_export]
     use crate::cooperation::{note_devices_of_jax, note_ranks_of_torch, set_cooperative_share};
     #[pymodule_export]
