@@ -2,6 +2,7 @@
 
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::report::pages::{fill, stale_pages};
+use cluster_topk_benches::report::programs::{self, Programs};
 use cluster_topk_benches::report::python::AgainstTorch;
 use cluster_topk_benches::report::python_times;
 use cluster_topk_benches::results::Run;
@@ -205,6 +206,43 @@ route,ours,1,1,1,right
         python_times::table(read("WRONG")).unwrap_err(),
         "python/benches/cpu.csv: a call has the verdict `WRONG`"
     );
+}
+
+#[test]
+fn the_programs_get_two_columns_for_each_device() {
+    let output = |machine: &str, rows: &str| {
+        let head = "program,size,ours,torch,topk,verdict";
+        format!("# machine: {machine}\n# commit: 1234567\n# beside torch 2.16.0+cu132\n{head}\n{rows}")
+    };
+    let on_cpu = output("X", "search,n=1,10,25,20,right\n\"1,000 calls\",n=2,4,2,2.1,right\n");
+    let on_gpu = output("Y", "search,n=9,8,8,0.08,handed back\n# cut short: no time\n");
+    let cpu = || Programs::parse("a CPU", "x.csv", &on_cpu).unwrap();
+    assert_eq!(
+        Vec::from_iter(programs::table(&[cpu()]).lines()),
+        [
+            "| program | `topk`'s share on [a CPU](../x.csv) | our speed |",
+            "| --- | --- | --- |",
+            "| search | 80 % | **2.50** |",
+            "| 1,000 calls | 100 % | **0.50** |",
+            "",
+            "(X, torch 2.16, commit 1234567.)",
+        ]
+    );
+    let both = programs::table(&[cpu(), Programs::parse("a GPU", "y.csv", &on_gpu).unwrap()]);
+    assert_eq!(
+        Vec::from_iter(both.lines().skip(2)),
+        [
+            "| search | 80 % | **2.50** | 1 % | **1.00**, handed back |",
+            "| 1,000 calls | 100 % | **0.50** |  |  |",
+            "",
+            "(X, torch 2.16, commit 1234567; Y, torch 2.16, commit 1234567. The run was cut short, so some cases are missing.)",
+        ]
+    );
+    assert_eq!(programs::table(&[]), "");
+
+    let error = |from, to| Programs::parse("", "", &on_cpu.replace(from, to)).unwrap_err().to_string();
+    assert_eq!(error("1234567", ""), "it needs a line `# commit: …`");
+    assert_eq!(error("20,right", "20,WRONG"), "`search` has the verdict `WRONG`");
 }
 
 #[test]

@@ -16,6 +16,7 @@ from statistics import geometric_mean, median
 from typing import Any, NamedTuple
 
 import jax
+from origin import print_origin
 
 import cluster_topk
 from cluster_topk.jax import top_k
@@ -133,6 +134,7 @@ def main() -> int:
     jax.config.update("jax_default_device", device)
     calls, turns = (50, 5) if platform == "cuda" else (1, 3)
 
+    print_origin(device.device_kind if platform == "cuda" else None)
     print(f"# cluster_topk {cluster_topk.__version__} beside JAX {jax.__version__}, {device.device_kind}.")
     cases: list[tuple[str, Program, Repeat, Shape]]
     if arguments.programs:

@@ -3,11 +3,13 @@
 The case `patched` is `torch.topk` itself after `patch()`, which needs torch 2.10.
 
 With `--training` it prints another table instead: the host's time for calls in training and in compiled code.
+With `--programs` it prints the times of the whole programs in `programs.py`, with and without the patch.
 
 Needs the package built with `--release`, and torch. Exits with 1 if the two disagree.
 """
 
 import argparse
+import csv
 import math
 import os
 import sys
@@ -19,6 +21,8 @@ from statistics import geometric_mean, median
 from typing import Any, NamedTuple
 
 import torch
+from origin import print_origin
+from programs import PROGRAMS
 
 import cluster_topk
 from cluster_topk import filter_logits, route, sample, select, sparsify, topk
@@ -71,6 +75,8 @@ EAGER_SHAPES = [
     Shape("float32", 1, 151_936, 50),
     Shape("float32", 64, 131_072, 2048),
 ]
+# On the CPU it shows what a call itself costs.
+TINY = Shape("float32", 1, 64, 4)
 # The keywords of `topk` for each case. torch takes only `sorted` of them.
 CASES: dict[str, dict[str, Any]] = {
     "default": {},
@@ -100,6 +106,9 @@ CALLS_IN_TURN = 20
 CALLS_TO_WARM_UP = 4
 TRAINING_TURNS = 100
 MOST_EXPERTS = 1024
+PATCHED_CALL = f"{PATCHED} torch.topk"
+
+PROGRAM_TURNS = 15
 
 
 class Row(NamedTuple):
@@ -172,14 +181,26 @@ def eagerly(call: Call, *, waits: bool) -> Timer:
     return microseconds
 
 
+def clock_of(device: str) -> tuple[Callable[[], float], str]:
+    """The clock for whole calls and programs, and its name."""
+    # Other work on the machine adds nothing to the CPU time. But that time would add up those of several threads.
+    if device == "cpu" and torch.get_num_threads() == 1:
+        return time.process_time, "CPU time"
+    return time.perf_counter, "the host's clock"
+
+
 def on_cpu(call: Call) -> Timer:
+    clock, _ = clock_of("cpu")
+
     def microseconds() -> float:
-        start = time.perf_counter()
+        # The CPU time takes too long to read after every call.
+        end = time.perf_counter() + 0.02
+        start = clock()
         calls = 0
-        while time.perf_counter() - start < 0.02 or calls == 0:
+        while time.perf_counter() < end or calls == 0:
             call()
             calls += 1
-        return (time.perf_counter() - start) * 1e6 / calls
+        return (clock() - start) * 1e6 / calls
 
     return microseconds
 
@@ -241,6 +262,7 @@ def cpu_rows() -> Iterator[Row]:
         x = keys(shape, "cpu")
         for case in cases:
             yield Row("dropin", case, shape, *compare(x, shape.k, case, on_cpu, turns=3))
+    yield Row("eager", "tiny", TINY, *compare(keys(TINY, "cpu"), TINY.k, "default", on_cpu, turns=15))
     yield from rows_along_other_dims("cpu", on_cpu, turns=3)
 
 
@@ -280,7 +302,11 @@ def training_pairs(shape: Shape, device: str) -> dict[str, Pair]:
         values, indices = x.topk(k)
         return (indices.gather(-1, values.softmax(-1).multinomial(1)),)
 
-    pairs = {
+    pairs = {}
+    # It is the first, so that a run that is cut short has it.
+    if can_patch():
+        pairs[PATCHED_CALL] = Pair(lambda x: torch.topk(x, k), lambda x: torch.topk(x, k), is_patched=True)
+    pairs |= {
         "topk": Pair(lambda x: topk(x, k), lambda x: torch.topk(x, k)),
         "topk along dim 0": Pair(lambda x: topk(x, k, 0), lambda x: torch.topk(x, k, 0), is_transposed=True),
         "topk with lengths": Pair(
@@ -291,8 +317,6 @@ def training_pairs(shape: Shape, device: str) -> dict[str, Pair]:
         "filter_logits": Pair(lambda x: (filter_logits(x, k),), partial(only_best, otherwise=-torch.inf)),
         "sample": Pair(lambda x: sample(x, k, seed=1, position=2), torchs_draw, has_gradient=False),
     }
-    if can_patch():
-        pairs[f"{PATCHED} torch.topk"] = Pair(lambda x: torch.topk(x, k), lambda x: torch.topk(x, k), is_patched=True)
     if shape.length <= MOST_EXPERTS:
         pairs["route"] = Pair(our_router, torchs_router)
     return pairs
@@ -373,6 +397,85 @@ def print_training(device: str) -> bool:
                 times[library, "compiled"] /= CALLS_IN_PROGRAM
                 cells = [f"{times[library, form]:.1f}" if (library, form) in times else "" for form in FORMS]
                 print(name, library, shape.rows, shape.length, shape.k, *cells, verdict, sep=",", flush=True)
+            if name == PATCHED_CALL and shape == TRAINING_SHAPES[0]:
+                multiple = times["ours", "forward and backward"] / times["torch", "forward and backward"]
+                print(f"# A small training step with the {name} takes {multiple:.2f} of torch's time.", flush=True)
+    return are_all_right
+
+
+def calls_of_topk(run: Call) -> list[partial[Any]]:
+    """Runs a program, and returns its calls of `topk`, each with its keys as the first argument."""
+    calls = []
+
+    class Recording(torch.overrides.TorchFunctionMode):  # type: ignore[misc]
+        def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+            call = partial(function, *args, **(kwargs or {}))
+            if function in (torch.topk, torch.Tensor.topk):
+                calls.append(call)
+            return call()
+
+    with Recording():
+        run()
+    return calls
+
+
+def verdict_on(calls: list[partial[Any]]) -> str:
+    """Judges a program by its calls: its own results may rightly differ, where keys tie."""
+    before = counts()
+    with patch():
+        results = [call() for call in calls]
+    if not all(
+        agree(call.args[0], -1, ours, call(), is_sorted=True) for call, ours in zip(calls, results, strict=True)
+    ):
+        return "WRONG"
+    return "right" if counts().served - before.served == len(calls) else "handed back"
+
+
+def time_program(run: Call, device: str, clock: Callable[[], float]) -> tuple[list[float], str]:
+    """The median milliseconds with the patch, without it, and of torch's `topk` calls alone; and the verdict."""
+    calls = calls_of_topk(run)
+    # This also loads the kernels.
+    verdict = verdict_on(calls)
+
+    def only_topk() -> None:
+        for call in calls:
+            call()
+
+    def now() -> float:
+        if device == "cuda":
+            torch.cuda.synchronize()
+        return clock()
+
+    def milliseconds(work: Call) -> float:
+        start = now()
+        work()
+        return (now() - start) * 1e3
+
+    of_program = partial(milliseconds, run)
+    ours, theirs, alone = [], [], []
+    for turn in range(PROGRAM_TURNS):
+        # The second run finds the data in the caches, so they take turns at being first.
+        for is_patched in (True, False) if turn % 2 else (False, True):
+            (ours if is_patched else theirs).append(within(of_program, is_patched=is_patched))
+        alone.append(milliseconds(only_topk))
+    return [median(times) for times in (ours, theirs, alone)], verdict
+
+
+def print_programs(device: str) -> bool:
+    """Returns whether the two libraries agree."""
+    clock, by = clock_of(device)
+    print(f"# Milliseconds by {by}: medians of {PROGRAM_TURNS} turns with the patch (ours) and without (torch).")
+    print("# topk: the program's calls of torch's own topk, repeated alone.")
+    table = csv.writer(sys.stdout, lineterminator="\n")
+    table.writerow(["program", "size", "ours", "torch", "topk", "verdict"])
+    are_all_right = True
+    for program in PROGRAMS:
+        size = program.cuda if device == "cuda" else program.cpu
+        times, verdict = time_program(program.make(device, **size), device, clock)
+        are_all_right &= verdict != "WRONG"
+        words = " ".join(f"{name}={number}" for name, number in size.items())
+        table.writerow([program.name, words, *(f"{each:.3f}" for each in times), verdict])
+        sys.stdout.flush()
     return are_all_right
 
 
@@ -380,7 +483,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--device", choices=["cuda", "cpu"], default="cuda")
     parser.add_argument("--threads", type=int, default=1, help="of both libraries, on the CPU (default: 1)")
-    parser.add_argument("--training", action="store_true", help="time calls with a gradient, and compiled ones")
+    modes = parser.add_mutually_exclusive_group()
+    modes.add_argument("--training", action="store_true", help="time calls with a gradient, and compiled ones")
+    modes.add_argument("--programs", action="store_true", help="time whole programs, with and without the patch")
     arguments = parser.parse_args()
     # `CLUSTER_TOPK` may have replaced the kernel that we are compared with.
     unpatch()
@@ -389,10 +494,16 @@ def main() -> int:
         os.environ["RAYON_NUM_THREADS"] = str(arguments.threads)
         torch.set_num_threads(arguments.threads)
 
+    if arguments.programs and not can_patch():
+        parser.error("--programs needs a torch that can be patched")
+
+    print_origin(torch.cuda.get_device_name() if arguments.device == "cuda" else None)
     versions = f"cluster_topk {cluster_topk.__version__} beside torch {torch.__version__}"
-    if arguments.training:
+    if arguments.training or arguments.programs:
         machine = torch.cuda.get_device_name() if arguments.device == "cuda" else f"CPU, threads: {arguments.threads}"
         print(f"# {versions}, {machine}.")
+        if arguments.programs:
+            return 0 if print_programs(arguments.device) else 1
         return 0 if print_training(arguments.device) else 1
     if arguments.device == "cuda":
         print(f"# {versions}, {torch.cuda.get_device_name()}: microseconds in a CUDA graph.")
@@ -400,7 +511,8 @@ def main() -> int:
         print('# default: topk(x, k). raw-nans: nans="by_sign_and_payload". free: unsorted, any ties.')
         measured = gpu_rows()
     else:
-        print(f"# {versions}, CPU, threads: {arguments.threads}. Microseconds of topk(x, k).")
+        print(f"# {versions}, CPU, threads: {arguments.threads}.")
+        print(f"# Microseconds of topk(x, k) by {clock_of('cpu')[1]}.")
         measured = cpu_rows()
 
     print("section,case,dtype,rows,length,k,ours,torch,verdict")

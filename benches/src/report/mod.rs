@@ -10,7 +10,7 @@
 //! | report | for |
 //! | --- | --- |
 //! | [`comparison`] | the end of `gpu-bench --peers` |
-//! | [`figures`] and [`python_times`], placed by [`pages`] | the tables of the documentation |
+//! | [`figures`], [`programs`] and [`python_times`], placed by [`pages`] | the tables of the documentation |
 //! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
 
 pub mod anywhere;
@@ -21,6 +21,7 @@ mod line;
 mod modules;
 mod origins;
 pub mod pages;
+pub mod programs;
 pub mod python;
 pub mod python_times;
 mod slowdown;

@@ -29,13 +29,13 @@ pub struct AgainstTorch {
 }
 
 impl AgainstTorch {
-    /// Reads the output. Whoever publishes it adds the lines `# machine: …` and `# commit: …`, since the
-    /// script does not know the commit.
+    /// Reads the output. Whoever publishes it completes its line `# commit:`, since the script does not know
+    /// the commit.
     ///
     /// # Errors
     ///
-    /// If it lacks these lines, torch's version or the default calls, or if one of these calls gave a wrong
-    /// result.
+    /// If it lacks the machine, the commit, torch's version or the default calls, or if one of these calls
+    /// gave a wrong result.
     pub fn parse(text: &str) -> Result<Self, Box<dyn Error>> {
         let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
         let (machine, commit, torch) = (field("machine")?, field("commit")?, peer_of_script("torch", text)?);

@@ -45,7 +45,7 @@ const fn training(words: &'static str, call: Option<&'static str>, column: &'sta
 }
 
 const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default");
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 15] = [
     beside_torch("the patched `torch.topk` in a CUDA graph", "h200.csv", "patched"),
     training("the patched `torch.topk` with its backward pass", Some(PATCHED), "forward and backward"),
     beside_torch("the patched `torch.topk` on one CPU thread", "cpu.csv", "patched"),
@@ -60,6 +60,7 @@ const KINDS: [Kind; 14] = [
     beside_lax("JAX: a `scan` step, results kept", "h200-jax-programs.csv", "scan"),
     beside_lax("JAX: a `scan` step, results dropped", "h200-jax-programs.csv", "scan-dropped"),
     CPU,
+    beside_torch("the same for 4 of 64 floats", "cpu.csv", "tiny"),
 ];
 
 fn field<'a>(record: &'a Record, column: &str) -> Result<&'a str, String> {
