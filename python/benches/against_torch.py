@@ -452,7 +452,9 @@ def time_program(run: Call, device: str, clock: Callable[[], float]) -> tuple[li
         return (now() - start) * 1e3
 
     of_program = partial(milliseconds, run)
-    ours, theirs, alone = [], [], []
+    ours: list[float] = []
+    theirs: list[float] = []
+    alone: list[float] = []
     for turn in range(PROGRAM_TURNS):
         # The second run finds the data in the caches, so they take turns at being first.
         for is_patched in (True, False) if turn % 2 else (False, True):
