@@ -59,6 +59,10 @@ def _is_plain_parameter(cls: type[Tensor]) -> bool:
     )
 
 
+class DTensorError(TypeError, NotImplementedError):
+    """A `DTensor` where none is taken. Earlier releases have raised either class, and programs may catch either."""
+
+
 def _is_distributed(x: Tensor) -> bool:
     module = sys.modules.get("torch.distributed.tensor")
     return module is not None and isinstance(x, module.DTensor)
@@ -163,7 +167,7 @@ class Torch(Framework):
     def expect_local(self, name: str, x: Any) -> None:
         # Plain tensors come first, for the reason that `compiled_way` gives.
         if x is not None and type(x) not in (Tensor, Parameter) and _is_distributed(x):
-            raise TypeError(
+            raise DTensorError(
                 f"{name} is a DTensor, which only topk, select and route take, and only if their first argument is "
                 "one: pass its to_local() for this rank's part, or its full_tensor()"
             )
