@@ -7,5 +7,5 @@ from ._commands.main import main
 
 if __name__ == "__main__":
     # The commands time us beside `torch.topk`, which must be torch's own.
-    os.environ.pop("CLUSTER_TOPK", None)
-    sys.exit(main())
+    variable = os.environ.pop("CLUSTER_TOPK", "")
+    sys.exit(main(variable=variable))

@@ -442,7 +442,7 @@ def test_the_variable_its_threads_and_a_fork(kind):
 
 
 @on_cpu
-@pytest.mark.parametrize(("variable", "warnings"), [("", 0), ("sampler,topks", 0), ("topk", 1)])
+@pytest.mark.parametrize(("variable", "warnings"), [("", 0), ("sampler,router", 0), ("topk", 1)])
 def test_the_entry_point_imports_nothing_unasked_and_never_fails(variable, warnings):
     program = """
         import sys

@@ -12,6 +12,7 @@ from .._console import imported, progress, say
 from .._tuning import tune
 from . import timing
 from .check import AnyCheck, rounds_of_checks
+from .variable import report
 
 # The share of the time that checks may take.
 _CHECKS_SHARE = 0.6
@@ -119,7 +120,15 @@ def _timed_cells(
     return cells, is_right
 
 
-def main(arguments: list[str] | None = None) -> int:
+def _devices_of(torch: Any, gpu: int | None) -> list[str]:
+    """Those on which to try the patch."""
+    if not torch:
+        return []
+    return ["cpu", f"cuda:{gpu}"] if gpu is not None and gpu < torch.cuda.device_count() else ["cpu"]
+
+
+def main(arguments: list[str] | None = None, *, variable: str = "") -> int:
+    """`variable` is the user's value of `CLUSTER_TOPK`."""
     arguments = sys.argv[1:] if arguments is None else arguments
     if arguments[:1] == ["tune"]:
         return tune.main(arguments[1:])
@@ -141,6 +150,8 @@ def main(arguments: list[str] | None = None) -> int:
     say(", ".join([f"cluster-topk {_native.VERSION}", f"Python {platform.python_version()}", *versions]))
     say(platform.platform())
     gpu = None if options.cpu else options.gpu or 0
+    # Also a GPU that we refuse, since the patch then has no effect on it.
+    devices = _devices_of(modules["torch"], gpu)
     try:
         say("The CPU is used." if gpu is None else f"GPU {gpu}: {_native.describe(gpu)}")
     except (OSError, ValueError) as error:
@@ -152,6 +163,9 @@ def main(arguments: list[str] | None = None) -> int:
             return 1
         say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
+    progress(0, "CLUSTER_TOPK=topk")
+    for line in report(variable, devices):
+        say(line)
     tally = _checks(gpu, _CHECKS_SHARE * options.seconds)
     wrong = tally.wrong
     if not options.no_times:

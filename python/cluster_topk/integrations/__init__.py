@@ -7,10 +7,12 @@ import importlib
 import logging
 import os
 
+from _cluster_topk_autoload import words_of
+
 
 def _install(server: str, logger: str) -> None:
     # `import torch` has installed the part `topk`.
-    parts = [part for part in map(str.strip, os.environ.get("CLUSTER_TOPK", "").split(",")) if part not in ("", "topk")]
+    parts = [part for part in words_of(os.environ.get("CLUSTER_TOPK", "")) if part != "topk"]
     if not parts:
         return
     try:

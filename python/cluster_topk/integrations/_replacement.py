@@ -11,6 +11,8 @@ from typing import Any, TypeVar
 
 import torch
 
+from _cluster_topk_autoload import new_complaint
+
 from .. import _native, set_dependent_launches
 from .._frameworks.torch import TORCH
 from . import _log, _table
@@ -163,7 +165,8 @@ def install_parts(server: str, known: str, parts: Sequence[str], installers: Map
     _table.load()
     for part in dict.fromkeys(parts):
         if part not in installers:
-            _log.warn_once(f"CLUSTER_TOPK names '{part}': it must list some of {', '.join(installers)}, topk")
+            if text := new_complaint([part]):
+                _log.warn(text)
             continue
         try:
             if installers[part]():
