@@ -3,8 +3,8 @@
 //!
 //! | file | tried with |
 //! | --- | --- |
-//! | x86-64 wheel | Python 3.10, glibc 2.28, an emulated H200 |
-//! | aarch64 wheel | the same under QEMU, an emulated GB10 |
+//! | x86-64 wheel | Python 3.10, glibc 2.28, an emulated H200; a bad call through torch 2.10 |
+//! | aarch64 wheel | the same under QEMU but without torch, an emulated GB10 |
 //! | source package | pip, unoptimised |
 //! | five crates | the program in `ci/release`; candle only on the CPU |
 

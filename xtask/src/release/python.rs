@@ -80,7 +80,20 @@ pub(super) fn try_wheel(
             "on the emulated {gpu} the wheel runs {said}"
         );
     }
+    if platform.is_native() {
+        try_bad_call(tools, platform, &site)?;
+    }
     Ok(())
+}
+
+/// Has an exception of torch pass through the wheel in `site`, which zig has linked with its own unwinder.
+fn try_bad_call(tools: &Tools, platform: &Platform, site: &Path) -> Result<()> {
+    let script = site.join("bad_call.py");
+    fs::copy(workspace::root().join("ci/release/bad_call.py"), &script)?;
+    let mut python = tools.oldest_python_with_torch(platform)?;
+    // Unlike `isolated`, it finds the packages of its environment.
+    python.args(["-E", "-s"]).arg(&script).env("CLUSTER_TOPK", "topk");
+    process::run(python.env_remove("CLUSTER_TOPK_CHECK").env_remove("TORCH_DEVICE_BACKEND_AUTOLOAD"))
 }
 
 /// Has pip build and install the source package, unoptimised, and runs it.

@@ -43,10 +43,18 @@ impl Platform {
     pub(super) fn target(&self) -> String {
         format!("{}-unknown-linux-gnu", self.arch)
     }
+
+    /// Whether this machine runs its programs without an emulator.
+    pub(super) const fn is_native(&self) -> bool {
+        self.emulator.is_none()
+    }
 }
 
 /// The oldest that `python/pyproject.toml` allows.
 pub(super) const OLDEST_PYTHON: &str = "3.10";
+
+/// The oldest that the wheel can patch, without CUDA.
+const OLDEST_PATCHED_TORCH: &str = "pytorch=2.10.*=cpu_generic*";
 
 /// What the machine must have, and where it comes from.
 const PROGRAMS: [(&str, &str); 5] = [
@@ -124,7 +132,23 @@ impl Tools {
     /// The oldest Python on the oldest glibc, both from conda-forge. It also loads libraries from
     /// `libraries`.
     pub(super) fn oldest_python(&self, platform: &Platform, libraries: &Path) -> Result<Command> {
-        let prefix = self.work.join(format!("python-{}", platform.arch));
+        self.oldest_python_with("python", &[], platform, &[libraries])
+    }
+
+    /// The same with torch among its own packages.
+    pub(super) fn oldest_python_with_torch(&self, platform: &Platform) -> Result<Command> {
+        self.oldest_python_with("torch", &[OLDEST_PATCHED_TORCH], platform, &[])
+    }
+
+    /// `name` is that of the environment, which gets the further `packages`.
+    fn oldest_python_with(
+        &self,
+        name: &str,
+        packages: &[&str],
+        platform: &Platform,
+        libraries: &[&Path],
+    ) -> Result<Command> {
+        let prefix = self.work.join(format!("{name}-{}", platform.arch));
         let python = prefix.join(format!("bin/python{OLDEST_PYTHON}"));
         let glibc = prefix.join(format!("{}-conda-linux-gnu/sysroot/lib64", platform.arch));
         if !python.exists() || !glibc.exists() {
@@ -132,7 +156,7 @@ impl Tools {
             create.args(["create", "--yes", "--quiet", "--no-pyc", "--channel", "conda-forge"]);
             create.args(["--platform", platform.conda, "--prefix"]).arg(&prefix);
             // NumPy needs the second, and the machine's own is built for a newer glibc.
-            create.arg(format!("python={OLDEST_PYTHON}")).arg("libstdcxx");
+            create.arg(format!("python={OLDEST_PYTHON}")).arg("libstdcxx").args(packages);
             process::run(create.arg(format!("sysroot_{}={}", platform.conda, glibc::OLDEST)))?;
         }
         let loader = glibc.join(platform.loader);
@@ -144,7 +168,8 @@ impl Tools {
             }
             None => Command::new(loader),
         };
-        let path = env::join_paths([&glibc, &prefix.join("lib"), libraries])?;
+        let own_libraries = prefix.join("lib");
+        let path = env::join_paths([&[glibc.as_path(), own_libraries.as_path()], libraries].concat())?;
         command.arg("--library-path").arg(path).arg(python);
         Ok(command)
     }
