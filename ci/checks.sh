@@ -98,10 +98,15 @@ readme_command() { # readme_command LINE [FURTHER_OPTION]
     bash -xeuo pipefail -c "${lines[$1 - 1]} ${2-}"
 }
 
-# README's command runs a part of these, so it only has to find its tests.
+# README's command, and then what else `cargo test --workspace` runs. All three choose the same features, so they share one build.
 test_workspace() {
-    readme_command 2 "-- --list" >/dev/null
-    cargo test --locked --workspace --no-fail-fast
+    local log status=0 options=(--locked --no-fail-fast)
+    log=$(mktemp)
+    readme_command 2 "${options[*]}" 2>&1 | tee "$log" || status=1
+    cargo test "${options[@]}" --workspace --tests --config "target.'cfg(all())'.runner = ['$PWD/ci/unless-logged.sh', '$log']" || status=1
+    cargo test "${options[@]}" --workspace --doc || status=1
+    rm "$log"
+    return "$status"
 }
 
 examples() {

@@ -67,7 +67,7 @@ while read -r path; do
     if [[ -d $root/$path ]]; then path+=/file; fi
     mkdir -p "./$(dirname "$path")"
     [[ -e $path ]] || touch "$path"
-done < <(sed -n '/^[^#]/ s/.*|//p' $table | tr ' *' '\nx' | sed '/^$/d' | sort -u)
+done < <(sed -n '/^[^#]/ s/.*|//p' $table | tr ' *' '\nx' | sed 's/^:!//; /^$/d' | sort -u)
 touch host/prebuilt/modules/draw_32.zst
 echo /target >.gitignore
 git init --quiet --initial-branch main
@@ -81,19 +81,47 @@ run 0 "nothing has changed"
 ran lint
 due_count 0
 ran "device code against its record"
-printed '^options --newest --transformers$'
-not_printed "long tests|compiled anew|To record"
+not_printed "long tests|compiled anew|^options|To record"
+
+# These are what `python/ci.sh` copies for Python's tests, and the page in the wheel.
+read_by_python=" README.md docs/getting-started.md docs/python.md host/src/manual/options.md python/README.md "
+for document in $read_by_python; do
+    mkdir -p "$(dirname "$document")"
+    echo new >"$document"
+    run 0 "$document has changed, which Python's tests read"
+    printed '^options .*--newest --transformers$'
+done
+
+for document in $(git -C "$root" ls-files '*.md' docs) docs/new.md; do
+    [[ $read_by_python != *" $document "* ]] || continue
+    mkdir -p "$(dirname "$document")"
+    echo new >"$document"
+done
+run 0 "all other documents have changed"
+ran "the tests"
+not_printed "^options|Python"
+
+for file in abi/src/new host/src/new host/build.rs emulate/new Cargo.lock; do
+    echo new >$file
+    run 0 "$file has changed, from which the wheel or the emulated driver is built"
+    printed '^options --newest --transformers$'
+done
+
+touch python/src/aten/new
+run 0 "the patch's kernel has a new file"
+printed '^options .*--oldest-patched'
 
 echo new >host/prebuilt/modules/draw_32.zst
 run 0 "a module has changed"
 chose "gpu any::name" "emulated any"
 ran "device code compiled anew"
-due_count 2
+ran Python
+due_count 3
 
 touch python/new
 run 0 "the Python package has a new file"
-printed '^options .*--adapters'
-due_count 1
+printed '^options --adapters --newest --transformers$'
+due_count 2
 
 for folder in abi/src/{plan,policy,partition} benches/src; do
     echo new >$folder/file

@@ -3,6 +3,7 @@
 # Needs stable Rust, python3, a C compiler, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
+#   --oldest-patched also tests the patch of `torch.topk` with the oldest torch that has its interface, on the CPU
 #   --newest         also tests it with the CUDA build of the newest torch: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
 #   --xla            also compiles JAX's programs with XLA's compiler for CUDA, which needs no GPU
@@ -10,24 +11,25 @@
 #   --adapters       also tests the adapters for transformers, SGLang and vLLM
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
-#   --all            the first tests, --oldest, --newest, --xla, --adapters and --server, with one build
+#   --all            the first tests, --oldest, --oldest-patched, --newest, --xla, --adapters and --server, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built. If another process is still building it,
 # EMULATED_DRIVER_AFTER names a file that appears once that has ended.
 set -euo pipefail
-arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' with_xla='' with_server='' adapters=()
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_oldest_patched='' with_newest='' with_xla='' with_server='' adapters=()
 all_adapters=(transformers sglang vllm tuned_servers)
 for option; do
     case $option in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
+    --oldest-patched) with_oldest_patched=1 ;;
     --newest) with_newest=1 ;;
     --xla) with_xla=1 ;;
     --transformers) adapters[0]=transformers ;;
     --adapters) adapters=("${all_adapters[@]}") ;;
     --server) with_server=1 ;;
     --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
-    --all) with_oldest=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--xla] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
+    --all) with_oldest=1 with_oldest_patched=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--newest] [--xla] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
@@ -75,6 +77,8 @@ environment() { # environment NAME PACKAGE...
 environments() {
     # The versions of `_versions.py` and `pyproject.toml`.
     [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    # The version of `integrations/torch.py`.
+    [[ -z $with_oldest_patched ]] || step "the environment of the patch's oldest torch" environment patched python=3.10 'pytorch=2.10.*=cpu_generic*' numpy
     # The newest JAX needs this Python.
     [[ -z $with_xla ]] || step "the environment of XLA for CUDA" environment xla python=3.12
     [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the newest torch" projects
@@ -126,6 +130,13 @@ oldest() {
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
+# Without Inductor, whose compilation would take most of the time.
+oldest_patched() {
+    # torch's own samples for `topk` import it.
+    install patched expecttest
+    PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/patched/bin/python" "${tested[@]:1}" --arrays torch -k "not inductor" tests/test_torch_patch*.py
+}
+
 # JAX gets a folder of its own, so that no other test finds it, or the NumPy that it asks for.
 with_jax() { # with_jax ENVIRONMENT REQUIREMENT
     install "$1" --target "$work/jax-$1" "$2"
@@ -165,6 +176,7 @@ test_wheel() {
         [[ -z $with_newest ]] || step "the newest torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
         [[ -z $with_newest ]] || step "the newest torch on the CPU: all modes" newest_on_cpu "$compiling"
         [[ -z $with_oldest ]] || step "the oldest torch" oldest
+        [[ -z $with_oldest_patched ]] || step "the patch's oldest torch" oldest_patched
     } &
     on_torch=$!
     wait "$on_driver"
