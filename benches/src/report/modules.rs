@@ -1,6 +1,8 @@
 //! Which of a user's calls run the kernels of a module, in the words of the manual.
 
-/// Calls that share their modules. The manual names them in this order.
+use std::collections::BTreeSet;
+
+/// Calls that share their modules. The manual names them in this order, the selections first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Calls {
     Serving,
@@ -17,7 +19,7 @@ pub(super) enum Calls {
 }
 
 impl Calls {
-    pub(super) const fn words(self) -> &'static str {
+    const fn words(self) -> &'static str {
         match self {
             Self::Serving => "`topk` and `select` of floats, or with lengths or options",
             Self::Prefill => "`topk` and `select` in a prefill",
@@ -32,6 +34,16 @@ impl Calls {
             Self::Sharded => "calls that are sharded among GPUs",
         }
     }
+}
+
+/// Names the `calls` one after another. Three kinds together are most selections, and are named as one.
+pub(super) fn listed(calls: &BTreeSet<Calls>) -> String {
+    let usual = BTreeSet::from([Calls::Serving, Calls::ShortRows, Calls::LongRows]);
+    if !calls.is_superset(&usual) {
+        return Vec::from_iter(calls.iter().map(|kind| kind.words())).join("; ");
+    }
+    let not_selections = calls.range(Calls::Sampling..).map(|kind| kind.words());
+    Vec::from_iter(["nearly every `topk` and `select`"].into_iter().chain(not_selections)).join("; ")
 }
 
 /// Those of a module such as `serving_cluster_32`. Whole names are matched, so that a new module does not get

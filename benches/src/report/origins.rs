@@ -53,8 +53,7 @@ impl Origins {
     }
 }
 
-/// Whether a comment in the output of a script in `python/benches` says so. A person adds that line, with or
-/// without a colon.
+/// Whether a comment in the output of a script in `python/benches` says so, with or without a colon.
 pub(super) fn says_cut_short(output: &str) -> bool {
     output.contains(CUT_SHORT.trim_end_matches(':'))
 }

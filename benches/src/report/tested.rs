@@ -1,6 +1,6 @@
 //! What the tests have proven on a GPU: when all of them last passed, and which modules they have yet to run.
 
-use super::modules::{Calls, calls_of};
+use super::modules::{Calls, calls_of, listed};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -71,8 +71,7 @@ impl Tested {
         let Self { machine, commit, untested, .. } = self;
         let mut text = format!("All GPU tests last passed at commit {commit}, on an {machine}.\n");
         if !untested.is_empty() {
-            let calls = BTreeSet::from_iter(untested.iter().copied());
-            let calls = Vec::from_iter(calls.into_iter().map(Calls::words)).join("; ");
+            let calls = listed(&BTreeSet::from_iter(untested.iter().copied()));
             text += &format!(
                 "**These calls can run untested kernels**, as can calls that build on them: {calls}.\n"
             );
@@ -126,6 +125,11 @@ mod tests {
         }
         assert_eq!(named(), "`topk` and `select` in a prefill; `sample` and `filter_logits`.\n");
         assert!(count().starts_with("**No GPU has tested [3 of today's 4 kernel modules]("), "{}", count());
+
+        for module in ["serving_32", "warp_32", "radix_ring_32", "sort_grid_32"] {
+            write(&format!("{PTX}/{module}.zst"), "new");
+        }
+        assert_eq!(named(), "nearly every `topk` and `select`; `sample` and `filter_logits`.\n");
 
         write(&format!("{PTX}/draw_twice_32.zst"), "abc");
         let error = Tested::of(&root).err().unwrap().to_string();
