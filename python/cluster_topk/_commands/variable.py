@@ -13,7 +13,7 @@ from _cluster_topk_autoload import complaint, words_of
 
 # It prints whether the calls on the devices in its arguments have reached our kernel and been served, and all warnings.
 _TRIAL = """
-import json, logging, sys, warnings
+import contextlib, json, logging, sys, warnings
 said = []
 handler = logging.Handler()
 handler.emit = lambda record: said.append(record.getMessage())
@@ -27,7 +27,9 @@ with warnings.catch_warnings(record=True) as caught:
     warnings.simplefilter("always")
     for device in sys.argv[1:]:
         before = counts().served
-        torch.empty(8, device=device).topk(1)
+        # On a GPU that is too old for us, torch's own kernel may fail, too.
+        with contextlib.suppress(RuntimeError):
+            torch.empty(8, device=device).topk(1)
         is_served.append(counts().served > before)
 said += [str(each.message) for each in caught if "torch.topk" in str(each.message)]
 if not any(counts()) and not said:
