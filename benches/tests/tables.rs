@@ -222,8 +222,8 @@ fn the_programs_get_two_columns_for_each_device() {
         [
             "| program | `topk`'s share on [a CPU](../x.csv) | our speed |",
             "| --- | --- | --- |",
-            "| search | 80 % | **2.50** |",
-            "| 1,000 calls | 100 % | **0.50** |",
+            "| search | 80.0 % | **2.50** |",
+            "| 1,000 calls | 100.0 % | **0.50** |",
             "",
             "(X, torch 2.16, commit 1234567.)",
         ]
@@ -232,8 +232,8 @@ fn the_programs_get_two_columns_for_each_device() {
     assert_eq!(
         Vec::from_iter(both.lines().skip(2)),
         [
-            "| search | 80 % | **2.50** | 1 % | **1.00**, handed back |",
-            "| 1,000 calls | 100 % | **0.50** |  |  |",
+            "| search | 80.0 % | **2.50** | 1.0 % | **1.00**, handed back |",
+            "| 1,000 calls | 100.0 % | **0.50** |  |  |",
             "",
             "(X, torch 2.16, commit 1234567; Y, torch 2.16, commit 1234567. The run was cut short, so some cases are missing.)",
         ]

@@ -28,9 +28,9 @@ impl Timing {
     /// The share of `topk`, and our speed.
     fn cells(&self) -> [String; 2] {
         // The calls were timed apart from their program, so they may seem to take longer than all of it.
-        let share = (100.0 * self.topk / self.torch).min(100.0);
+        let share = (100.0 * self.topk / self.torch).clamp(0.0, 100.0);
         let note = if self.verdict == "right" { String::new() } else { format!(", {}", self.verdict) };
-        [format!("{share:.0} %"), format!("**{:.2}**{note}", self.torch / self.ours)]
+        [format!("{share:.1} %"), format!("**{:.2}**{note}", self.torch / self.ours)]
     }
 }
 
