@@ -5,9 +5,10 @@
 use cluster_topk_abi::plan::{Costs, Demand, Model, Planner, Term};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use cluster_topk_benches::fit::{
-    Case, Coverage, ENOUGH_TIMINGS, Slowdowns, Source, cases, cross_validated, fit, fixed_shapes,
-    for_any_lengths, models_of, scheduled_calls, useful, variant_of,
+    Case, Coverage, ENOUGH_TIMINGS, Slowdowns, Source, cases, contests, cross_validated, fit, fixed_shapes,
+    models_of, scheduled_calls, useful, variant_of,
 };
+use cluster_topk_benches::options::Extra;
 use cluster_topk_benches::results;
 use cluster_topk_benches::shape::Shape;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -20,8 +21,8 @@ const MOST_KEYS: usize = 1 << 25;
 
 static CASES: LazyLock<Vec<Case>> = LazyLock::new(cases);
 
-fn contests() -> Vec<&'static Case> {
-    CASES.iter().filter(|case| case.is_contest()).collect()
+fn measured_contests() -> Vec<Case> {
+    contests(&Vec::from_iter(&*CASES))
 }
 
 fn cases_of(rows: &str) -> Vec<Case> {
@@ -40,13 +41,13 @@ fn assert_within_limits(slowdowns: &[Option<f64>]) {
 
 #[test]
 fn the_limits_hold_on_the_measured_calls() {
-    assert_within_limits(&Vec::from_iter(contests().iter().map(|case| case.slowdown(Costs::H200))));
+    assert_within_limits(&Vec::from_iter(measured_contests().iter().map(|case| case.slowdown(Costs::H200))));
 }
 
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn the_limits_hold_on_shapes_that_are_left_out() {
-    assert_within_limits(&cross_validated(&contests(), &CASES));
+    assert_within_limits(&cross_validated(&measured_contests(), &CASES));
 }
 
 /// Timings and model have not been changed without `cargo xtask plan fit`.
@@ -59,7 +60,7 @@ fn the_model_is_the_fitted_one() {
 /// So the fit judges the planner, and not a likeness of it.
 #[test]
 fn a_case_chooses_as_the_planner_does() {
-    for case in contests() {
+    for case in measured_contests() {
         let planned = Planner::H200.choose(&case.demand, Automatic, u64::MAX).unwrap();
         assert_eq!(case.chosen(Costs::H200), Some(planned.variant), "{case:?}");
     }
@@ -125,8 +126,8 @@ fn one_run_finds_the_costs_of_another_gpu() {
     let fitted = fit(&all);
 
     let unseen = run_of(2, 400, &costs);
-    let full = unseen.iter().filter(|case| !case.demand.lengths_vary);
-    let slowdowns = |costs| Vec::from_iter(full.clone().map(|case| case.slowdown(costs)));
+    let unseen = contests(&Vec::from_iter(&unseen));
+    let slowdowns = |costs| Vec::from_iter(unseen.iter().map(|case| case.slowdown(costs)));
     assert_within_limits(&slowdowns(&fitted));
     assert!(!Slowdowns::of(slowdowns(Costs::H200)).unwrap().are_within_limits(), "the GPUs are alike");
 }
@@ -187,6 +188,15 @@ ours-pairs-nondet-network,f32,{rows},64,8,normal,full,12"
 }
 
 #[test]
+fn the_later_timing_of_a_launch_counts() {
+    let cases = cases_of(
+        "ours-pairs-smaller-warp,f16,9,64,8,normal,full,1
+ours-pairs-smaller-warp,bf16,9,64,8,normal,full,2",
+    );
+    assert_eq!((cases.len(), cases[0].measured.len(), cases[0].fastest().1), (1, 1, 2.0));
+}
+
+#[test]
 fn a_launch_is_held_against_the_best_one_for_both_kinds_of_lengths() {
     let cases = cases_of(
         "ours-index-nondet-serving-t256+pages+fill,f32,1,4096,512,normal,full-on-device,1
@@ -194,10 +204,9 @@ ours-index-nondet-serving-t256+pages+fill,f32,1,4096,512,normal,mixed,16
 ours-index-nondet-serving-t512+pages+fill,f32,1,4096,512,normal,full-on-device,4
 ours-index-nondet-serving-t512+pages+fill,f32,1,4096,512,normal,mixed,1",
     );
-    let cases = Vec::from_iter(&cases);
-    assert_eq!(for_any_lengths(&cases, &[Some(1.0), Some(16.0)]), [Some(2.0)]);
-    assert_eq!(for_any_lengths(&cases, &[Some(4.0), Some(1.0)]), [Some(1.0)]);
-    assert_eq!(for_any_lengths(&cases, &[Some(4.0), None]), [None]);
+    let [both] = &contests(&Vec::from_iter(&cases))[..] else { panic!("{cases:?}") };
+    assert_eq!(Vec::from_iter(both.measured.iter().map(|&(_, time)| time)), [4.0, 2.0]);
+    assert_eq!(contests(&[&cases[0]])[0].measured, cases[0].measured);
 }
 
 /// A family may be newer than the measurements, or gone.
@@ -218,8 +227,9 @@ ours-pairs-nondet-serving-t256,f32,8,1048576,1024,normal,full,2",
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
 #[test]
 fn measurements_can_be_repeated() {
-    // Random calls are drawn again.
-    let cases = Vec::from_iter(contests().into_iter().filter(|case| case.has_counters));
+    // Only random calls have such indices, and other ones are drawn in their place.
+    let cases =
+        Vec::from_iter(measured_contests().into_iter().filter(|case| !case.options.has(Extra::WideIndices)));
     let numbers = |shape: Shape| {
         [
             shape.segments,

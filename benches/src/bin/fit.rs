@@ -4,7 +4,7 @@
 use cluster_topk_abi::plan::Costs;
 use cluster_topk_benches::fit::{
     Case, Coverage, ENOUGH_TIMINGS, FOLDS, Kind, MOST_IN_THE_MEAN, MOST_OF_99_PERCENT, Slowdowns, Source,
-    cases, cross_validated, fit, for_any_lengths, leads, source_text, useful,
+    cases, contests, cross_validated, fit, leads, source_text, useful,
 };
 use cluster_topk_benches::results::grouped;
 use std::iter::zip;
@@ -17,15 +17,19 @@ fn main() {
     let cases = cases();
     let all = Vec::from_iter(&cases);
     let fitted = fit(&all);
-    let contests = Vec::from_iter(cases.iter().filter(|case| case.is_contest()));
+    let contests = contests(&all);
     let seen = Vec::from_iter(contests.iter().map(|case| case.slowdown(&fitted)));
     for (case, _) in
         zip(&contests, &seen).filter(|(_, slowdown)| slowdown.is_none_or(|ratio| ratio > NOTABLE))
     {
         print_case(case, &fitted);
     }
+    print_barred(&all);
     eprintln!("\nVariants that are nowhere {NOTABLE} times as fast as all others:");
-    for (variant, calls, lead) in leads(&contests).into_iter().filter(|&(.., lead)| lead <= NOTABLE) {
+    for (variant, calls, lead) in leads(&Vec::from_iter(all.iter().copied().filter(|case| case.is_contest())))
+        .into_iter()
+        .filter(|&(.., lead)| lead <= NOTABLE)
+    {
         eprintln!("{variant}: at most {lead:.2} in {calls} calls");
     }
     print_slowdowns(&contests, &seen, &cross_validated(&contests, &cases));
@@ -33,19 +37,34 @@ fn main() {
     print!("{}", source_text(&fitted));
 }
 
-fn print_case(case: &Case, costs: &Costs) {
+fn in_words(case: &Case) -> String {
     let [bits, length, rows, k] = case.shape().map(|number| grouped(number as usize));
+    format!("{:?}, {bits} bits, {rows} × {length}, {k}, {}", case.kind(), case.lengths.name())
+}
+
+/// The limits do not see these losses, which only a change of `abi/src/plan/allowed.rs` can mend.
+fn print_barred(all: &[&Case]) {
+    eprintln!("\nLaunches that a rule bars, and that are over {NOTABLE} times as fast as all that compete:");
+    for case in all.iter().filter(|case| case.is_contest()) {
+        let (fastest, least) = case.fastest();
+        let rivals = Case::clone(case).among_rivals().measured;
+        if rivals.iter().all(|&(_, time)| time > NOTABLE * least) {
+            eprintln!("{}: {fastest} takes {least} µs", in_words(case));
+        }
+    }
+}
+
+fn print_case(case: &Case, costs: &Costs) {
     let chosen = case.chosen(costs).expect("its launches have served it");
     let chosen = match case.time_of(chosen) {
-        Some(time) => format!("{chosen} takes {time} µs"),
+        Some(time) => format!("{chosen} takes {time:.2} µs"),
         None => format!("unjudged, since {chosen} has no timing"),
     };
     let (fastest, least) = case.fastest();
-    let (kind, lengths) = (case.kind(), case.lengths.name());
-    eprintln!("{kind:?}, {bits} bits, {rows} × {length}, {k}, {lengths}: {chosen}, {fastest} {least}");
+    eprintln!("{}: {chosen}, {fastest} {least:.2}", in_words(case));
 }
 
-fn print_slowdowns(contests: &[&Case], seen: &[Option<f64>], left_out: &[Option<f64>]) {
+fn print_slowdowns(contests: &[Case], seen: &[Option<f64>], left_out: &[Option<f64>]) {
     eprintln!("\nThe planner's launch over the fastest. Shapes are left out of the fit in {FOLDS} folds.");
     eprintln!("kind     calls  unjudged  fitted  left out   99 %  worst");
     let kinds = [Kind::Plain, Kind::Sorted, Kind::Indexer, Kind::Lengths, Kind::Options];
@@ -73,12 +92,6 @@ fn print_slowdowns(contests: &[&Case], seen: &[Option<f64>], left_out: &[Option<
     eprintln!(
         "The limits for all, {MOST_IN_THE_MEAN} in the mean and {MOST_OF_99_PERCENT} for 99 %, {verdict}."
     );
-    eprintln!("\nThe paged indexer's launch over the best for any lengths:");
-    for (name, slowdowns) in [("fitted", seen), ("left out", left_out)] {
-        if let Some(Slowdowns { mean, worst, .. }) = Slowdowns::of(for_any_lengths(contests, slowdowns)) {
-            eprintln!("{name:<8} mean {mean:.4}, worst {worst:.4}");
-        }
-    }
 }
 
 fn print_gaps(all: &[&Case]) {

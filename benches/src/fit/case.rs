@@ -66,7 +66,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// The calls in a file. Rows that name no variant of this planner are left out.
+    /// The calls in a file. Rows that name no variant of this planner are left out. Of two timings of a
+    /// launch the later one counts.
     #[must_use]
     pub fn all(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
@@ -74,7 +75,10 @@ impl Case {
         for new in rows.iter().filter_map(Self::of_row) {
             let place = *places.entry((new.lengths, new.options, new.demand)).or_insert(cases.len());
             match cases.get_mut(place) {
-                Some(case) => case.measured.extend(new.measured),
+                Some(case) => {
+                    case.measured.retain(|&(variant, _)| new.time_of(variant).is_none());
+                    case.measured.extend(new.measured);
+                }
                 None => cases.push(new),
             }
         }
@@ -193,27 +197,16 @@ impl Case {
         all.map(|choice| (choice.variant, Estimate::of(&choice, self.row_lengths(), &Planner::H200)))
     }
 
+    /// The same without the launches that a rule of the planner bars. No coefficients could choose those.
+    #[must_use]
+    pub fn among_rivals(mut self) -> Self {
+        let rivals = Vec::from_iter(Planner::H200.rivals(&self.demand).map(|choice| choice.variant));
+        self.measured.retain(|(variant, _)| rivals.contains(variant));
+        self
+    }
+
     const fn row_lengths(&self) -> RowLengths {
         if self.demand.lengths_vary { RowLengths::MayBeShort } else { RowLengths::Full }
-    }
-
-    /// Only the device knows the lengths, so one launch serves both full rows and mixed lengths. This is the
-    /// call with the geometric means of the two. None unless it has mixed lengths, and the other is among the
-    /// `cases`.
-    #[must_use]
-    pub fn with_any_lengths(&self, cases: &[&Self]) -> Option<Self> {
-        let full = cases[self.with_full_rows(cases)?];
-        let mean =
-            |&(variant, time): &(Variant, f64)| Some((variant, (time * full.time_of(variant)?).sqrt()));
-        let measured = Vec::from_iter(self.measured.iter().filter_map(mean));
-        (!measured.is_empty()).then(|| Self { measured, ..self.clone() })
-    }
-
-    /// For mixed lengths: the place of the same call with full rows.
-    pub(super) fn with_full_rows(&self, cases: &[&Self]) -> Option<usize> {
-        let wanted = (self.demand, self.options, self.source, Lengths::FullOnDevice);
-        let is_it = |case: &&Self| (case.demand, case.options, case.source, case.lengths) == wanted;
-        if self.lengths == Lengths::Mixed { cases.iter().position(is_it) } else { None }
     }
 
     /// How long a launch took, if it was measured.

@@ -1,7 +1,8 @@
 //! Which cases the fit learns from. Contests come first: the other cases only fill the gaps between them.
 
 use super::{Case, Source};
-use cluster_topk_abi::plan::{Estimate, Model};
+use crate::lengths::Lengths;
+use cluster_topk_abi::plan::{Estimate, Model, Variant};
 
 /// A model with so many timings in contests needs no other evidence.
 pub const ENOUGH_TIMINGS: usize = 100;
@@ -60,14 +61,39 @@ pub fn models_of(case: &Case) -> impl Iterator<Item = Model> {
     usable.filter_map(|&(variant, _)| case.estimate(variant)).flat_map(|estimate| distinct_models(&estimate))
 }
 
+/// The contests among the cases, each with one choice of the planner, and with only the launches that it
+/// chooses among.
+///
+/// Only the device knows the lengths, so one launch serves a call's full rows and its mixed lengths, although
+/// each has a fastest launch of its own. The two are therefore one contest, with the geometric means of their
+/// times.
+#[must_use]
+pub fn contests(cases: &[&Case]) -> Vec<Case> {
+    let all = Vec::from_iter(cases.iter().copied().filter(|case| case.is_contest()));
+    let with_lengths = |case: &Case, lengths: Lengths| {
+        let wanted = (lengths, case.options, case.demand);
+        all.iter().copied().find(|other| (other.lengths, other.options, other.demand) == wanted)
+    };
+    let whole = |case: &&Case| match case.lengths {
+        Lengths::FullOnDevice if with_lengths(case, Lengths::Mixed).is_some() => None,
+        Lengths::Mixed if let Some(full) = with_lengths(case, Lengths::FullOnDevice) => {
+            let mean =
+                |&(variant, time): &(Variant, f64)| Some((variant, (time * full.time_of(variant)?).sqrt()));
+            Some(Case { measured: case.measured.iter().filter_map(mean).collect(), ..Case::clone(case) })
+        }
+        _ => Some(Case::clone(case)),
+    };
+    all.iter().filter_map(whole).map(Case::among_rivals).filter(Case::is_contest).collect()
+}
+
 /// The cases without those that contests have replaced:
 ///
 /// * A modelled call counts while one of its models lacks timings.
 /// * An incumbent counts while any modelled call does, unless a contest has timed it.
 #[must_use]
 pub fn useful<'c>(cases: &[&'c Case]) -> Vec<&'c Case> {
-    let contests = Vec::from_iter(cases.iter().copied().filter(|case| case.is_contest()));
-    let coverage = Coverage::of(contests.iter().copied());
+    let contests = contests(cases);
+    let coverage = Coverage::of(cases.iter().copied());
     let is_needed =
         |case: &Case| case.source == Source::Model && models_of(case).any(|one| coverage.lacks(one));
     let has_gaps = cases.iter().copied().any(is_needed);

@@ -6,6 +6,7 @@
 //! Incumbents come last, and must not undo what the contests have decided by then. They could, since a
 //! coefficient serves many calls.
 
+use super::evidence::contests;
 use super::numbers::{error_of, places_of};
 use super::{Case, Kind, Source};
 use cluster_topk_abi::plan::{Costs, Estimate, Variant};
@@ -37,7 +38,10 @@ pub(super) struct Favourite {
 impl Favourite {
     /// The fastest launch of each contest.
     pub(super) fn of_contests(cases: &[&Case], costs: &Costs) -> Vec<Self> {
-        contests(cases).filter_map(|case| Self::of(&case, case.fastest(), OF_FASTEST, costs)).collect()
+        contests(cases)
+            .into_iter()
+            .filter_map(|case| Self::of(&case, case.fastest(), OF_FASTEST, costs))
+            .collect()
     }
 
     /// The launch that these `costs` choose in each contest, against those that were measured to be slower.
@@ -46,7 +50,7 @@ impl Favourite {
             let chosen = case.chosen(costs)?;
             Self::of(&case, (chosen, case.time_of(chosen)?), OF_DECIDED, costs)
         };
-        contests(cases).filter_map(of_case).collect()
+        contests(cases).into_iter().filter_map(of_case).collect()
     }
 
     /// The incumbents among the cases.
@@ -83,12 +87,4 @@ impl Favourite {
         let weight = self.weight / (excess + 0.05).sqrt().sqrt();
         Some(error_of(ratio, weight, costs, &places, effects))
     }
-}
-
-/// The contests among the cases. Full rows and mixed lengths of one call are one contest.
-fn contests<'c>(cases: &'c [&Case]) -> impl Iterator<Item = Case> + 'c {
-    let whole = |case: &&Case| {
-        if case.demand.lengths_vary { case.with_any_lengths(cases) } else { Some(Case::clone(case)) }
-    };
-    cases.iter().filter(|case| case.is_contest()).filter_map(whole)
 }

@@ -1,6 +1,6 @@
-//! How well the planner chooses on shapes that the fit has not seen, and for lengths that it does not know.
+//! How well the planner chooses on shapes that the fit has not seen.
 
-use super::{Case, Kind, fit};
+use super::{Case, fit};
 use cluster_topk_abi::plan::Variant;
 use rayon::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ impl Slowdowns {
 /// The [slowdown](Case::slowdown) of each of the `contests`, under coefficients that are fitted to `all`
 /// cases but those of its shape and a share of the other shapes.
 #[must_use]
-pub fn cross_validated(contests: &[&Case], all: &[Case]) -> Vec<Option<f64>> {
+pub fn cross_validated(contests: &[Case], all: &[Case]) -> Vec<Option<f64>> {
     let shapes = BTreeSet::from_iter(all.iter().map(Case::shape));
     let folds = BTreeMap::from_iter(zip(shapes, (0..FOLDS).cycle()));
     let fits =
@@ -56,22 +56,6 @@ pub fn cross_validated(contests: &[&Case], all: &[Case]) -> Vec<Option<f64>> {
             fit(&Vec::from_iter(all.iter().filter(|case| folds[&case.shape()] != left_out)))
         }));
     contests.iter().map(|case| case.slowdown(&fits[folds[&case.shape()]])).collect()
-}
-
-/// For each shape of the paged indexer, the time of the planner's launch over that of the best one
-/// [for any lengths](Case::with_any_lengths). The `slowdowns` are those of the cases.
-///
-/// Full rows and mixed lengths each have a fastest launch of their own, which no choice can match for both.
-#[must_use]
-pub fn for_any_lengths(cases: &[&Case], slowdowns: &[Option<f64>]) -> Vec<Option<f64>> {
-    let of_shape = |(mixed, of_mixed): (&&Case, &Option<f64>)| {
-        let (full, best) = (mixed.with_full_rows(cases)?, mixed.with_any_lengths(cases)?.fastest().1);
-        let times = [(cases[full], slowdowns[full]), (mixed, *of_mixed)];
-        let product: Option<f64> =
-            times.into_iter().map(|(case, ratio)| Some(ratio? * case.fastest().1)).product();
-        Some(product.map(|product| product.sqrt() / best))
-    };
-    zip(cases, slowdowns).filter(|(case, _)| case.kind() == Kind::Indexer).filter_map(of_shape).collect()
 }
 
 /// For each variant with timings in the `contests`: their number, and the most that its fastest rival took as

@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::harness::Tests;
+use super::kernels::named;
 use cluster_topk::Direction::{Largest, Smallest};
 use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr, ValidAsZeroBits};
 use cluster_topk::env::ForceCluster;
@@ -118,11 +119,14 @@ fn prefills() {
     let prefill = env_of(Family::Prefill(PrefillSize::T128));
     let ascending = prefill.clone().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     assert_eq!(path(max_indices(rows(), 1024, &mut out).plan(&ascending)), KernelPath::Prefill);
+    // The planner would take the prefill kernel for this shape, and the serving kernel stands in.
+    let standing_in = Env::gpu(prefill.engine().clone().with_variant(named("serving-t512")));
+    let ascending = standing_in.clone().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     let missed = |plan| match path(plan) {
         KernelPath::Usual { no_prefill: Some(obstacle), .. } => obstacle.argument,
         path => panic!("{path}"),
     };
-    assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&prefill)), "the order");
+    assert_eq!(missed(max_indices(rows(), 1024, &mut out).plan(&standing_in)), "the order");
     let skipping = max_indices(rows(), 1024, &mut out).skip_negative_infinity();
     assert_eq!(missed(skipping.plan(&ascending)), "`skip_negative_infinity`");
 }
