@@ -113,10 +113,9 @@ def test_a_graph_holds_the_call_of_a_view(kind, name):
 @pytest.mark.parametrize(
     ("shape", "k", "dim", "dtype"),
     [
-        ((1, 300_000), 9, 1, "float32"),
         ((2, 300_000), 9, 1, "float32"),
         ((2, 270_000), 30_000, 1, "float32"),
-        ((1, 270_001), 70_001, 1, "float64"),
+        ((2, 270_001), 70_001, 1, "float64"),
         ((300, 500), 9, 0, "int16"),
     ],
 )
@@ -134,20 +133,19 @@ def test_threads_share_rows_and_parts_of_them(threads, shape, k, dim, dtype):
 
 @on_cpu
 @pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="it needs two cores")
-@pytest.mark.parametrize("rows", [1, 8])
-def test_it_works_on_the_bound_threads_of_torch(kind, rows):
+def test_it_works_on_the_bound_threads_of_torch(kind):
     """A thread of OpenMP that does not spin is switched to only for work."""
-    program = f"""
+    program = """
         import os, time
         from pathlib import Path
 
         def switches():
             time.sleep(0.2)
-            texts = {{int(each.name): (each / "status").read_text() for each in Path("/proc/self/task").iterdir()}}
-            return {{id: int(text.split("\\nvoluntary_ctxt_switches:")[1].split()[0]) for id, text in texts.items()}}
+            texts = {int(each.name): (each / "status").read_text() for each in Path("/proc/self/task").iterdir()}
+            return {id: int(text.split("\\nvoluntary_ctxt_switches:")[1].split()[0]) for id, text in texts.items()}
 
         torch.set_num_threads(2)
-        x = torch.rand({rows}, 2**19 // {rows}) + 1
+        x = torch.rand(8, 2**16) + 1
         patch()
         before = switches()
         x.topk(3)
@@ -180,6 +178,25 @@ def test_the_children_of_a_fork_select_after_their_parent_has_used_its_threads(k
         print(*torch.utils.data.DataLoader([0], num_workers=1, collate_fn=work, timeout=60))
     """
     assert in_process(kind, program)[0] == ["True True", "0", "(True, True, 4)"]
+
+
+@on_cpu
+def test_a_single_row_starts_no_threads_that_the_child_of_a_fork_would_wait_for(kind):
+    program = """
+        import os, signal
+
+        torch.set_num_threads(2)
+        # Unlike most others, this function shares no work.
+        x = torch.rand(300_000)
+        patch()
+        x.topk(2)
+        if not os.fork():
+            signal.alarm(20)
+            x.neg_()
+            os._exit(0)
+        print(os.wait()[1], counts().served)
+    """
+    assert in_process(kind, program)[0] == ["0 1"]
 
 
 SHARE = 104 * 2**20

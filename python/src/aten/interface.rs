@@ -8,8 +8,8 @@ use cluster_topk::KeyType;
 use libloading::Library;
 use std::ffi::{CStr, c_char, c_void};
 use std::path::Path;
+use std::ptr;
 use std::sync::OnceLock;
-use std::{process, ptr};
 
 /// The address of an `at::Tensor`.
 pub(super) type Handle = *mut c_void;
@@ -122,8 +122,6 @@ pub(super) struct Interface {
     /// `at::cpu::topk` and `at::cuda::topk`. They are no part of the stable interface, so nothing depends on
     /// them but the class and the words of an exception. Their symbols spell out their parameters.
     pub(super) own_kernels: [Option<OwnKernel>; 2],
-    /// The id of the process that has looked them up.
-    pub(super) process: u32,
     /// It keeps the functions loaded.
     _library: Library,
 }
@@ -159,7 +157,6 @@ impl Interface {
             own_kernels: ["_ZN2at3cpu4topkERKNS_6TensorEllbb", "_ZN2at4cuda4topkERKNS_6TensorEllbb"]
                 // SAFETY: the symbols give the parameters, and the operator's schema the result.
                 .map(|symbol| unsafe { required(&library, symbol) }.ok()),
-            process: process::id(),
             _library: library,
         };
         Ok(INTERFACE.get_or_init(|| interface))

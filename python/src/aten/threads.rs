@@ -7,7 +7,6 @@ use std::any::Any;
 use std::ffi::c_void;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::process;
 use std::sync::{Mutex, PoisonError};
 
 /// Neither torch nor the engine shares fewer keys between threads.
@@ -16,10 +15,9 @@ pub(super) const FEWEST_KEYS_TO_SHARE: usize = 1 << 15;
 /// The engine for so many `rows` of a `length`.
 pub(super) fn cpu(torch: &Interface, rows: usize, length: usize) -> Result<Cpu, Failed> {
     let mut threads = 1;
-    // In the child of a fork OpenMP may wait for ever for the parent's threads. torch never shares a single
-    // row, so a program may rely on such a call there.
-    let may_share = || rows > 1 || process::id() == torch.process;
-    if rows.saturating_mul(length) >= FEWEST_KEYS_TO_SHARE && may_share() {
+    // Once OpenMP has started its threads, the child of a fork waits for them for ever in any shared loop.
+    // torch never shares a single row, so a program may rely on such a call before a fork, and after it.
+    if rows > 1 && rows.saturating_mul(length) >= FEWEST_KEYS_TO_SHARE {
         // SAFETY: the place is there to be written.
         unsafe { (torch.functions.threads)(&raw mut threads) }.checked()?;
     }
