@@ -19,6 +19,10 @@ class Watching(TorchDispatchMode):
         return operator(*args, **kwargs or {})
 
 
+class Tagged(Tensor):
+    """A subclass with memory of its own, as torchvision's images are."""
+
+
 def accumulate(x: Tensor, **options: Any) -> Any:
     return ct.Accumulator(2).add(x, **options)
 
@@ -71,6 +75,8 @@ def like(x: Tensor, form: str) -> Tensor:
     """A copy that does not begin with its storage."""
     step = 2 if form == "with gaps" else 1
     view = x.new_empty(8 + step * x.numel())[8::step].view(x.shape).copy_(x).detach()
+    if form == "of a subclass":
+        return view.as_subclass(Tagged)
     if form == "negated" and x.is_floating_point():
         return view.neg_()._neg_view()
     return view.requires_grad_(form == "with a gradient" and x.is_floating_point())

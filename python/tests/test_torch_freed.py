@@ -11,7 +11,7 @@ def test_every_tensor_of_every_function(kind):
     program = """
         import sys
         from freed_calls import cases
-        for form in ("plain", "with gaps", "with a gradient", "negated", "in a mode"):
+        for form in ("plain", "with gaps", "with a gradient", "negated", "of a subclass", "in a mode"):
             for name, call in cases(device, form):
                 print(form, name, file=sys.stderr, flush=True)
                 error = call()

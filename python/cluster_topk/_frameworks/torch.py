@@ -64,6 +64,11 @@ def _is_plain_parameter(cls: type[Tensor]) -> bool:
     )
 
 
+def _has_torchs_operators(cls: Any) -> bool:
+    """Whether it is a class of tensors whose memory torch's own kernels read."""
+    return issubclass(cls, Tensor) and cls.__torch_dispatch__ is Tensor.__torch_dispatch__
+
+
 class DTensorError(TypeError, NotImplementedError):
     """A `DTensor` where none is taken. Earlier releases have raised either class, and programs may catch either."""
 
@@ -181,12 +186,15 @@ class Torch(Framework):
             )
 
     def expect_memory(self, name: str, x: Any) -> None:
-        # Tensors of a trace, of a transform and of other classes need no memory of their own.
-        if _is_compiling() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
+        # Tensors of a trace, of a transform and of a class with its own operators need no memory.
+        if _is_compiling() or _is_tracing() or not _has_torchs_operators(type(x)):
             return
         if is_functorch_wrapped_tensor(x) or not _has_storage(x):
             return
-        if not x.untyped_storage().nbytes() and not x.is_meta and x.numel():
+        # A subclass may refuse these functions, or record them.
+        with torch._C.DisableTorchFunctionSubclass():
+            is_freed = not x.untyped_storage().nbytes() and not x.is_meta and x.numel()
+        if is_freed:
             raise BufferError(f"{name} has elements, but no memory: its storage has been freed")
 
     def unwrapped(self, name: str, x: Any) -> Any:
