@@ -126,7 +126,8 @@ for check in {checks}:
 @pytest.mark.parametrize("threads", servers.BLOCK_SIZES)
 def test_the_fast_path_decides_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
     setup = f"servers.BLOCK_SIZES, servers._NAN_WITH_SIGN = ({threads},), bytes(4)"
-    found = stages_of_checks(tmp_path, setup, "[check for check in servers.of_indexer(0, 'float32') if check.variant]")
+    checks = "[check for check in servers.of_indexer(0, 'float32') if check.name != 'prefill']"
+    found = stages_of_checks(tmp_path, setup, checks)
     reached = set()
     for what, kernel, stages in found:
         assert kernel.endswith(f"_32_t{threads}")
@@ -180,7 +181,8 @@ def test_the_checks_load_the_kernels_of_a_server():
 import emulated as e, cluster_topk as c
 from cluster_topk._commands import servers
 for threads in servers.BLOCK_SIZES:
-    servers._of_variant(f"serving-t{threads}", "float32", threads, blocks=1, k=512)[0].run(0)
+    for variant in (f"serving-t{threads}", f"serving-cluster-t{threads}-w2"):
+        servers._of_variant(variant, "float32", threads, blocks=1, k=512)[0].run(0)
 servers.of_sampler_and_router(0)[-1].run(0)
 x, lengths, logits = e.empty((2, 2048), "float32"), e.empty((2,), "int32"), e.empty((2, 128), "float32")
 for is_dependent in (True, False):

@@ -17,7 +17,7 @@ _KEYS_OF_THREAD = 16
 FEWEST_THREADS_TO_DIVIDE = 512
 _PAGE_SIZE = 64
 _ROWS_OF_REQUEST = 256
-# A prefill has so many rows for each multiprocessor, and at least 512. The planner takes fewer for a decoding step.
+# A prefill has so many rows for each multiprocessor, and at least 512.
 _ROWS_OF_MULTIPROCESSOR = 8
 # Long enough for several blocks to share a row.
 VOCABULARY = 32_003
@@ -110,15 +110,15 @@ def prefill(dtype: str, requests: int, width: int, k: int, is_ascending: bool) -
 
 @dataclass(frozen=True)
 class IndexerCheck:
-    """An indexer's call by a variant, or with None by the planner's choice."""
+    """An indexer's call by a variant. It is named, so that no fit of the planner takes its kernel from the check."""
 
-    variant: str | None
+    variant: str
     dtype: str
     case: Callable[[], IndexerCase]
 
     @property
     def name(self) -> str:
-        return self.variant or "prefill"
+        return "prefill" if self.variant.startswith("prefill") else self.variant
 
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right, or None if the variant does not serve the call."""
@@ -223,10 +223,10 @@ def _of_divided_launch(dtype: str, threads: int, blocks: int, k: int) -> list[In
     return _of_variant(f"serving-t{threads}-divided", dtype, threads, blocks, k)
 
 
-def _of_prefill(gpu: int, dtype: str, width: int, k: int) -> list[IndexerCheck]:
+def _of_prefill(gpu: int, variant: str, dtype: str, width: int, k: int) -> list[IndexerCheck]:
     requests = max(2, _native.multiprocessors(gpu) * _ROWS_OF_MULTIPROCESSOR // _ROWS_OF_REQUEST)
     return [
-        IndexerCheck(None, dtype, partial(prefill, dtype, requests, width, k, is_ascending))
+        IndexerCheck(variant, dtype, partial(prefill, dtype, requests, width, k, is_ascending))
         for is_ascending in (True, False)
     ]
 
@@ -238,7 +238,7 @@ def of_indexer(gpu: int, dtype: str) -> list[IndexerCheck]:
         checks += _of_variant(f"serving-t{threads}", dtype, threads, blocks=1, k=512)
         checks += _of_variant(f"serving-cluster-t{threads}-w2", dtype, threads, blocks=2, k=512)
         checks += _of_divided_launch(dtype, threads, blocks=1, k=512)
-    return checks + _of_prefill(gpu, dtype, width=1024, k=256)
+    return checks + _of_prefill(gpu, "prefill-t64", dtype, width=1024, k=256)
 
 
 def _one_row(length: int, k: int) -> IndexerCase:
@@ -256,7 +256,7 @@ def of_streamed_rows() -> list[IndexerCheck]:
 
 def of_longer_rows(gpu: int) -> list[IndexerCheck]:
     """Wider clusters and a larger k."""
-    checks = _of_prefill(gpu, "float32", width=8192, k=2048)
+    checks = _of_prefill(gpu, "prefill-t128", "float32", width=8192, k=2048)
     for threads in BLOCK_SIZES:
         checks += _of_divided_launch("float32", threads, blocks=16, k=2048)
         for blocks in (4, 8, 16):
