@@ -1,16 +1,20 @@
 """What the tests of the adapters share."""
 
+import json
 import logging
 import os
 import pathlib
 import sys
-from contextlib import contextmanager
+import tempfile
+from contextlib import contextmanager, nullcontext
 from typing import NamedTuple
 
 import numpy as np
 import pytest
 import torch
 
+from cluster_topk import _native, tuning
+from cluster_topk._frameworks import framework_of
 from cluster_topk.integrations import _comparison, _indexer, _log, _order
 
 MAY_NOT_REPEAT = ". The order of its indices, and its choice among equal scores, may then not repeat"
@@ -117,8 +121,9 @@ class Launch(NamedTuple):
         return cls(fields[0].split("_")[0], int(fields[7]), path)
 
 
-# Short and long rows for the fast path. The last one ends within a vector, as the scores of a prefill do.
-FAST_ROWS = pytest.mark.parametrize(("path", "width"), [("short", 8190), ("long", 270_002)])
+# Rows that are short for the smallest block of the serving kernel, and long for its largest cluster, so that the
+# planner's choice does not decide the path. The last one ends within a vector, as the scores of a prefill do.
+FAST_ROWS = pytest.mark.parametrize(("path", "width"), [("short", 4094), ("long", 270_002)])
 
 
 def assert_path(monkeypatch, path, call, expected):
@@ -148,22 +153,45 @@ class Prefill(NamedTuple):
         return cls(x, requests * second_start, lengths, requests, torch.tensor(ascending(own, lengths.tolist(), 256)))
 
 
+@contextmanager
+def preferring_prefill(out, x, options, raw):
+    """A table names the kernel for prefills, if the call has a shape for which the planner considers it."""
+    from tables import class_of, small_entry
+
+    k = out.shape[1]
+    call = (x, k, -1, True, "order" in options, options), (False, out, raw, *[False] * 4)
+    of_call = class_of(_native.tuning_status(framework_of("x", x), *call))
+    of_prefills = {"rows": [512, 2**20], "length": [1, 32 * k], "variant": "prefill-t64"}
+    with tempfile.TemporaryDirectory() as folder:
+        file = pathlib.Path(folder, "table.json")
+        try:
+            file.write_text(json.dumps({"version": 2, "entries": [small_entry(file) | of_call | of_prefills]}))
+            # The table outlives the block, and nothing is tuned outside it.
+            with tuning(file):
+                pass
+            yield
+        finally:
+            with tuning(file.with_name("empty.json")):
+                pass
+
+
 def assert_prefill_kernel(monkeypatch, call, expected):
     """A call makes one launch, of the kernel for prefills, and returns the expected indices."""
     monkeypatch.setattr(_order, "_chosen", "ascending")
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
-    with on_emulated_gpu(monkeypatch) as launches:
+    monkeypatch.setenv("EMULATED_TIMES", "*=10")
+    with on_emulated_gpu(monkeypatch, around=preferring_prefill) as launches:
         found = call()
     assert found.tolist() == expected.tolist()
     assert [launch.kernel for launch in launches] == ["prefill"]
 
 
 @contextmanager
-def on_emulated_gpu(monkeypatch):
+def on_emulated_gpu(monkeypatch, around=lambda *call: nullcontext()):
     """Moves the indexer's arrays, with all their gaps, to the emulated GPU. Yields what that has run.
 
-    That is a `Launch` for each. Needs `EMULATED_PROFILE`.
+    That is a `Launch` for each. Needs `EMULATED_PROFILE`. `around` gives a context for each call.
     """
     import emulated
 
@@ -177,15 +205,18 @@ def on_emulated_gpu(monkeypatch):
 
     def run(out, x, options, raw, prepared_select=_indexer.prepared_select):
         there = moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw)
-        made = len(emulated.state.allocations)
-        # The first call of a stream zeroes its counters.
-        prepared_select(*there)
-        there[0].set(out.numpy())
-        emulated.call("cuCtxSynchronize")
-        profile.write_text("")
-        prepared_select(*there)
-        assert len(emulated.state.allocations) == made, "nothing is copied"
+        with around(*there):
+            made = len(emulated.state.allocations)
+            # The first call of a stream zeroes its counters.
+            prepared_select(*there)
+            there[0].set(out.numpy())
+            emulated.call("cuCtxSynchronize")
+            profile.write_text("")
+            prepared_select(*there)
         out.copy_(torch.from_numpy(there[0].get()))
+        # If the planner divides the rows, each of the two calls gets a workspace.
+        workspaces = 2 * ("serving_divided" in profile.read_text())
+        assert len(emulated.state.allocations) == made + workspaces, "nothing is copied"
         launches.extend(Launch.of(line.split(",")) for line in profile.read_text().splitlines())
 
     launches, profile = [], pathlib.Path(os.environ["EMULATED_PROFILE"], "work.csv")

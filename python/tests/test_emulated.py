@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from oracle import assert_same, expected, keys, words
 from process import python, run
+from tables import rewrite
 
 from cluster_topk import (
     Accumulator,
@@ -82,8 +83,17 @@ for _ in range(6):
         thrice()
     replay(), emulated.call("cuCtxSynchronize"), steps()
 """
-    settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "16", "EMULATED_PROFILE": str(tmp_path)}
-    done = python("-c", code, str(tmp_path), **settings)
+    machine, table = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "16"}, tmp_path / "table.json"
+    # A short row gives the entry, which then names the divided launch for the long one.
+    tune = f"""
+import emulated as e, cluster_topk as c
+x, lengths = e.full((1, 100), 0, "float32"), e.full((1,), 100, "int32")
+with c.tuning({str(table)!r}, seconds=0):
+    c.select(x, 8, lengths=lengths, values=False, indices=e.empty((1, 8), "int32"))
+"""
+    run(tune, **machine, EMULATED_TIMES="*=10")
+    rewrite(table, length=[2**17 + 1, 2**18], variant="serving-t512-divided")
+    done = python("-c", code, str(tmp_path), **machine, EMULATED_PROFILE=str(tmp_path), CLUSTER_TOPK_TUNING=str(table))
     # Graphs get the counters that the last eager call has left, and then fill.
     steps = [line.split() for line in done.stdout.splitlines()]
     assert steps == 6 * [3 * ["serving"]] + [3 * ["memset"] + 3 * ["serving"]], done.stderr

@@ -7,7 +7,7 @@ import emulated
 import pytest
 from launches import A100, seen_by, watching_driver
 from oracle import keys
-from process import python
+from process import run
 
 from cluster_topk import plan, set_cooperative_share
 
@@ -194,11 +194,9 @@ def test_prepared_calls_can_be_captured_under_a_new_limit(a100: dict[str, str]) 
 def test_a_tuning_table_counts_under_a_limit(tmp_path: Path) -> None:
     table = tmp_path / "table.json"
     start = "import cluster_topk, emulated\nx = emulated.full((1, 600), 1, 'float32')\n"
-    tune = f"with cluster_topk.tuning({str(table)!r}, seconds=250):\n    cluster_topk.topk(x, 50)\n"
-    done = python("-c", start + tune, EMULATED_TIMES="serving_32_t512/1=5 *=10")
-    assert done.returncode == 0, done.stderr
+    kernel = run(f"import tables; tables.tune_for_a_rival({str(table)!r})").strip()
     limited = seen_by(start + "seen = cluster_topk.plan(x, 50)", CLUSTER_TOPK_TUNING=str(table), **{VARIABLE: "0.5"})
-    assert "serving_32_t512" in limited
-    assert "the tuning table" in limited
+    assert f"kernel {kernel}" in limited
+    assert "the tuning table names" in limited
     assert "passed over" not in limited
     assert "at most 4 multiprocessors" in limited

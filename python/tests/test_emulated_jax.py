@@ -144,16 +144,17 @@ def test_a_call_is_recorded_on_a_new_stream_and_replayed(kind, xla, case, count)
 
 
 def test_a_recording_that_would_load_a_kernel_is_refused(xla):
-    # No other test has this kernel.
-    arrays, _ = problem(shape=(1, 1, 3000), dtype="int8")
+    # So many items of so long a row are sorted by a kernel of their own, which no other test has for these keys.
+    arrays, _ = problem(shape=(1, 1, 100_000), dtype="int8", k=3000)
     with emulated.graph():
         error = xla.call(EXECUTE, arrays)
     assert error == "9: cluster_topk.jax.top_k: XLA records the call in a graph, but has not initialised it"
 
 
 def test_each_shape_is_prepared_on_each_device(xla):
-    """They differ from the first in one thing each, and all need another kernel."""
-    shapes = [((1, 1, 20), "int32", 2), ((1, 1, 20), "int8", 2), ((1, 1, 900), "int32", 2), ((1, 1, 900), "int32", 700)]
+    """Each differs from an earlier one in one thing, and so much that it needs another kernel."""
+    short, long = (1, 1, 20), (1, 1, 100_000)
+    shapes = [(short, "int32", 2), (short, "int8", 2), (long, "int32", 2), (long, "int32", 3000)]
     for device, shape in itertools.product(emulated.DEVICES, shapes):
         with device, emulated.stream():
             arrays, _ = problem(*shape)

@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
 from process import python
-from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
+from tables import FOLLOWED, HURRIED, entries, planned, rewrite, rivals, table_file  # noqa: F401
 
 from cluster_topk import _native, select, topk, tuning
 from cluster_topk.__main__ import main
@@ -24,28 +24,28 @@ from cluster_topk._tuning import tune
 pytestmark = pytest.mark.only("emulated")
 X = keys((1, 600))
 K = 50
-WINNER = "serving-t512"
-NAMED = f"the tuning table names {WINNER}"
 
 
 def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
     x, wanted = kind.put(X), expected(X, K)
-    untuned = planned(x, K)
-    assert "serving_32_t512" not in untuned
+    untuned, winner = planned(x, K), rivals(*X.shape, K)[0]
+    named = f"the tuning table names {winner.name}"
+    assert f"kernel {winner.kernel}" not in untuned
+    monkeypatch.setenv("EMULATED_TIMES", f"{winner.launch}=5 *=10")
     # On a busy machine the usual time would end before the last launch, and a later block would go on.
     with emulated.stream(), tuning(file, seconds=250) as reports:
         for k in (K, K - 1, 0):
             assert_same(kind, topk(x, k), expected(X, k))
         topk(X, 5)
-    assert [re.search(r"(\S+) .* 5.00  winner", report)[1].startswith(WINNER) for report in reports] == [True]
+    assert [re.search(r"(\S+) .* 5.00  winner", report)[1].startswith(winner.name) for report in reports] == [True]
     topk(x, 5)
-    assert [entry["variant"].startswith(WINNER) for entry in entries(file)] == [True]
+    assert [entry["variant"].startswith(winner.name) for entry in entries(file)] == [True]
     # With dictated times a graph does no work.
     monkeypatch.delenv("EMULATED_TIMES")
     # On the stream that had an engine before, and on a new one.
-    assert NAMED in planned(x, K)
+    assert named in planned(x, K)
     with emulated.graph() as replay:
-        assert NAMED in planned(x, K)
+        assert named in planned(x, K)
         results = topk(x, K)
     replay()
     assert_same(kind, results, wanted)
@@ -56,16 +56,16 @@ def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
         assert_same(kind, topk(x, K), wanted)
     assert not reports
     program = f"import cluster_topk, emulated; cluster_topk.plan(emulated.empty({X.shape}, 'float32'), {K})"
-    assert NAMED in python("-c", program, CLUSTER_TOPK_TUNING=str(file)).stdout
+    assert named in python("-c", program, CLUSTER_TOPK_TUNING=str(file)).stdout
 
 
 def test_the_workspace_follows_the_table(kind, file):
     host = keys((2, 6000))
     x = kind.put(host)
-    with tuning(file, seconds=0) as reports:
+    with tuning(file, seconds=0):
         topk(x, K)
-    with_workspace = re.search(r"(sampled-cooperative) .* not reached", reports[0])[1]
-    for variant, allocations in ((re.search(r"(\S+) .* planned", reports[0])[1], 2), (with_workspace, 3)):
+    # Whatever the planner's choice needs, one of them needs something else.
+    for variant, allocations in (("serving-t512", 2), ("sampled-cooperative", 3)):
         rewrite(file, variant=variant, untried=[])
         emulated.state.allocations.clear()
         with tuning(file):
@@ -130,16 +130,17 @@ def test_a_damaged_file_is_named_and_kept(kind, file, capsys):
 def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, capsys):
     def dictating(*arguments, lengths, **options):
         # The winner is the first for none, and the other is slower than the planner's choice on one.
-        other = {600: 1, 300: 11}.get(int(lengths.get()[0]), 1)
-        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t512/1=6 serving_32_t1024/1={other} *=10")
+        time = {600: 1, 300: 11}.get(int(lengths.get()[0]), 1)
+        monkeypatch.setenv("EMULATED_TIMES", f"{winner.launch}=6 {other.launch}={time} *=10")
         return select(*arguments, lengths=lengths, **options)
 
+    winner, other, *_ = rivals(1, 600, 50, of_indexer=True)
     monkeypatch.setattr(tune, "select", dictating)
     monkeypatch.setattr(tune, "_cases", lambda given: [tune.Case(1, 600, 50, "plain")])
     assert main(["tune", str(file), "--indexer", "50,600", "--order", "any", "--processes", "1"]) == 0
-    lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
+    lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {winner.name}", capsys.readouterr().out)
     assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]
-    assert [entry["variant"].startswith(WINNER) for entry in entries(file)] == [True]
+    assert [entry["variant"].startswith(winner.name) for entry in entries(file)] == [True]
 
 
 def test_an_indexer_has_entries_for_the_calls_of_servers(kind, file):
@@ -188,6 +189,7 @@ def test_a_run_of_again_goes_on_from_where_it_was(file, monkeypatch, capsys):
         return select(x, k, **options)
 
     command, clock = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9"], [0]
+    rival = rivals(1, 99, 1)[0]
     _, (all_of_first, all_of_second) = timed("--seconds", "0")
     rewrite(file, untried=[])
     monkeypatch.setattr(tune, "time", SimpleNamespace(monotonic=lambda: clock[-1]))
@@ -196,7 +198,7 @@ def test_a_run_of_again_goes_on_from_where_it_was(file, monkeypatch, capsys):
     assert timed("--again", "--seconds", "0") == (["1"], [all_of_first, 0])
     # As if it had got further.
     table = json.loads(file.read_text())
-    table["entries"][0]["untried"] = ["serving-t512"]
+    table["entries"][0]["untried"] = [rival.name]
     file.write_text(json.dumps(table))
     assert timed("--again", "--seconds", "0", "--minutes", "999") == (["1", "9"], [1, all_of_second])
     rewrite(file, untried=[])
@@ -252,9 +254,10 @@ def test_a_launch_that_was_not_timed_at_an_end_is_reported(file, monkeypatch, ca
         with leaving_free(24_000) if is_memory_short else nullcontext():
             return select(*arguments, **options)
 
-    command = ["tune", str(file), "--shape", "17,132,1"]
+    command, winner = ["tune", str(file), "--shape", "17,132,1"], rivals(17, 132, 1)[0]
+    monkeypatch.setenv("EMULATED_TIMES", f"{winner.launch}=5 *=10")
     assert main([*command, *HURRIED]) == 0
-    rewrite(file, untried=[WINNER])
+    rewrite(file, untried=[winner.name])
     monkeypatch.setattr(tune, "select", selecting)
     assert main([*command, "--processes", "1", "--seconds", "250"]) == 0
     out = capsys.readouterr().out
@@ -263,6 +266,7 @@ def test_a_launch_that_was_not_timed_at_an_end_is_reported(file, monkeypatch, ca
 
 
 def test_other_processes_compile(file):
+    kernel = rivals(1, 600, 50)[0].kernel
     (file.parent / "cupy.py").write_text("from emulated import asarray, cuda\n")
     (file.parent / "torch.py").write_text("raise ImportError\n")
     done = python(
@@ -270,11 +274,11 @@ def test_other_processes_compile(file):
         PYTHONPATH=os.pathsep.join([str(file.parent), *sys.path]),
         CLUSTER_TOPK_TUNING=str(file),
         # Without time the tuner tries only the planner's choice, so only another process meets this.
-        EMULATED_JIT_FAILS=".entry serving_32_t1024(",
+        EMULATED_JIT_FAILS=f".entry {kernel}(",
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"Compiling \d+ kernels in 2 processes", done.stdout)
-    assert re.findall(r"(\S+) is left to the tuner", done.stdout) == ["serving_32_t1024"]
+    assert re.findall(r"(\S+) is left to the tuner", done.stdout) == [kernel]
     assert re.search(r"1 x 600, 50 +known +10.0 +10.0 +-  \w", done.stdout)
 
 

@@ -8,7 +8,7 @@ import emulated
 import numpy as np
 import pytest
 from oracle import keys
-from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
+from tables import FOLLOWED, HURRIED, INDEXER, entries, planned, rewrite, rivals, table_file  # noqa: F401
 
 from cluster_topk import select, set_dependent_launches, topk, tuning
 from cluster_topk.__main__ import main
@@ -16,7 +16,6 @@ from cluster_topk._tuning import tune
 
 pytestmark = pytest.mark.only("emulated")
 K = 50
-INDEXER = {"sorted": False, "values": False, "index_dtype": np.int32}
 
 
 def test_where_nothing_wins_the_planner_goes_on_deciding(kind, file, monkeypatch):
@@ -31,13 +30,14 @@ def test_where_nothing_wins_the_planner_goes_on_deciding(kind, file, monkeypatch
 
 
 def test_a_winner_must_not_lose_at_the_other_end_of_its_class(kind, file, monkeypatch):
-    # The class has 3 and 4 rows. With a block for each, the fastest launch for 4 is the slowest for 3.
-    times = "serving_32_t512/1/3=11 serving_32_t512/1=5 serving_32_t1024/1=7 *=10"
+    # The class has 3 and 4 rows. The fastest launch for 4 is the slowest for 3.
+    fastest, second, *_ = rivals(4, 100, K)
+    times = f"{fastest.launch}/{3 * fastest.width}=11 {fastest.launch}=5 {second.launch}=7 *=10"
     monkeypatch.setenv("EMULATED_TIMES", times)
     with tuning(file) as reports:
         topk(kind.put(keys((4, 100))), K)
-    assert "the tuning table names serving-t1024" in planned(emulated.empty((3, 100), "float32"), K)
-    assert re.search(r"serving-t512 .* 5.00  slower at 3 x 65, k 33", reports[0])
+    assert f"the tuning table names {second.name}" in planned(emulated.empty((3, 100), "float32"), K)
+    assert re.search(rf"{fastest.name} .* 5.00  slower at 3 x 65, k 33", reports[0])
 
 
 def test_copies_of_the_keys_take_turns(kind, file, monkeypatch):
@@ -70,15 +70,16 @@ def test_the_command_times_what_a_server_does(file, monkeypatch):
 def test_a_winner_must_not_lose_on_the_short_rows_of_a_graph(file, monkeypatch, capsys):
     def dictating(*arguments, lengths, **options):
         is_short = lengths.get().max() <= 6 * 8
-        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t1024/1={11 if is_short else 1} serving_32_t512/1=7 *=10")
+        monkeypatch.setenv("EMULATED_TIMES", f"{other.launch}={11 if is_short else 1} {winner.launch}=7 *=10")
         return select(*arguments, lengths=lengths, **options)
 
+    winner, other, *_ = rivals(2, 256, 8, of_indexer=True)
     monkeypatch.setattr(tune, "select", dictating)
     command = ["tune", str(file), "--indexer", "8,256", "--batches", "2", "--form", "plain", "--exact"]
     assert main([*command, "--order", "any", *HURRIED]) == 0
-    rewrite(file, untried=["serving-t1024", "serving-t512"])
+    rewrite(file, untried=[other.name, winner.name])
     assert main([*command, "--order", "any", "--processes", "1"]) == 0
-    assert [entry["variant"] for entry in entries(file)] == ["serving-t512"]
+    assert [entry["variant"] for entry in entries(file)] == [winner.name]
     assert re.search(r"plain +short +10.0 +7.0", capsys.readouterr().out)
 
 
@@ -135,11 +136,13 @@ def test_an_empty_file_is_an_empty_table(kind, file):
     assert len(entries(file)) == 1
 
 
-def test_a_class_that_ran_out_of_time_is_resumed(kind, file):
+def test_a_class_that_ran_out_of_time_is_resumed(kind, file, monkeypatch):
     def timed(report):
         return re.findall(r"^(\S+) +[\d.]+ +[\d.]+", report, re.MULTILINE)
 
     x = kind.put(keys((1, 100)))
+    winner, so_far, *others = rivals(1, 100, K)
+    monkeypatch.setenv("EMULATED_TIMES", f"{winner.launch}=5 *=10")
     with tuning(file, seconds=0) as first:
         for _ in range(2):
             topk(x, K)
@@ -148,12 +151,12 @@ def test_a_class_that_ran_out_of_time_is_resumed(kind, file):
         topk(x, K)
     assert len(second) == 1
     # As if a run had got further.
-    assert {"serving-t256", "serving-t512", "serving-t1024"} < set(entries(file)[0]["untried"])
-    rewrite(file, variant="serving-t1024", untried=["serving-t512"])
+    assert {one.name for one in (winner, so_far, *others)} < set(entries(file)[0]["untried"])
+    rewrite(file, variant=so_far.name, untried=[winner.name])
     with tuning(file) as third:
         topk(x, K)
-    assert timed(*third) == [planners, "serving-t1024", "serving-t512"]
-    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [("serving-t512", [])]
+    assert timed(*third) == [planners, so_far.name, winner.name]
+    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [(winner.name, [])]
 
 
 @pytest.mark.parametrize("winner", ["serving-t256-divided", None])
@@ -169,13 +172,15 @@ def test_a_table_that_names_a_launch_of_an_earlier_version_opens(kind, file, win
     assert "serving-t256-divided" not in file.read_text()
 
 
-def test_the_command_keeps_to_its_time_and_goes_on(file, capsys):
+def test_the_command_keeps_to_its_time_and_goes_on(file, monkeypatch, capsys):
+    winner = rivals(1, 99, 1)[0]
+    monkeypatch.setenv("EMULATED_TIMES", f"{winner.launch}=5 *=10")
     command = ["tune", str(file), "--shape", "1,99,1", "--processes", "1"]
     for limit, count in ((["--minutes", "0"], 0), (["--seconds", "0"], 1)):
         assert main([*command, *limit]) == 0
         assert "The time ran out for 1 of 1 shapes" in capsys.readouterr().out
         assert len(entries(file)) == count
-    rewrite(file, untried=["serving-t512"])
+    rewrite(file, untried=[winner.name])
     assert main(command) == 0
     assert "ran out" not in capsys.readouterr().out
-    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [("serving-t512", [])]
+    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [(winner.name, [])]

@@ -274,24 +274,12 @@ def test_the_check_finds_a_wrong_slot(module, monkeypatch):
     assert complaints(lines)[0].startswith("topk_transform_paged_v2 differs in 1 of 4 rows. Row 2 has")
 
 
-@pytest.mark.parametrize("order", ["any", "ascending"])
-def test_a_decode_call_takes_the_fast_path(monkeypatch, order):
-    monkeypatch.setattr(_order, "_chosen", order)
-    # The last row ends within a vector, and the table is the front of a wider and longer one.
-    x, lengths, out = scores(2, 8190, 8192), ints(8190, 5000), torch.empty(2, 2048).int()
-    table = torch.randperm(600).int().view(3, 200)[:, :128]
-    with on_emulated_gpu(monkeypatch) as launches:
-        kernels.topk_transform_paged_v2(x, lengths, table, out, 64, None)
-    assert launches == [("serving", 1, "short")]
-    assert as_sets(out) == as_sets(reference(x, lengths, table[:2], 2048, 64)[0])
-
-
 @FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, unprepared, order, path, width):
     monkeypatch.setattr(_order, "_chosen", order)
     x, out, offsets = scores(2, width, width + 2), torch.empty(2, 512).int(), ints(7, 1000)
-    starts, lengths = ints(3, 61), ints(5000, width - 61)
+    starts, lengths = ints(3, 61), ints(2500, width - 61)
     table, page_rows = torch.randperm(3 * 4220).int().view(3, -1), ints(2, 0)
     whole, windows = (ascending(x, lengths.tolist(), 512, first) for first in (None, starts.tolist()))
 
@@ -401,6 +389,19 @@ def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
     # Or their indexer would cut the rows into chunks.
     monkeypatch.setattr(qsa_indexer, "_qsa_prefill_row_chunk_size", lambda rows, *_: rows)
     assert_prefill_kernel(monkeypatch, call, expected)
+
+
+# Behind the prefills, whose tuning table would load the kernels of all its shapes again.
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_a_decode_call_takes_the_fast_path(monkeypatch, order):
+    monkeypatch.setattr(_order, "_chosen", order)
+    # The last row ends within a vector, and the table is the front of a wider and longer one.
+    x, lengths, out = scores(2, 4094, 4096), ints(4094, 2500), torch.empty(2, 2048).int()
+    table = torch.randperm(600).int().view(3, 200)[:, :64]
+    with on_emulated_gpu(monkeypatch) as launches:
+        kernels.topk_transform_paged_v2(x, lengths, table, out, 64, None)
+    assert launches == [("serving", 1, "short")]
+    assert as_sets(out) == as_sets(reference(x, lengths, table[:2], 2048, 64)[0])
 
 
 LOGITS, BIAS = scores(5, 64), scores(1, 64, seed=1)[0] / 10

@@ -577,9 +577,8 @@ def test_a_bad_share_in_the_variable_leaves_calls_to_torch(kind):
 @only_emulated
 def test_it_follows_the_tuning_table(kind, tmp_path):
     table = tmp_path / "table.json"
-    tune = f"import cluster_topk, emulated\nwith cluster_topk.tuning({str(table)!r}, seconds=250):\n"
-    tune += "    cluster_topk.topk(emulated.full((1, 600), 1, 'float32'), 50)"
-    assert python("-c", tune, EMULATED_TIMES="serving_32_t512/1=5 *=10").returncode == 0
+    tuned = python("-c", f"import tables; tables.tune_for_a_rival({str(table)!r})")
+    assert tuned.returncode == 0, tuned.stderr
     program = "patch(); torch.zeros(1, 600).to(device).topk(50)"
     _, log = in_process(kind, program, CLUSTER_TOPK_TUNING=os.fspath(table), CLUSTER_TOPK_LOG_KERNELS="1")
-    assert "serving_32_t512" in log
+    assert f"loading {tuned.stdout.strip()} " in log

@@ -15,9 +15,9 @@ import pytest
 import torch
 from adapters import logged
 from process import python
-from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
+from tables import FOLLOWED, HURRIED, class_of, rewrite, small_entry, table_file  # noqa: F401
 
-from cluster_topk import plan, select, set_dependent_launches, tuning
+from cluster_topk import plan, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
 from cluster_topk._frameworks import framework_of
 from cluster_topk._indexer_orders import DEFAULT_ORDER
@@ -136,12 +136,7 @@ def untimed_command(file, monkeypatch):
         wanted = wanted[0], out, wanted[2] and phantom(out.shape, "int32"), *wanted[3:]
         arguments = x, k, -1, True, options.pop("sorted"), options
         status = _indexer._native.tuning_status(framework_of("x", x), arguments, wanted)
-        numbers = re.findall(r"(rows|length|k) (\d+)\.\.=(\d+)", status.class_name)
-        ranges = {name: [int(least), int(most)] for name, least, most in numbers}
-        lengths = re.search(r"\((\w+)\)", status.class_name)[1]
-        order = "by_index" if "by_index" in status.class_name else "unsorted"
-        words = {"lengths": lengths, "order": order, "options": status.options, "path": status.path}
-        made.append({**template, **ranges, **words})
+        made.append({**template, **class_of(status)})
 
     def run(arguments):
         with monkeypatch.context() as patch:
@@ -157,9 +152,7 @@ def untimed_command(file, monkeypatch):
     def pages_of(x):
         return phantom((x.shape[0], math.ceil(x.shape[1] / PAGE)), "int32")
 
-    with tuning(file, seconds=0):
-        select(emulated.full((1, 100), 0, "float32"), 5, sorted=False)
-    template, made = {**entries(file)[0], "variant": "serving-t512", "untried": []}, []
+    template, made = {**small_entry(file), "variant": "serving-t512"}, []
     return run
 
 

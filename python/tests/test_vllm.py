@@ -323,18 +323,6 @@ def test_compiled_code_writes_ascending_indices(monkeypatch):
     assert out.tolist() == ascending(x, lengths, 16)
 
 
-@pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(8190, 4000), 1), (ints([8190]), 2), (ints([7001], [3]), 3)])
-@pytest.mark.parametrize("order", ["any", "ascending"])
-def test_a_decode_call_takes_the_fast_path(monkeypatch, seq_lens, next_n, order):
-    monkeypatch.setattr(_order, "_chosen", order)
-    x = scores(len(seq_lens) * next_n, 8190, 8192)
-    out = torch.empty(len(x), 2176).int()[:, :2048]
-    with on_emulated_gpu(monkeypatch) as launches:
-        get_indexer_topk("auto")(x, seq_lens, next_n, out, 2048, int(seq_lens.max()))
-    assert launches == [("serving", 1, "short")]
-    assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
-
-
 @FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, order, path, width):
@@ -342,7 +330,7 @@ def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, order, p
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
     x, out, selector = scores(2, width, width + 2), torch.empty(2, 512).int(), get_indexer_topk("auto")
-    starts, lengths = ints(3, 61), ints(5000, width - 61)
+    starts, lengths = ints(3, 61), ints(2500, width - 61)
     whole, windows = (ascending(x, lengths.tolist(), 512, first) for first in (None, starts.tolist()))
 
     def check(function, arguments, expected):
@@ -372,6 +360,19 @@ def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
         return out
 
     assert_prefill_kernel(monkeypatch, call, best)
+
+
+# Behind the prefills, whose tuning table would load the kernels of all its shapes again.
+@pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(4094, 2500), 1), (ints([4094]), 2), (ints([3001], [3]), 3)])
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_a_decode_call_takes_the_fast_path(monkeypatch, seq_lens, next_n, order):
+    monkeypatch.setattr(_order, "_chosen", order)
+    x = scores(len(seq_lens) * next_n, 4094, 4096)
+    out = torch.empty(len(x), 2176).int()[:, :2048]
+    with on_emulated_gpu(monkeypatch) as launches:
+        get_indexer_topk("auto")(x, seq_lens, next_n, out, 2048, int(seq_lens.max()))
+    assert launches == [("serving", 1, "short")]
+    assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
 
 
 @pytest.mark.parametrize("options", [{}, {"next_n": 2}, {"order": "sorted_by_index"}])
