@@ -65,8 +65,9 @@ def patch() -> Patch:
     """Makes `torch.topk` select with this package, on the CPU and on CUDA devices, in all threads.
 
     The order of the results repeats, and of equal keys those with the smaller indices win; torch may choose others. A
-    call with `out` stays torch's, as does one that the package cannot serve. With a torch before 2.10 it logs a
-    warning and changes nothing. No other thread may be within `torch.topk` during `patch` or `unpatch`.
+    call with `out` stays torch's, as does one that the package cannot serve or expects to be slower at; these get
+    torch's ties. With a torch before 2.10 it logs a warning and changes nothing. No other thread may be within
+    `torch.topk` during `patch` or `unpatch`.
     """
     # Outside the lock, since this import may call `patch`.
     import torch
