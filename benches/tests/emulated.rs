@@ -143,8 +143,9 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn equal_keys_do_not_delay_the_first_thread() {
-    let runs = |shape| {
-        ["all-equal", "normal"].map(|keys| benchmark(&["--stage-clock", "--distribution", keys, shape]))
+    let runs = |variant, shape| {
+        ["all-equal", "normal"]
+            .map(|keys| benchmark(&["--stage-clock", "--variant", variant, "--distribution", keys, shape]))
     };
     let slowdown = |[equal, normal]: &[String; 2], left_out: &[&str]| {
         // The wait at a barrier of several blocks depends on the schedule.
@@ -153,11 +154,11 @@ fn equal_keys_do_not_delay_the_first_thread() {
             |text| -> f64 { stages(text).filter(counts).map(|words| words[2].parse::<f64>().unwrap()).sum() };
         cycles(equal) / cycles(normal)
     };
-    let in_a_block = slowdown(&runs("f32,256,4096,64"), &[]);
+    let in_a_block = slowdown(&runs("block", "f32,256,4096,64"), &[]);
     assert!(in_a_block < 1.15, "{in_a_block:.2}");
 
-    // Few rows of floats would get the serving kernel, whose plateaus the GPU tests count.
-    let sampled = runs("i32,4,32768,2048");
+    // The GPU tests count the plateaus of the serving kernel.
+    let sampled = runs("sampled-cluster-w2", "i32,4,32768,2048");
     assert!(stages(&sampled[0]).any(|words| words[0] == "sampled_cluster_32"), "{}", sampled[0]);
     let (without_refining, whole) = (slowdown(&sampled, &["refine"]), slowdown(&sampled, &[]));
     assert!(without_refining < 1.15 && whole < 1.6, "{without_refining:.2}, {whole:.2}");

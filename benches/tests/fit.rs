@@ -50,6 +50,18 @@ fn the_limits_hold_on_shapes_that_are_left_out() {
     assert_within_limits(&cross_validated(&measured_contests(), &CASES));
 }
 
+/// A plan prints its estimate, so that must be a true time.
+#[test]
+fn most_chosen_launches_are_estimated_within_a_third() {
+    let error = |case: &Case| {
+        let variant = case.chosen(Costs::H200)?;
+        Some((case.microseconds(&case.estimate(variant)?, Costs::H200)? / case.time_of(variant)? - 1.0).abs())
+    };
+    let errors = Vec::from_iter(CASES.iter().filter(|case| case.is_contest()).filter_map(error));
+    let large = errors.iter().filter(|&&error| error >= 1.0 / 3.0).count();
+    assert!(errors.len() >= 200 && 20 * large <= errors.len(), "{large} of {}", errors.len());
+}
+
 /// Timings and model have not been changed without `cargo xtask plan fit`.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]

@@ -186,17 +186,18 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
 fn each_run_of_random_calls_adds_other_ones_and_names_its_commit() {
     let folder = gathered("release-random", &[]);
     let arguments = "--results out --only fit-random --seconds warm=0,fit-random=300 -- --host-clock --most-keys 128 --calls 1";
-    let seed_of_a_run = || {
+    for _ in 0..2 {
         let (has_passed, summary) = release(&folder, "release", arguments);
         assert!(has_passed, "{summary}");
-        let log = fs::read_to_string(folder.join("work/release/logs/fit-random.log")).unwrap();
-        log.lines().find(|line| line.starts_with("# seed ")).unwrap().to_owned()
-    };
-    assert_ne!(seed_of_a_run(), seed_of_a_run());
+    }
     let files = fs::read_dir(folder.join("work/release")).unwrap().map(|entry| entry.unwrap().file_name());
     let parts =
         Vec::from_iter(files.filter_map(|name| Some(name.to_str()?.strip_suffix(".csv")?.to_owned())));
-    assert_eq!(parts.len(), 2, "{parts:?}");
+    let seed = |part: &String| {
+        let text = fs::read_to_string(folder.join(format!("work/release/{part}.csv"))).unwrap();
+        text.lines().find(|line| line.starts_with("# seed: ")).unwrap().to_owned()
+    };
+    assert_eq!(BTreeSet::from_iter(parts.iter().map(seed)).len(), 2, "{parts:?}");
     for run in parts.iter().map(|part| measured(&folder, part)) {
         assert!(!Case::all(&run.rows).is_empty() && run.commit.as_deref() == Some("1234567"), "{run:?}");
     }
@@ -326,6 +327,7 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
         command.current_dir(&folder).args([
             "--peers",
             "peers",
+            "--variant=block",
             "--warm",
             share,
             "u64,1,4096,16",
@@ -337,9 +339,9 @@ fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
     };
     let loaded =
         |shape| (true, format!("# lengths full\n# dist normal\n# loaded ours-pairs-nondet {shape}\n"));
-    assert_eq!(warm("1/2", ".entry block_"), loaded("f32,1,64,4"));
-    assert_eq!(warm("2/2", ".entry warp_"), loaded("u64,1,4096,16"));
-    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,u64,1,4096,16"));
+    assert_eq!(warm("1/2", ".entry block_64"), loaded("f32,1,64,4"));
+    assert_eq!(warm("2/2", ".entry block_32"), loaded("u64,1,4096,16"));
+    assert!(warm("2/2", ".entry block_64").1.contains("# skipped ours-pairs-nondet,u64,1,4096,16"));
     for share in ["0/2", "3/2", "2"] {
         assert_eq!(warm(share, ""), (false, String::new()));
     }

@@ -37,7 +37,7 @@ pub(super) fn published(root: &Path) -> Result<String, String> {
     }
 }
 
-/// A row for each function in the script's file, and a sentence on the run. Whoever publishes the file
+/// A row for each function in the script's file, and a sentence on the run. `run-gpu.sh --release`
 /// completes its line `# commit:`.
 ///
 /// # Errors

@@ -29,8 +29,8 @@ pub struct AgainstTorch {
 }
 
 impl AgainstTorch {
-    /// Reads the output. Whoever publishes it completes its line `# commit:`, since the script does not know
-    /// the commit.
+    /// Reads the output. `run-gpu.sh --release` completes its line `# commit:`, since the script does not
+    /// know the commit.
     ///
     /// # Errors
     ///

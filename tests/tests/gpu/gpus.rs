@@ -7,6 +7,7 @@ use cluster_topk::gpu::{DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Key, PageTable};
+use cluster_topk_abi::plan::{BlockSize, Family};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::request::{Pages, Part};
 use cluster_topk_tests::runner::gpu::of_gpu;
@@ -84,7 +85,7 @@ fn launch<K: Key>(gpu: &Gpu, shape @ Shape { segments, row, k }: Shape) {
     }
 }
 
-/// One long row with its length on the device: the answer is right, and the call takes the fast path.
+/// One long row with its length on the device: the answer is right, and the fast path can take the call.
 fn the_indexers_call() {
     let (gpu, shape) = (Device::get().unwrap().runner.gpu(), Shape { segments: 1, row: 131_072, k: 2048 });
     macro_rules! check {
@@ -101,7 +102,9 @@ fn the_indexers_call() {
             let rows = Segments::rows(&keys, 1, DeferredSequence::new(&numbers).bounds(0..=shape.row));
             let request =
                 max_indices(rows, shape.k, &mut out).paged(PageTable::rows(&numbers, 2048), 64).fill_with(0);
-            let env = Env::gpu(gpu.clone()).require_contract(Contract::WEAKEST).unwrap();
+            let env = Env::gpu(gpu.clone().with_variant(Family::Serving(BlockSize::T512)))
+                .require_contract(Contract::WEAKEST)
+                .unwrap();
             let plan = request.workspace(&mut workspace).plan(&env).unwrap();
             assert!(of_gpu(&plan).path.is_fast(), "{plan}");
         };

@@ -8,7 +8,7 @@ use super::{
 };
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
-use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::{BlockSize, Family};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
@@ -91,11 +91,12 @@ fn barriers(file: &str) {
     if is_chosen("sampled_cooperative_options_32") {
         grid_options::with_items::<f32>(gpu, 0..4);
     }
+    columns::in_one_launch(gpu);
     // The selections within these jobs would otherwise add to the counts of whichever kernel is planned.
-    let gpu = &gpu.clone().with_variant(Family::Block);
+    let gpu =
+        &gpu.clone().with_variant(kernels::named("warp")).with_variant(Family::Serving(BlockSize::T256));
     (0..12).for_each(|seed| jobs(gpu, seed));
     jobs::merge_several_spans(gpu);
-    columns::in_one_launch(gpu);
     sparse::of_two_tiles(gpu);
     sparse::under_a_long_mask(gpu);
     network::lowest_bits(device);

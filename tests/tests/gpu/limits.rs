@@ -9,8 +9,9 @@ use super::harness::{Outcome, Skip, Tests};
 use super::long::{Long, LongKey, assert_streaming};
 use super::special::DIRECTIONS;
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream};
-use cluster_topk::gpu::{ClusterCaps, Streaming};
+use cluster_topk::gpu::{ClusterCaps, Forced, Streaming};
 use cluster_topk::plan::WidthReason;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::{PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -213,7 +214,11 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
                 streaming,
                 ..ClusterCaps::NONE
             };
-            let runner = device.runner.on_clusters(caps);
+            let runner = device
+                .runner
+                .on_clusters(caps)
+                .with_variant(Family::ClusterRadix)
+                .with_variant(Forced::Width(2));
             for (start, direction) in (0..).zip(DIRECTIONS) {
                 let segment = Long { gpu: runner.gpu(), keys: &buffer.slice(start..start + len), stride: 1 };
                 for k in [len / 20, len - 1, 5] {

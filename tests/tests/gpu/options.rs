@@ -5,6 +5,7 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
 use super::kernels::divided;
+use cluster_topk::Gpu;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_device::KERNELS;
@@ -84,11 +85,11 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
 /// Rows of every length in one call, so that warps, blocks and clusters each take some.
 fn by_length(device: &'static Device, cases: u64) {
     let mut kernels = BTreeSet::new();
-    let mut run = |nth: usize, mut case: Case<f32>| {
+    let mut run = |gpu: &Gpu, nth: usize, mut case: Case<f32>| {
         if nth % 2 == 1 {
             case.request.remove(&Part::ALL);
         }
-        kernels.insert(run_case(device.runner.gpu(), &case));
+        kernels.insert(run_case(gpu, &case));
     };
     for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=80_000, 3)])
     {
@@ -96,9 +97,10 @@ fn by_length(device: &'static Device, cases: u64) {
         let vary = all.filter(|case| {
             !matches!(case.request.form, Form::Rows { .. }) || case.request.row_starts.is_some()
         });
-        vary.take(cases as usize).enumerate().for_each(|(nth, case)| run(nth, case));
+        vary.take(cases as usize).enumerate().for_each(|(nth, case)| run(device.runner.gpu(), nth, case));
     }
     // So many that each gets a warp first. One of 32 keeps its length.
+    let blocks = device.runner.gpu().clone().with_variant(Family::Serving(T512));
     let many = 8 * device.multiprocessors();
     let all = (0..).map(|seed| case::<f32>(seed, 9000..=12_000, 2 * many));
     let ragged = all
@@ -112,7 +114,7 @@ fn by_length(device: &'static Device, cases: u64) {
             offsets[segment + 1] = end as i128;
         }
         case.keys.truncate(end * case.request.stride);
-        run(nth, case);
+        run(&blocks, nth, case);
     }
     for name in ["warp_32_by_length", "warp_options_32_by_length"] {
         assert!(kernels.contains(name), "{name} is not among {kernels:?}");

@@ -17,9 +17,9 @@ if [[ $name == release ]]; then
     plan+=(tests=170 fit-random=220 bf16=35 peers=115 jobs=60 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
-    plan+=(anywhere=140 torch=70 torch-programs=70 torch-training=250 jax=60 jax-programs=200)
+    plan+=(torch=70 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140)
 else
-    plan=(warm=30 sanitizers=400 python=180 candle=40)
+    plan=(warm=30 sanitizers=340 python=180 candle=40)
 fi
 declare -A seconds
 for part in "${plan[@]}"; do seconds[${part%=*}]=${part#*=}; done

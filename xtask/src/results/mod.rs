@@ -27,6 +27,8 @@ const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
 const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
 /// The files that the pictures in `docs/plots` are drawn from.
 const PLOTTED: [&str; 2] = ["h200-peers.csv", "h200-indexer.csv"];
+/// What Python's benchmarks say of a call whose result is not right.
+const BAD_VERDICTS: [&str; 3] = ["WRONG", "FAILED", "HUNG"];
 
 pub(crate) fn run(arguments: &Results) -> Result<()> {
     let unpacked = workspace::root().join("target/results");
@@ -39,7 +41,10 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     }
     let mut parts = files(&unpacked)?;
     parts.retain(|name| name.ends_with(".csv"));
-    let (fits, parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| timings::is_for_the_fit(name));
+    let (mut fits, parts): (Vec<_>, Vec<_>) =
+        parts.into_iter().partition(|name| timings::is_for_the_fit(name));
+    // Of a call that two parts have, the later one counts, and this one times only some launches.
+    fits.sort_by_key(|name| name != "variants.csv");
     println!("The logs are in {}.", unpacked.join("logs").display());
 
     parts.iter().chain(&fits).try_for_each(|name| ensure_h200(&unpacked.join(name)))?;
@@ -72,7 +77,17 @@ fn publish_python(unpacked: &Path, published: &Path) -> Result<()> {
     let names = files(unpacked)?;
     names.iter().try_for_each(|name| ensure_h200(&unpacked.join(name)))?;
     for name in names {
-        fs::copy(unpacked.join(&name), published.join(&name))?;
+        let new = fs::read_to_string(unpacked.join(&name))?;
+        let old = fs::read_to_string(published.join(&name)).unwrap_or_default();
+        let rows = |text: &str| text.lines().filter(|line| !line.starts_with('#')).count();
+        // The tables refuse such a file, and would then not be written for the other parts either.
+        if let Some(verdict) = BAD_VERDICTS.iter().find(|&&verdict| new.contains(&format!(",{verdict}"))) {
+            println!("{name} is not published, since A CALL HAS THE VERDICT {verdict}. Mend that first.");
+        } else if new.contains("\n# cut short") && rows(&new) < rows(&old) {
+            println!("{name} is not published, since it was cut short, and the present file has more rows.");
+        } else {
+            fs::write(published.join(&name), new)?;
+        }
     }
     Ok(())
 }
@@ -225,6 +240,12 @@ mod tests {
         let error = publish_python(&unpacked, &published).unwrap_err();
         assert!(error.to_string().contains("not from an H200"), "{error}");
         assert_eq!(texts(), ["old", "old"]);
+
+        for unfit in ["# H200\na,WRONG\n", "# H200\n# cut short: status 1\n"] {
+            fs::write(unpacked.join("h200.csv"), unfit).unwrap();
+            publish_python(&unpacked, &published).unwrap();
+            assert_eq!(texts(), ["old", "old"]);
+        }
 
         fs::write(unpacked.join("h200.csv"), "# machine: NVIDIA H200").unwrap();
         publish_python(&unpacked, &published).unwrap();

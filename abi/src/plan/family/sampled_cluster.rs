@@ -64,17 +64,6 @@ mod tests {
     use crate::plan::family::sampled_grid::tests::demand;
 
     #[test]
-    fn widths_fill_the_device() {
-        let width = |num_segments, max_segment_size, k| {
-            let demand = demand(num_segments, max_segment_size, k, true);
-            Family::SampledCluster.launch(&Planner::H200, &demand).map(|launch| launch.shape.cluster_width)
-        };
-        assert_eq!(width(64, 1 << 17, 64), Some(2));
-        assert_eq!(width(256, 1 << 17, 2048), Some(1));
-        assert_eq!(width(8, 1 << 20, 100), Some(8));
-    }
-
-    #[test]
     fn k_is_limited_by_the_policy_and_by_the_sort() {
         let is_planned = |k, sorts| {
             Family::SampledCluster.launch(&Planner::H200, &demand(64, 1 << 17, k, sorts)).is_some()

@@ -6,6 +6,7 @@ use super::jobs::Job;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
+use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::lengths::Lengths;
@@ -94,6 +95,9 @@ pub(crate) struct Arguments {
     /// processes fill the driver's cache side by side.
     #[arg(long, value_name = "I/N", value_parser = share, conflicts_with_all = ["job", "prepare", "first_calls"])]
     pub(crate) warm: Option<(usize, usize)>,
+    /// The launch that serves every call that it can. For tests; a row's name does not show it.
+    #[arg(long, hide = true, value_parser = variant)]
+    pub(crate) variant: Option<Variant>,
     /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
     #[arg(long, hide = true)]
     pub(crate) host_clock: bool,
@@ -169,6 +173,10 @@ fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
     if text == "each" { Ok(Options::each().collect()) } else { Ok([text.parse()?].into()) }
 }
 
+fn variant(name: &str) -> Result<Variant, &'static str> {
+    Variant::all().find(|variant| variant.to_string() == name).ok_or("no variant has that name")
+}
+
 fn share(text: &str) -> Result<(usize, usize), &'static str> {
     let numbers = text.split_once('/').and_then(|(i, n)| i.parse::<u16>().ok().zip(n.parse::<u16>().ok()));
     let share = numbers.filter(|&(i, n)| (1..=n).contains(&i));
@@ -211,6 +219,11 @@ impl Arguments {
             None => return Box::new(self.random_calls.rounds(plain)),
         };
         Box::new(fixed_calls.into_iter().flat_map(move |calls| calls.rounds(plain, &self.shapes())))
+    }
+
+    /// That of the calls of `--fit`, if they are random.
+    pub(crate) fn seed(&self) -> Option<u64> {
+        (self.fit_only.is_none() && !self.names_shapes()).then_some(self.random_calls.seed)
     }
 
     const fn names_shapes(&self) -> bool {

@@ -84,12 +84,14 @@ pub(crate) fn variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
 /// The file of `--fit`. Without rows it stays as it is.
 pub(crate) struct FitFile {
     path: PathBuf,
+    /// That of its calls, if they are random.
+    seed: Option<u64>,
     file: Option<File>,
 }
 
 impl FitFile {
-    pub(crate) const fn new(path: PathBuf) -> Self {
-        Self { path, file: None }
+    pub(crate) const fn new(path: PathBuf, seed: Option<u64>) -> Self {
+        Self { path, seed, file: None }
     }
 
     /// Appends all launches of a call in one write, so that a run that is ended at any moment leaves whole
@@ -102,7 +104,8 @@ impl FitFile {
         if let Some(file) = &mut self.file {
             return Ok(file.write_all(lines.as_bytes())?);
         }
-        let first = format!("{}\n{head}\n{lines}", compare::origin());
+        let seed = self.seed.map_or(String::new(), |seed| format!("# seed: {seed}\n"));
+        let first = format!("{}\n{seed}{head}\n{lines}", compare::origin());
         Ok(self.file.insert(File::create(&self.path)?).write_all(first.as_bytes())?)
     }
 }

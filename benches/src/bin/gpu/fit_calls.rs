@@ -8,14 +8,17 @@ use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::sets::Set;
 use cluster_topk_benches::shape::{Dtype, Shape};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
+
+static NEW_SEED: LazyLock<u64> = LazyLock::new(|| rand::random::<u32>().into());
 
 /// How `--fit` draws its calls if it is given no shapes.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct RandomCalls {
-    /// With `--fit`: the seed of the random calls. By default each run has another, and prints it.
-    #[arg(long, requires = "fit")]
-    seed: Option<u64>,
+    /// With `--fit`: the seed of the random calls. By default each run has another, which its file names.
+    #[arg(long, default_value_t = *NEW_SEED, hide_default_value = true, requires = "fit")]
+    pub(crate) seed: u64,
     /// With `--fit`: after so many seconds no further random call is begun.
     #[arg(long, default_value_t = 200, requires = "fit")]
     seconds: u64,
@@ -30,10 +33,9 @@ pub(crate) struct RandomCalls {
 impl RandomCalls {
     /// A round for each call and each of its kinds of lengths.
     pub(crate) fn rounds(self, plain: Setting) -> impl Iterator<Item = Round> {
-        let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
-        println!("# seed {seed}");
         let coverage = Coverage::of(&Case::all(&fit::measurements()));
-        let calls = scheduled_calls(seed, self.most_keys, coverage).take(self.calls.unwrap_or(usize::MAX));
+        let calls =
+            scheduled_calls(self.seed, self.most_keys, coverage).take(self.calls.unwrap_or(usize::MAX));
         let started = Instant::now();
         let in_time = calls.take_while(move |_| started.elapsed() < Duration::from_secs(self.seconds));
         in_time.flat_map(move |call| {

@@ -98,6 +98,9 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         measure::host_cost(&gpu)?;
     }
     let mut gpu = gpu.with_cluster_caps(arguments.caps())?;
+    if let Some(variant) = arguments.variant {
+        gpu = gpu.with_variant(variant);
+    }
     if arguments.dependent_launches {
         gpu = gpu.with_dependent_launches();
     }
@@ -114,7 +117,7 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         // SAFETY: `Run` keeps the clock for as long as the engine.
         gpu = unsafe { clock.engine(gpu) };
     }
-    let fit = arguments.fit.clone().map(FitFile::new);
+    let fit = arguments.fit.clone().map(|path| FitFile::new(path, arguments.seed()));
     let variants = arguments.variants();
     let mut run = Run { gpu, without_counters, clock, fit, variants, skipped: Skipped::default() };
     for Round { settings, shapes } in arguments.rounds() {
