@@ -175,7 +175,8 @@ fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
     let a100 = Planner { capability, limits, ..Planner::H200 };
 
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("random-calls.csv");
-    let arguments = format!("--host-clock --fit {} --seed 2708 --calls 5 --most-keys 128", file.display());
+    let arguments =
+        format!("--host-clock --fit {} --every-draw --seed 2708 --calls 5 --most-keys 128", file.display());
     benchmark_on(("EMULATED_GPU", "A100"), &Vec::from_iter(arguments.split(' ')));
     let cases = Case::all(&results::read(File::open(file).unwrap()).unwrap());
     for Case { demand, measured, .. } in &cases {

@@ -23,7 +23,7 @@ pub use case::{Case, Kind, Source, variant_of};
 pub use coefficients::fit;
 pub use evidence::{Coverage, ENOUGH_TIMINGS, contests, models_of, useful};
 pub use judge::{FOLDS, MOST_IN_THE_MEAN, MOST_OF_99_PERCENT, Slowdowns, cross_validated, leads};
-pub use random::RandomCall;
+pub use random::{RandomCall, random_calls};
 pub use schedule::scheduled_calls;
 pub use source_text::source_text;
 

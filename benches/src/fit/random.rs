@@ -60,7 +60,7 @@ impl RandomCall {
 }
 
 /// The endless calls of a seed. Each has at most `most_keys` keys, which counts as at least 128.
-pub(super) fn random_calls(seed: u64, most_keys: usize) -> impl Iterator<Item = RandomCall> {
+pub fn random_calls(seed: u64, most_keys: usize) -> impl Iterator<Item = RandomCall> {
     let mut draws = Draws(Xoshiro256PlusPlus::seed_from_u64(seed));
     std::iter::repeat_with(move || draws.call(most_keys.max(128)))
 }

@@ -3,6 +3,7 @@
 use super::device::Device;
 use super::harness::{Skip, Tests};
 use cluster_topk::cudarc::driver::CudaContext;
+use cluster_topk::env::BestAvailable;
 use cluster_topk::env::ForceCluster;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, Fallback, KernelCode};
@@ -190,7 +191,8 @@ fn falls_back(fallback: Fallback, expected: &[&str]) {
 }
 
 fn on_the_cpu() {
-    let (env, mut best) = (Env::best_available(), [0u32]);
+    let network = Gpu::new(0).map(|gpu| gpu.with_variant(Family::Network));
+    let (env, mut best) = (Env::new(BestAvailable::with(network)), [0u32]);
     let request = max_keys(&[3, 9, 4], 1, &mut best);
     let plan = request.plan(&env).unwrap();
     assert!(matches!(plan.engine, EnginePlan::Cpu(_)) && plan.reason.contains("wrongly"), "{plan}");

@@ -3,7 +3,7 @@
 use super::arguments::Round;
 use super::setting::Setting;
 use cluster_topk_benches::contract::{Contract, Order, Outputs};
-use cluster_topk_benches::fit::{self, Case, Coverage, RandomCall, scheduled_calls};
+use cluster_topk_benches::fit::{self, Case, Coverage, RandomCall, random_calls, scheduled_calls};
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::sets::Set;
@@ -28,14 +28,25 @@ pub(crate) struct RandomCalls {
     /// With `--fit`: the most keys of a random call.
     #[arg(long, default_value_t = 1 << 25, requires = "fit")]
     most_keys: usize,
+    /// With `--fit`: no draw is passed over, so the calls of a seed do not depend on the last fit. For
+    /// tests.
+    #[arg(long, hide = true, requires = "fit")]
+    every_draw: bool,
 }
 
 impl RandomCalls {
     /// A round for each call and each of its kinds of lengths.
     pub(crate) fn rounds(self, plain: Setting) -> impl Iterator<Item = Round> {
-        let coverage = Coverage::of(&Case::all(&fit::measurements()));
-        let calls =
-            scheduled_calls(self.seed, self.most_keys, coverage).take(self.calls.unwrap_or(usize::MAX));
+        let calls: Box<dyn Iterator<Item = RandomCall>> = if self.every_draw {
+            Box::new(random_calls(self.seed, self.most_keys))
+        } else {
+            Box::new(scheduled_calls(
+                self.seed,
+                self.most_keys,
+                Coverage::of(&Case::all(&fit::measurements())),
+            ))
+        };
+        let calls = calls.take(self.calls.unwrap_or(usize::MAX));
         let started = Instant::now();
         let in_time = calls.take_while(move |_| started.elapsed() < Duration::from_secs(self.seconds));
         in_time.flat_map(move |call| {
