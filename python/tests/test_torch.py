@@ -45,6 +45,9 @@ def test_gradient(kind, shape, k, dim):
 
 
 def test_gradient_of_short_rows(kind):
+    # No earlier call need have registered the operators.
+    import cluster_topk.ops  # noqa: F401
+
     x, lengths = distinct(kind, 3, 6).double().requires_grad_(), kind.put([0, 2, 6])
 
     def values(x):
