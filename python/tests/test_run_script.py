@@ -22,6 +22,8 @@ NOT_FOR_A_GPU = (
     "torch_anywhere",
     "torch_cooperation",
     "torch_cuda_adapters",
+    "torch_programs",
+    "torch_variable",
     *TUNING,
     *ADAPTERS,
 )

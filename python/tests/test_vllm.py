@@ -376,8 +376,11 @@ def test_a_decode_call_takes_the_fast_path(monkeypatch, seq_lens, next_n, order)
 
 
 @pytest.mark.parametrize("options", [{}, {"next_n": 2}, {"order": "sorted_by_index"}])
-def test_the_first_call_compiles_what_any_capture_needs(options):
+def test_the_first_call_compiles_what_any_capture_needs(monkeypatch, options):
     import emulated
+
+    # An earlier test may have named a tuning table, which lasts for the process.
+    monkeypatch.setattr(_indexer._table, "report_class", lambda *call: None)
 
     def call(rows, length):
         x = emulated.broadcast_to(emulated.empty((length,), "float16"), (rows, length))
