@@ -14,6 +14,11 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+/// How our benchmark begins the line before each step of a run. The step's number and its case follow.
+pub const BEGINS: &str = "# step ";
+
+const OUT_OF_TIME: &str = "out of time; --time-limit gives more";
+
 /// A program that measures.
 #[derive(Debug)]
 pub struct Program {
@@ -78,6 +83,7 @@ pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Me
         let (before, mut lengths, mut saved) = (measured.rows.len(), "full".to_owned(), Instant::now());
         // Whatever one program does, each later one has half of an equal share.
         let until = started + (limit - limit / (2 * count) * (count - 1 - number));
+        let mut step = None;
         let outcome = command.and_then(|mut command| {
             run(&mut command, until, |line| {
                 measured.log += &format!("{name}: {line}\n");
@@ -88,6 +94,10 @@ pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Me
                     measured.rows.push(row);
                 } else if let Some(name) = line.strip_prefix("# lengths ") {
                     lengths = name.into();
+                } else if let Some((_, case)) =
+                    line.strip_prefix(BEGINS).and_then(|rest| rest.split_once(' '))
+                {
+                    step = Some(case.to_owned());
                 } else if let Some(version) = line.strip_prefix("# version: ") {
                     measured.versions.insert(version.into());
                 } else if let Some(note) =
@@ -108,7 +118,8 @@ pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Me
                 }
             })
         });
-        if let Err(why) = outcome {
+        if let Err(mut why) = outcome {
+            why.extend(step.filter(|_| why == OUT_OF_TIME).map(|case| format!("; it was in {case}")));
             measured.failures.push(format!("{name}: {why}"));
             measured.notes.push((name.clone(), why));
         }
@@ -125,9 +136,8 @@ fn progress(name: &str, started: Instant, rows: usize) -> String {
 
 /// Starts a program and hands on its lines. An error says why it did not come to its end.
 fn run(command: &mut Command, until: Instant, mut each: impl FnMut(&str)) -> Result<(), String> {
-    let out_of_time = || "out of time; --time-limit gives more".to_owned();
     if Instant::now() >= until {
-        return Err(out_of_time());
+        return Err(OUT_OF_TIME.into());
     }
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| format!("does not start: {error}"))?;
@@ -146,7 +156,7 @@ fn run(command: &mut Command, until: Instant, mut each: impl FnMut(&str)) -> Res
                 // It may have ended by itself just now.
                 let _ = child.kill();
                 let _ = child.wait();
-                return Err(out_of_time());
+                return Err(OUT_OF_TIME.into());
             }
         }
     }

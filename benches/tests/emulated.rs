@@ -164,6 +164,16 @@ fn equal_keys_do_not_delay_the_first_thread() {
     assert!(without_refining < 1.15 && whole < 1.6, "{without_refining:.2}, {whole:.2}");
 }
 
+/// `--warm` loads the kernels of the launches that would be timed, and runs none.
+#[test]
+fn a_hopeless_launch_is_not_timed() {
+    let arguments = "--fit /dev/null --fit-only plain --warm 1/1 u8,11000000,2,1";
+    let text = benchmark_on(("EMULATED_GPU", "H200"), &Vec::from_iter(arguments.split(' ')));
+    let is_loaded = |launch| text.contains(&format!("# loaded ours-pairs-nondet-{launch} "));
+    assert!(text.contains("# hopeless cluster-radix-w1\n") && !is_loaded("cluster-radix-w1"), "{text}");
+    assert!(is_loaded("network"), "{text}");
+}
+
 /// The fit makes a demand of each row, and must find the launches that the library had for the call.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]

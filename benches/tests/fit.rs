@@ -5,12 +5,13 @@
 use cluster_topk_abi::plan::{Costs, Demand, Model, Planner, Rule, Term};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use cluster_topk_benches::fit::{
-    Case, Coverage, ENOUGH_CALLS, ENOUGH_TIMINGS, Slowdowns, Source, barred_by, cases, contests,
-    cross_validated, fit, fixed_shapes, models_of, scheduled_calls, unexpired, useful, variant_of,
+    Case, Coverage, ENOUGH_CALLS, ENOUGH_TIMINGS, FixedCalls, Slowdowns, Source, barred_by, cases, contests,
+    cross_validated, fit, fixed_shapes, models_of, oldest_commits, scheduled_calls, unexpired, useful,
+    variant_of,
 };
 use cluster_topk_benches::options::Extra;
 use cluster_topk_benches::results;
-use cluster_topk_benches::shape::Shape;
+use cluster_topk_benches::shape::{Dtype, Shape};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use std::iter::zip;
@@ -116,6 +117,54 @@ fn a_run_begins_with_the_model_that_has_the_fewest_timings() {
         let fewest = Model::ALL.iter().copied().min_by_key(|&one| coverage.timings(one)).unwrap();
         let first = scheduled_calls(seed, MOST_KEYS, coverage).next().unwrap();
         assert!(first.cases(Costs::H200).any(|case| reaches(&case, fewest)), "{fewest:?}");
+    }
+}
+
+/// The older timings are plenty, but may be those of replaced kernels.
+#[test]
+fn one_run_lets_the_older_rows_of_every_model_expire() {
+    let earlier = run_of(1, 500, Costs::H200);
+    let calls = scheduled_calls(2, MOST_KEYS, Coverage::of(&earlier)).take(600);
+    let run = Vec::from_iter(calls.flat_map(|call| call.cases(Costs::H200)).filter(Case::compares_launches));
+    let models = Vec::from_iter(run.iter().map(|case| Vec::from_iter(models_of(case))));
+    for model in Model::ALL {
+        let timings = models.iter().flatten().filter(|&one| one == model).count();
+        let calls = models.iter().filter(|of_call| of_call.contains(model)).count();
+        assert!(timings >= ENOUGH_TIMINGS && calls >= ENOUGH_CALLS, "{model:?}: {timings} in {calls} calls");
+    }
+}
+
+/// A launch runs up to 13 times for its check and its time, and counts as hung after 10 s.
+#[test]
+fn no_launch_that_a_run_times_comes_near_the_limit_of_a_hang() {
+    let run = run_of(6, 1000, Costs::H200);
+    for case in run.iter().filter(|case| !case.measured.is_empty()) {
+        let slowest = case.measured.iter().map(|&(_, time)| time).fold(0.0, f64::max);
+        assert!(slowest < 300_000.0, "{slowest} µs: {case:?}");
+        assert!(case.chosen(Costs::H200).is_some_and(|chosen| case.time_of(chosen).is_some()), "{case:?}");
+    }
+    assert!(run.iter().any(|case| !case.hopeless().is_empty()));
+}
+
+#[test]
+fn the_first_third_of_the_fixed_shapes_is_like_the_whole() {
+    let shares = |shapes: &[Shape]| {
+        let kinds: [fn(&Shape) -> bool; 4] = [
+            |shape| shape.dtype == Dtype::F32,
+            |shape| shape.segments > 32,
+            |shape| shape.length > 32_768,
+            |shape| shape.k > 1024,
+        ];
+        kinds.map(|is| shapes.iter().filter(|shape| is(shape)).count() as f64 / shapes.len() as f64)
+    };
+    for calls in [FixedCalls::Plain, FixedCalls::Options] {
+        // One order may be unlucky.
+        let orders = Vec::from_iter((0..8).map(|seed| calls.shapes(seed)));
+        let first = Vec::from_iter(orders.iter().flat_map(|shapes| &shapes[..shapes.len() / 3]).copied());
+        for (of_first, of_all) in zip(shares(&first), shares(&orders[0])) {
+            assert!((of_first - of_all).abs() < 0.1, "{calls:?}: {of_first} against {of_all}");
+        }
+        assert!(orders[0] == calls.shapes(0) && orders[0] != orders[1]);
     }
 }
 
@@ -293,6 +342,23 @@ fn the_rows_of_a_model_expire_once_later_commits_have_timed_it_well_enough() {
     assert_eq!(left_of_first_call(&[old, &new("b", 3..end)]), whole);
     assert_eq!(left_of_first_call(&[old, &new("a", 2..end)]), whole);
     assert_eq!(left_of_first_call(&[old, &section("b", &["network"], 2..end, [64, 8])]), whole);
+}
+
+#[test]
+fn a_model_rests_on_the_oldest_commit_that_later_ones_have_not_replaced() {
+    let old = section("a", &["network", "subwarp"], 1..2, [64, 8]);
+    let oldest = |rows| {
+        let new = section("b", &["network", "block"], rows, [64, 8]);
+        let file = format!("name,dtype,segments,length,k,distribution,lengths,microseconds\n{old}{new}");
+        let commits = oldest_commits(&file).unwrap();
+        [Model::Network, Model::Subwarp].map(|model| {
+            String::from_iter(
+                commits.iter().filter(|(_, all)| all.contains(&model)).map(|(commit, _)| *commit),
+            )
+        })
+    };
+    assert_eq!(oldest(2..1 + ENOUGH_TIMINGS), ["a", "a"]);
+    assert_eq!(oldest(2..2 + ENOUGH_TIMINGS), ["b", "a"]);
 }
 
 #[test]

@@ -116,7 +116,7 @@ PROGRAM_TURNS = 15
 NEW_SHAPES = [*EAGER_SHAPES, Shape("float32", 1, 16_777_216, 1024)]
 # More than the library keeps plans for.
 SHAPES_IN_TURN = 40
-NEW_SHAPE_TURNS = 200
+NEW_SHAPE_TURNS = 50
 
 
 class Row(NamedTuple):

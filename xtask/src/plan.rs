@@ -11,7 +11,8 @@ use std::process::Stdio;
 pub(crate) enum Command {
     /// Fit the cost model to the measurements in `benches/fit/`, write it to the sources, and renew
     /// `abi/plans.txt`. Prints how well the planner then chooses, also on shapes that are left out of the
-    /// fit, and the models that lack timings. Fails, after writing, if the choices miss their limits.
+    /// fit, and the models that lack timings or rest on old ones. Fails, after writing, if the choices miss
+    /// their limits.
     Fit,
 }
 

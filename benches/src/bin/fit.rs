@@ -4,8 +4,8 @@
 
 use cluster_topk_abi::plan::{Costs, Rule};
 use cluster_topk_benches::fit::{
-    Barred, Case, Coverage, ENOUGH_TIMINGS, FOLDS, Kind, Slowdowns, Source, barred_by, cases, contests,
-    cross_validated, fit, leads, source_text, useful,
+    Barred, Case, Coverage, ENOUGH_TIMINGS, FOLDS, Kind, MEASURED, Slowdowns, Source, barred_by, cases,
+    contests, cross_validated, fit, leads, oldest_commits, source_text, useful,
 };
 use cluster_topk_benches::results::grouped;
 use std::iter::zip;
@@ -116,6 +116,10 @@ fn print_gaps(all: &[&Case]) {
     let lacking = Vec::from_iter(coverage.lacking().into_iter().map(with_timings));
     let lacking = if lacking.is_empty() { "none".into() } else { lacking.join(", ") };
     eprintln!("\nModels with fewer than {ENOUGH_TIMINGS} timings beside other launches: {lacking}.");
+    eprintln!("The oldest timings that count, which a run of `fit-random` replaces:");
+    for (commit, models) in oldest_commits(MEASURED).expect("the file holds rows") {
+        eprintln!("  commit {commit}: {models:?}");
+    }
     let useful = useful(all);
     let [modelled, incumbents] = [Source::Model, Source::Incumbent]
         .map(|source| useful.iter().filter(|case| case.source == source).count());

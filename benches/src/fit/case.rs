@@ -4,11 +4,17 @@ use crate::contract::{Contract, Order};
 use crate::lengths::Lengths;
 use crate::options::{Extra, Options};
 use crate::results::{Name, Row};
+use crate::shape::Shape;
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Costs, Demand, Estimate, Planner, RowLengths, Variant};
+use cluster_topk_abi::plan::{CallFlags, Choice, Costs, Demand, Estimate, Planner, RowLengths, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
+
+/// A launch is *hopeless* if its estimate exceeds both so many nanoseconds, and so many times the least one
+/// of its call. Its timing would use up a run, or pass for a hang, and no coefficients would choose it.
+const HOPELESS_NANOSECONDS: u64 = 20_000_000;
+const HOPELESS_RATIO: u64 = 30;
 
 /// The variant in a row's name, such as `ours-pairs-nondet-warp` or
 /// `ours-index-nondet-cluster-radix-w4-half+fill`.
@@ -103,7 +109,14 @@ impl Case {
     }
 
     /// A call that has no timings yet.
-    pub(super) fn untimed(
+    #[must_use]
+    pub fn of_call(shape: Shape, contract: Contract, options: Options, lengths: Lengths) -> Self {
+        let Shape { dtype, segments, length, k } = shape;
+        Self::untimed(dtype.name(), [segments, length, k], contract, options, lengths)
+    }
+
+    /// The same for a row, whose key type may be one that `gpu-bench` lacks.
+    fn untimed(
         dtype: &str,
         [segments, length, k]: [usize; 3],
         contract: Contract,
@@ -136,13 +149,28 @@ impl Case {
         Self { demand, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }
     }
 
-    /// The same call as a GPU would time it if these coefficients were true: with every launch that the
-    /// planner of an H200 lists. It has none if its [lengths have no estimate](Self::has_estimated_lengths).
+    /// The launches that the planner of an H200 lists: those that a run times, and the hopeless ones.
+    fn timed_and_hopeless(&self) -> (Vec<Choice>, Vec<Choice>) {
+        let listed = Vec::from_iter(Planner::H200.variants(&self.demand, BackendOverride::Automatic));
+        let least = listed.iter().map(|choice| choice.time).min().unwrap_or_default();
+        let most = HOPELESS_NANOSECONDS.max(least.saturating_mul(HOPELESS_RATIO));
+        listed.into_iter().partition(|choice| choice.time <= most)
+    }
+
+    /// The launches that a run does not time, since their estimates are far too long.
+    #[must_use]
+    pub fn hopeless(&self) -> Vec<Variant> {
+        self.timed_and_hopeless().1.iter().map(|choice| choice.variant).collect()
+    }
+
+    /// The same call as an H200 would time it if these coefficients were true: with every launch but the
+    /// [hopeless](Self::hopeless) ones. It has none if its [lengths have no
+    /// estimate](Self::has_estimated_lengths).
     #[must_use]
     pub fn timed_by(&self, costs: &Costs) -> Self {
-        let listed = Planner::H200.variants(&self.demand, BackendOverride::Automatic);
+        let (timed, _) = self.timed_and_hopeless();
         let timing = |variant| Some((variant, self.microseconds(&self.estimate(variant)?, costs)?));
-        Self { measured: listed.filter_map(|choice| timing(choice.variant)).collect(), ..self.clone() }
+        Self { measured: timed.iter().filter_map(|choice| timing(choice.variant)).collect(), ..self.clone() }
     }
 
     /// Which kind of call it is.

@@ -1,6 +1,6 @@
 //! Which of a GPU's timings still count. Kernels change, so those of later commits replace the older ones.
 
-use super::evidence::{Coverage, models_of};
+use super::evidence::{Coverage, ENOUGH_TIMINGS, models_of};
 use super::{Case, Source};
 use crate::results::{self, Row};
 use cluster_topk_abi::plan::Model;
@@ -13,18 +13,18 @@ pub const ENOUGH_CALLS: usize = 30;
 
 /// The calls of a file like `fit/h200.csv`, in which later commits come later, without the expired rows.
 ///
-/// A model is *renewed* once later commits have [enough timings](Coverage::lacks) of it, in
-/// [`ENOUGH_CALLS`]. A row expires with the last model of its launch, or the only timings of a rare sort
-/// would go with those of the common selection before it. What is left of its call is a [`Source::Remnant`].
+/// A row expires once later commits have renewed all models of its launch, or the only timings of a
+/// rare sort would go with those of the common selection before it. What is left of its call is a
+/// [`Source::Remnant`]. A model is *renewed* by [enough timings](Coverage::lacks) from [`ENOUGH_CALLS`].
 ///
 /// # Errors
 ///
 /// If the text is no table of rows.
 pub fn unexpired(file: &str) -> Result<Vec<Case>, csv::Error> {
-    let (mut later, mut expired) = (Later::new(), Vec::new());
+    let (mut later, mut expired) = (Renewal::new(), Vec::new());
     let mut commits = by_commit(file)?;
     for (_, rows) in commits.iter_mut().rev() {
-        expired.extend(rows.extract_if(.., |row| later.replace(row)));
+        expired.extend(rows.extract_if(.., |row| later.replaces(row)));
         Case::all(rows).iter().for_each(|case| later.add(case));
     }
     let call = |case: &Case| (case.lengths, case.options, case.demand);
@@ -39,19 +39,43 @@ pub fn unexpired(file: &str) -> Result<Vec<Case>, csv::Error> {
     Ok(cases)
 }
 
-/// What later commits have timed.
-struct Later {
+/// The commits of such a file, each with the models for which it is the oldest one that counts: it has timed
+/// them, and later commits have not renewed them. If their kernels have changed since, they need a run.
+///
+/// # Errors
+///
+/// If the text is no table of rows.
+pub fn oldest_commits(file: &str) -> Result<Vec<(&str, Vec<Model>)>, csv::Error> {
+    let (mut later, mut oldest) = (Renewal::new(), [None; Model::ALL.len()]);
+    let commits = by_commit(file)?;
+    for (commit, rows) in commits.iter().rev() {
+        let cases = Case::all(rows);
+        for model in cases.iter().flat_map(models_of).filter(|&model| !later.renews(model)) {
+            oldest[model as usize] = Some(commit);
+        }
+        cases.iter().for_each(|case| later.add(case));
+    }
+    let with_models = |commit| {
+        let models = Model::ALL.iter().copied().filter(|&model| oldest[model as usize] == Some(commit));
+        Vec::from_iter(models)
+    };
+    let all = commits.iter().map(|(commit, _)| (commit.trim(), with_models(commit)));
+    Ok(all.filter(|(_, models)| !models.is_empty()).collect())
+}
+
+/// Timings that are to replace older ones.
+pub(super) struct Renewal {
     coverage: Coverage,
     /// For each model, the calls that these timings are from.
     calls: [usize; Model::ALL.len()],
 }
 
-impl Later {
-    fn new() -> Self {
+impl Renewal {
+    pub(super) fn new() -> Self {
         Self { coverage: Coverage::of([]), calls: [0; Model::ALL.len()] }
     }
 
-    fn add(&mut self, case: &Case) {
+    pub(super) fn add(&mut self, case: &Case) {
         if case.compares_launches() {
             self.coverage.add(case);
             let models = Vec::from_iter(models_of(case));
@@ -61,11 +85,23 @@ impl Later {
         }
     }
 
-    fn replace(&self, row: &Row) -> bool {
-        let is_renewed = |model| !self.coverage.lacks(model) && self.calls[model as usize] >= ENOUGH_CALLS;
+    pub(super) const fn timings(&self, model: Model) -> usize {
+        self.coverage.timings(model)
+    }
+
+    /// The percentage that a model has of the timings or of the calls that it needs, whichever is less.
+    pub(super) fn percent(&self, model: Model) -> usize {
+        (100 * self.timings(model) / ENOUGH_TIMINGS).min(100 * self.calls[model as usize] / ENOUGH_CALLS)
+    }
+
+    pub(super) fn renews(&self, model: Model) -> bool {
+        self.percent(model) >= 100
+    }
+
+    fn replaces(&self, row: &Row) -> bool {
         let estimate =
             Case::all(slice::from_ref(row)).first().and_then(|case| case.estimate(case.fastest().0));
-        estimate.is_some_and(|estimate| estimate.models().all(is_renewed))
+        estimate.is_some_and(|estimate| estimate.models().all(|model| self.renews(model)))
     }
 }
 

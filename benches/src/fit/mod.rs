@@ -2,7 +2,7 @@
 //!
 //! | question | file |
 //! | --- | --- |
-//! | which calls are timed | `random.rs`, and in which order: `schedule.rs` |
+//! | which calls are timed | `fixed.rs`; `random.rs`, and in which order: `schedule.rs` |
 //! | what was timed, and what does the planner choose there | `case.rs` |
 //! | which timings have expired | `expiry.rs` |
 //! | which cases count, and which models lack timings | `evidence.rs` |
@@ -16,6 +16,7 @@ mod coefficients;
 mod evidence;
 mod expiry;
 mod favourite;
+mod fixed;
 mod judge;
 mod numbers;
 mod random;
@@ -26,7 +27,8 @@ mod source_text;
 pub use case::{Case, Kind, Source, variant_of};
 pub use coefficients::fit;
 pub use evidence::{Coverage, ENOUGH_TIMINGS, contests, models_of, useful};
-pub use expiry::{ENOUGH_CALLS, unexpired};
+pub use expiry::{ENOUGH_CALLS, oldest_commits, unexpired};
+pub use fixed::{FixedCall, FixedCalls};
 pub use judge::{FOLDS, Slowdowns, cross_validated, leads};
 pub use random::{RandomCall, random_calls};
 pub use rules::{Barred, barred_by};
@@ -37,7 +39,7 @@ use crate::results::{self, Name, Row};
 use crate::shape::Shape;
 
 /// All timings of a GPU, below the commit of each run.
-const MEASURED: &str = include_str!("../../fit/h200.csv");
+pub const MEASURED: &str = include_str!("../../fit/h200.csv");
 
 /// The calls of the [`unexpired`] ones, which the planner is fitted to.
 ///

@@ -51,11 +51,10 @@ impl RandomCall {
 
     /// Its case for each of these, as a GPU would time it if these coefficients were true.
     pub fn cases(self, costs: &Costs) -> impl Iterator<Item = Case> {
-        let Shape { dtype, segments, length, k } = self.shape;
-        self.lengths().iter().map(move |&lengths| {
-            Case::untimed(dtype.name(), [segments, length, k], self.contract, self.options, lengths)
-                .timed_by(costs)
-        })
+        let Self { shape, contract, options, .. } = self;
+        self.lengths()
+            .iter()
+            .map(move |&lengths| Case::of_call(shape, contract, options, lengths).timed_by(costs))
     }
 }
 

@@ -1,8 +1,9 @@
-//! The order in which random calls are timed. A run may be short, so it first serves the models that lack
-//! timings.
+//! The order in which random calls are timed. A run is to renew every model, since any kernel may have
+//! changed since the timings that there are. It may be short, so it begins with the models that lack timings.
 
 use super::Case;
-use super::evidence::{Coverage, models_of};
+use super::evidence::{Coverage, ENOUGH_TIMINGS, models_of};
+use super::expiry::Renewal;
 use super::random::{RandomCall, random_calls};
 use cluster_topk_abi::plan::{Costs, Model};
 
@@ -18,24 +19,26 @@ const EFFORT_OF_ITEM: f64 = 0.02;
 /// A slow launch runs for its check, to warm up, and for its time.
 const RUNS: f64 = 3.0;
 
-/// The endless calls of a seed, each with at most `most_keys` keys. Each reaches the model with the fewest
-/// timings, counting `coverage` and the calls before it. Once no model lacks timings, no draw is passed over.
-pub fn scheduled_calls(
-    seed: u64,
-    most_keys: usize,
-    mut coverage: Coverage,
-) -> impl Iterator<Item = RandomCall> {
+/// The endless calls of a seed, each with at most `most_keys` keys. Each reaches a model that the calls
+/// before it have not renewed. The timings of `earlier` runs renew nothing, and only decide which of these
+/// models is first. Once all are renewed, no draw is passed over.
+pub fn scheduled_calls(seed: u64, most_keys: usize, earlier: Coverage) -> impl Iterator<Item = RandomCall> {
     let mut draws = random_calls(seed, most_keys);
-    let mut given_up = Vec::new();
+    let (mut run, mut wanted) = (Renewal::new(), Model::ALL.to_vec());
     std::iter::from_fn(move || {
-        while let Some(model) = coverage.lacking().into_iter().find(|model| !given_up.contains(model)) {
+        wanted.retain(|&model| !run.renews(model));
+        wanted.sort_by_key(|&model| {
+            let of_all_runs = earlier.timings(model) + run.timings(model);
+            (of_all_runs.min(ENOUGH_TIMINGS), run.percent(model))
+        });
+        while let Some(model) = wanted.first() {
             let candidates = draws.by_ref().take(MOST_DRAWS).map(Candidate::of);
-            let reaching = candidates.filter(|one| one.models.contains(&model)).take(CANDIDATES);
-            if let Some(best) = reaching.min_by_key(|one| one.effort_for_a_model(&coverage)) {
-                best.cases.iter().for_each(|case| coverage.add(case));
+            let reaching = candidates.filter(|one| one.models.contains(model)).take(CANDIDATES);
+            if let Some(best) = reaching.min_by_key(|one| one.effort_for_a_model(&wanted)) {
+                best.cases.iter().for_each(|case| run.add(case));
                 return Some(best.call);
             }
-            given_up.push(model);
+            wanted.remove(0);
         }
         draws.next()
     })
@@ -56,13 +59,12 @@ impl Candidate {
         Self { call, cases, models }
     }
 
-    /// The microseconds that timing all its launches takes, for each model that it reaches and that lacks
-    /// timings.
-    fn effort_for_a_model(&self, coverage: &Coverage) -> u64 {
+    /// The microseconds that timing all its launches takes, for each of the `wanted` models that it reaches.
+    fn effort_for_a_model(&self, wanted: &[Model]) -> u64 {
         let items = (self.call.shape.segments * self.call.shape.k) as f64;
         let times = self.cases.iter().flat_map(|case| &case.measured).map(|&(_, time)| time);
         let effort: f64 = times.map(|time| EFFORT_OF_LAUNCH + EFFORT_OF_ITEM * items + RUNS * time).sum();
-        let served = coverage.lacking().into_iter().filter(|model| self.models.contains(model)).count();
+        let served = wanted.iter().filter(|model| self.models.contains(model)).count();
         (effort / served as f64) as u64
     }
 }

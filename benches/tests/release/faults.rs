@@ -128,6 +128,33 @@ fn a_hung_kernel_does_not_outlive_a_comparison_that_is_out_of_time() {
 }
 
 #[test]
+fn a_part_that_runs_out_of_time_names_its_launch() {
+    let folder = gathered("faults-time", &[]);
+    let arguments =
+        "--results out --only fit,options --seconds warm=0,fit=8,options=10 -- --host-clock f32,1,64,4";
+    let (has_passed, summary) = release_with("=hang", &folder, "release", arguments);
+    let line = |start| summary.lines().find(|line| line.trim().starts_with(start)).expect(&summary);
+    assert!(!has_passed && summary.contains("fit: OUT OF TIME"), "{summary}");
+    assert!(
+        line("unfinished: ours-pairs-nondet-").contains(",f32,1,64,4,normal,full; kernels "),
+        "{summary}"
+    );
+    assert!(line("# cut short: ours: out of time").ends_with(" ours-pairs-nondet,f32,1,64,4,normal,full"));
+}
+
+/// The kernel may have left the counters dirty, so that the next one would be wrong, too.
+#[test]
+fn a_new_process_goes_on_behind_a_wrong_result() {
+    let folder = gathered("faults-wrong", &[]);
+    let arguments = "--fit rows.csv --fit-only plain f32,1,64,4";
+    let (_, log) = bench(&folder, ("EMULATED_FAULTS", "network=idle"), arguments);
+    let (_, behind) = log.split_once(": FAILED: wrong").expect(&log);
+    let before_the_next_step = behind.split("# step ").next().unwrap();
+    // Only a new process begins the round again.
+    assert!(before_the_next_step.contains("# lengths full") && failures(&log).len() == 1, "{log}");
+}
+
+#[test]
 fn a_failure_before_the_first_call_ends_the_fit() {
     let folder = gathered("faults-no-gpu", &[]);
     let arguments = "--results out --only fit --seconds warm=0,fit=600 -- --device 7";

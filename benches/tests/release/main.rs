@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod faults;
+mod seconds;
 
 use cluster_topk_benches::fit::{Case, Kind};
 use cluster_topk_benches::report::figures::Figures;
@@ -162,8 +163,7 @@ fn the_variants_come_first_and_need_no_peers() {
 #[test]
 fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let folder = gathered("release-fit", &[]);
-    let arguments =
-        "--results out --only fit-options --seconds warm=0,fit-options=300 -- --host-clock f32,1,64,4";
+    let arguments = "--results out --only fit-options --seconds warm=0,fit-options=300 -- --host-clock f32,1,64,4 f32,2,64,4";
     let (has_passed, summary) = release(&folder, "release", arguments);
     assert!(has_passed, "{summary}");
     let rows = measured(&folder, "fit-options").rows;
@@ -183,7 +183,9 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
     let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
-    assert_eq!(kinds, [&with_lengths[..], &[(Kind::Options, "full"); 3], &[(Kind::Sorted, "full")]].concat());
+    // A run that is cut short has every kind.
+    let of_a_shape = [&with_lengths[..], &[(Kind::Options, "full"); 3], &[(Kind::Sorted, "full")]].concat();
+    assert_eq!(kinds, of_a_shape.repeat(2));
     // It serves lengths, but leaves options to other launches.
     let blocks = rows.iter().filter(|row| row.name.starts_with("ours-index-nondet-block-more-threads"));
     let names = BTreeSet::from_iter(blocks.map(|row| row.name.trim_start_matches("ours-index-nondet-")));
@@ -218,6 +220,7 @@ fn the_benchmarks_of_python_leave_the_files_that_the_manual_shows() {
         *pip*) mkdir work/site;;
         *anywhere.py*) printf "${head}random\n" >"$3"; echo a summary;;
         *torch.py) printf "${head}plain, $PYTHONPATH\n"; echo a warning >&2;;
+        *--new-shapes) printf "${head}a new shape\n";;
         *--training) printf "${head}a step\n"; exit 3;;
         *) printf "$head";;
     esac"#;
@@ -234,6 +237,8 @@ fn the_benchmarks_of_python_leave_the_files_that_the_manual_shows() {
     };
     assert_eq!(rows("h200-anywhere.csv").unwrap(), "random\n");
     assert!(rows("h200.csv").unwrap().ends_with("/work/site\n"));
+    assert_eq!(rows("h200-new-shapes.csv").unwrap(), "a new shape\n");
+    assert!(summary.contains("status 3 behind the row a step"), "{summary}");
     assert_eq!(rows("h200-training.csv").unwrap(), "a step\n# cut short: the script ended with status 3\n");
     assert_eq!(rows("h200-programs.csv"), None);
 }

@@ -10,14 +10,14 @@
 set -uo pipefail
 
 # The parts, by what they decide, and their seconds. A part also gets what those before it have left over,
-# so a hang never costs a later one its time.
+# so a hang never costs a later one its time. `benches/tests/release/seconds.rs` holds the seconds against what the parts need.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 variants=130 indexer=75 prefill=55 prefill-packed=20 prefill-variants=60)
-    plan+=(tests=170 fit-random=220 bf16=35 peers=115 jobs=60 jobs-peaked=20)
-    plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
-    plan+=(first-calls=15 fit=150 fit-options=120)
-    plan+=(torch=70 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140)
+    plan=(warm=30 variants=130 indexer=75 prefill=55 prefill-packed=30 prefill-variants=100)
+    plan+=(tests=330 fit-random=220 bf16=35 peers=115 jobs=80 jobs-peaked=20)
+    plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=35)
+    plan+=(first-calls=15 fit=200 fit-options=300)
+    plan+=(torch=70 torch-new-shapes=60 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140)
 else
     plan=(warm=30 sanitizers=340 python=180 candle=40)
 fi
@@ -55,7 +55,7 @@ mkdir -p "$work/logs" || exit 2
 export CUDA_CACHE_PATH=${CUDA_CACHE_PATH:-$PWD/work/cache} CUDA_CACHE_MAXSIZE=$((4 << 30)) PYTHONUNBUFFERED=1
 
 # The parts that `--only` chooses together with another.
-declare -A chosen_with=([prefill-packed]=prefill [prefill-variants]=prefill [jobs-peaked]=jobs [jax-programs]=jax)
+declare -A chosen_with=([prefill-packed]=prefill [prefill-variants]=prefill [jobs-peaked]=jobs [torch-new-shapes]=torch [jax-programs]=jax)
 
 is_chosen() {
     [[ ${seconds[$1]-0} != 0 ]] && [[ -z $only || $1 == warm || ,$only, == *,$1,* || ,$only, == *,${chosen_with[$1]-$1},* ]]
@@ -200,6 +200,7 @@ part_fit-random() {
 declare -A scripted=(
     [anywhere]="h200-anywhere.csv anywhere.py"
     [torch]="h200.csv against_torch.py"
+    [torch-new-shapes]="h200-new-shapes.csv against_torch.py --new-shapes"
     [torch-programs]="h200-programs.csv against_torch.py --programs"
     [torch-training]="h200-training.csv against_torch.py --training"
     [jax]="h200-jax.csv against_jax.py"
@@ -228,7 +229,10 @@ script() { # script FILE SCRIPT OPTION...
         return 1
     fi
     sed -i "s/^# commit:$/# commit: $(cat commit.txt)/" "$csv"
-    ((status == 0)) || echo "# cut short: the script ended with status $status" | tee -a "$csv" >>"$log"
+    ((status == 0)) || {
+        echo "# cut short: the script ended with status $status behind the row $(grep -v '^#' "$csv" | tail -n 1)" >>"$log"
+        echo "# cut short: the script ended with status $status" >>"$csv"
+    }
     return "$status"
 }
 
@@ -260,10 +264,20 @@ digest() {
     grep -E '^ *[0-9]+ s  .* rows$' "$log" | sed 's/^ *//; s/  */ /g' | paste -s -d ';' | grep .
     # Each of our launches that has failed, with the first such call.
     grep '^# .*: FAILED: ' "$log" | awk -F , '!seen[$1]++' | head -n 40 | cut -c 1-300
-    grep '^# cut short' "$log" | grep -v ': FAILED: ' | head -n 10 | cut -c 1-200
+    grep '^# cut short' "$log" | grep -v ': FAILED: ' | head -n 10 | cut -c 1-300
     grep -E -e 'ratios:|^# skipped|wrong:|no result within|: signal|built for|^Error|panicked' \
         -e '^test .*FAILED|^(FAILED|SKIPPED):|^passed: .*check|[0-9]+ (passed|failed).* in [0-9.]+s( |$)' "$log" |
         grep -v -e '^test result: ok' -e ': FAILED: ' | uniq | head -n 10 | cut -c 1-200
+}
+
+# Where a part stood when its time ran out. A launch that has been silent for long may have hung.
+unfinished() {
+    local launch file
+    launch=$(awk '/^# step / { launch = $4 } /^# runs / { launch = launch "; kernels " $3 } END { print launch }' "$log")
+    [[ -z $launch ]] || echo "unfinished: $launch; silent for $(($(date +%s) - $(stat -c %Y "$log"))) s"
+    [[ ! -d $work/logs/$part ]] ||
+        grep -rLE --exclude={{tests,example-*}.log,*.txt,*.ended} '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
+        while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
 }
 
 machine=$(nvidia-smi --query-gpu=name,driver_version --format=csv,noheader 2>&1 | sed 's/, /, driver /; q')
@@ -296,10 +310,7 @@ for part in "${plan[@]%=*}"; do
         echo "$part: $verdict after $((SECONDS - begin)) of $left s"
         {
             digest
-            # Where each of the processes stood.
-            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] ||
-                grep -rLE --exclude={{tests,example-*}.log,*.txt,*.ended} '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
-                while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
+            [[ $verdict != "OUT OF TIME" ]] || unfinished
         } | sed 's/^/    /'
     } | say
     pack

@@ -1,7 +1,7 @@
 //! The command line.
 
 use super::every_kernel::Variants;
-use super::fit_calls::{FixedCalls, RandomCalls};
+use super::fit_calls::{RandomCalls, fixed_rounds};
 use super::jobs::Job;
 use super::progress::Orders;
 use super::setting::{Backend, Setting, Streams};
@@ -10,6 +10,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::fit::FixedCalls;
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::Options;
 use cluster_topk_benches::sets::Set;
@@ -114,9 +115,9 @@ pub(crate) struct Arguments {
     /// name as `-clocked`.
     #[arg(long)]
     pub(crate) stage_clock: bool,
-    /// Time every launch that can serve a call, and write the rows to this file, for `cargo xtask plan fit`.
-    /// The calls are random, unless there are shapes: then first plain calls, and then calls with lengths,
-    /// options or sorted output.
+    /// Time every launch that can serve a call, but for hopeless ones, and write the rows to this file, for
+    /// `cargo xtask plan fit`. The calls are random, unless there are shapes: each then gets a plain call,
+    /// and calls with lengths, options or sorted output.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
@@ -226,12 +227,13 @@ impl Arguments {
             None if self.names_shapes() => vec![FixedCalls::Plain, FixedCalls::Options],
             None => return Box::new(self.random_calls.rounds(plain)),
         };
-        Box::new(fixed_calls.into_iter().flat_map(move |calls| calls.rounds(plain, &self.shapes())))
+        let of_shape = |shape| fixed_calls.iter().flat_map(move |&calls| fixed_rounds(calls, plain, shape));
+        Box::new(Vec::from_iter(self.shapes().into_iter().flat_map(of_shape)).into_iter())
     }
 
-    /// That of the calls of `--fit`, if they are random.
+    /// That of the calls of `--fit`, unless the arguments name their shapes.
     pub(crate) fn seed(&self) -> Option<u64> {
-        (self.fit_only.is_none() && !self.names_shapes()).then_some(self.random_calls.seed)
+        (!self.names_shapes()).then_some(self.random_calls.seed)
     }
 
     /// What a process that goes on with this run needs beside the same arguments.
@@ -287,7 +289,7 @@ impl Arguments {
         };
         let mut shapes = self.shapes.clone();
         if let Some(calls) = self.fit_only.filter(|_| !self.names_shapes()) {
-            shapes = calls.shapes();
+            shapes = calls.shapes(self.random_calls.seed);
         } else if shapes.is_empty() {
             let sets = if self.set.is_empty() { &[default][..] } else { &self.set };
             for shape in sets.iter().flat_map(|set| set.shapes()) {
@@ -299,7 +301,7 @@ impl Arguments {
         }
         if let Some((i, n)) = self.warm {
             // Like shapes have the same kernels, which only one process should compile.
-            shapes.sort_by_key(|shape| (shape.dtype.name(), shape.length, shape.segments));
+            shapes.sort_by_key(|shape| (shape.dtype.name(), shape.length, shape.segments, shape.k));
             shapes = shapes[(i - 1) * shapes.len() / n..i * shapes.len() / n].to_vec();
         }
         shapes

@@ -8,16 +8,23 @@ use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::bench_key::BenchKey;
+use cluster_topk_benches::fit::Case;
 use std::error::Error;
 
-/// Checks and times each launch once.
+/// Checks and times each launch once, but for the hopeless ones.
 pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
     unforced: Setting,
     progress: &mut Progress,
 ) -> Result<(), Box<dyn Error>> {
+    let hopeless =
+        Case::of_call(input.shape, unforced.contract, unforced.options, unforced.lengths).hopeless();
     for variant in input.every_variant(gpu, unforced)? {
+        if hopeless.contains(&variant) {
+            println!("# hopeless {variant}");
+            continue;
+        }
         println!("# choice {variant}");
         measure::launch(gpu, input, Setting { variant: Some(variant), ..unforced }, None, progress);
     }

@@ -2,12 +2,10 @@
 
 use super::arguments::Round;
 use super::setting::Setting;
-use cluster_topk_benches::contract::{Contract, Order, Outputs};
-use cluster_topk_benches::fit::{self, Coverage, RandomCall, random_calls, scheduled_calls};
-use cluster_topk_benches::lengths::Lengths;
-use cluster_topk_benches::options::{Extra, Options};
-use cluster_topk_benches::sets::Set;
-use cluster_topk_benches::shape::{Dtype, Shape};
+use cluster_topk_benches::fit::{
+    self, Coverage, FixedCall, FixedCalls, RandomCall, random_calls, scheduled_calls,
+};
+use cluster_topk_benches::shape::Shape;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -16,7 +14,8 @@ static NEW_SEED: LazyLock<u64> = LazyLock::new(|| rand::random::<u32>().into());
 /// How `--fit` draws its calls if it is given no shapes.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct RandomCalls {
-    /// With `--fit`: the seed of the random calls. By default each run has another, which its file names.
+    /// With `--fit`: the seed of the random calls, or of the order of the fixed shapes. By default each run
+    /// has another, which its file names.
     #[arg(long, default_value_t = *NEW_SEED, hide_default_value = true, requires = "fit")]
     pub(crate) seed: u64,
     /// With `--fit`: after so many seconds no further random call is begun.
@@ -63,44 +62,17 @@ impl RandomCalls {
     }
 }
 
-/// The calls that are timed on fixed shapes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum FixedCalls {
-    /// Full rows without options.
-    Plain,
-    /// Those with lengths on the device, with options or with sorted output.
-    Options,
-}
-
-impl FixedCalls {
-    /// The shapes on which the cost model has such calls.
-    pub(crate) fn shapes(self) -> Vec<Shape> {
-        let known = [Set::Indexer, Set::Variants].map(Set::shapes).concat();
-        let mut all = fit::fixed_shapes();
-        let few = Vec::from_iter(all.iter().copied().filter(|shape| known.contains(shape)));
-        if self == Self::Options {
-            return few;
-        }
-        for wide in few.iter().map(|&shape| Shape { dtype: Dtype::F64, ..shape }) {
-            all.extend(Some(wide).filter(|wide| !all.contains(wide)));
-        }
-        all
-    }
-
-    pub(crate) fn rounds(self, plain: Setting, shapes: &[Shape]) -> Vec<Round> {
-        let paged = Options::NONE.with(Extra::Pages).with(Extra::Fill);
-        let ragged = |lengths, options| Setting { lengths, options, outputs: Outputs::Index, ..plain };
-        // The planner tells these apart: any option, one that leaves keys out, and the order by index.
-        let with = |extra| Setting { options: Options::NONE.with(extra), ..plain };
-        let settings = match self {
-            Self::Plain => vec![vec![plain]],
-            Self::Options => vec![
-                [paged, Options::NONE].map(|options| ragged(Lengths::FullOnDevice, options)).to_vec(),
-                vec![ragged(Lengths::Mixed, paged)],
-                [Extra::Kth, Extra::Mask, Extra::ByIndex].map(with).to_vec(),
-                vec![Setting { contract: Contract { order: Order::Sorted, ..plain.contract }, ..plain }],
-            ],
-        };
-        settings.into_iter().map(|settings| Round { settings, shapes: shapes.to_vec() }).collect()
-    }
+/// The rounds of these calls on one shape. A shape gets all of them before the next, so that a run which is
+/// cut short has every kind.
+pub(crate) fn fixed_rounds(calls: FixedCalls, plain: Setting, shape: Shape) -> Vec<Round> {
+    let setting = |&FixedCall { contract, outputs, options, lengths }: &FixedCall| Setting {
+        contract,
+        outputs,
+        options,
+        lengths,
+        ..plain
+    };
+    let round =
+        |calls: &[FixedCall]| Round { settings: calls.iter().map(setting).collect(), shapes: vec![shape] };
+    calls.of_each_shape().chunk_by(|a, b| a.lengths == b.lengths).map(round).collect()
 }

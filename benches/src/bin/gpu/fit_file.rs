@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Without rows or failures the file stays as it is.
 pub(crate) struct FitFile {
     path: PathBuf,
-    /// That of its calls, if they are random.
+    /// That of its calls, if chance has chosen or ordered them.
     seed: Option<u64>,
     file: Option<File>,
     has_columns: bool,

@@ -3,18 +3,16 @@
 //! Under a [supervisor](super::supervisor) it announces each step before it takes it, so that the one to
 //! blame is known even if the process never says another word.
 
-use super::check::Wrong;
 use super::suspects::has_all;
 use cluster_topk::cudarc::driver::DriverError;
 use cluster_topk::cudarc::driver::sys::CUresult;
+use cluster_topk_benches::programs::BEGINS;
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::{io, process, thread};
 
-/// How the line before each step begins. Its [`Step`] and its case follow.
-pub(crate) const BEGINS: &str = "# step ";
-/// Likewise the line that names a launch's kernels, before they are loaded.
+/// How the line begins that names a launch's kernels, before they are loaded.
 pub(crate) const RUNS: &str = "# runs ";
 /// The line with which a launch's time limit begins.
 pub(crate) const CLOCK_STARTS: &str = "# the time limit begins";
@@ -148,8 +146,9 @@ impl Progress {
     }
 
     /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers,
-    /// if a result is wrong, or if the library cannot load a kernel. Any other error ends the process: after
-    /// a kernel's fault the driver fails all later calls, which would then get the blame.
+    /// or if the library cannot load a kernel. Anything else ends the process, or later launches would
+    /// get the blame: after a kernel's fault the driver fails all calls, and a kernel with a wrong result
+    /// may have left the counters dirty.
     fn take_step(&mut self, case: &str, measure: impl FnOnce(&mut Self) -> Result<(), Box<dyn Error>>) {
         self.orders.announce(format_args!("{BEGINS}{} {case}", self.step));
         let Err(error) = measure(self) else { return };
@@ -157,7 +156,7 @@ impl Progress {
             return println!("# skipped {case}: {error}");
         }
         println!("{}", failure(case, &error));
-        if !error.is::<Wrong>() && !error.downcast_ref().is_some_and(is_not_loaded) {
+        if !error.downcast_ref().is_some_and(is_not_loaded) {
             process::exit(HAS_SAID_WHY);
         }
         self.failures += 1;

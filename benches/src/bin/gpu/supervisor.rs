@@ -1,10 +1,12 @@
-//! A run that survives bad kernels. A child process measures, and after a driver's error, a crash or a hang
-//! another one goes on behind the guilty launch. `peers/rows.hpp` does the same for the peers.
+//! A run that survives bad kernels. A child process measures, and after a wrong result, a driver's error, a
+//! crash or a hang another one goes on behind the guilty launch. `peers/rows.hpp` does the same for the
+//! peers.
 
 use super::arguments::Arguments;
 use super::fit_file::FitFile;
-use super::progress::{BEGINS, CALL_ENDS, CLOCK_STARTS, FAILED, HAS_SAID_WHY, RUNS, Step, failure};
+use super::progress::{CALL_ENDS, CLOCK_STARTS, FAILED, HAS_SAID_WHY, RUNS, Step, failure};
 use super::suspects::Suspects;
+use cluster_topk_benches::programs::BEGINS;
 use cluster_topk_benches::results::Row;
 use std::collections::BTreeSet;
 use std::error::Error;

@@ -24,7 +24,7 @@ pub(crate) fn has_all(launch: &str, group: &str) -> bool {
 
 #[derive(Default)]
 pub(crate) struct Suspects {
-    /// The kernels of the launches that have returned, be it with a wrong result.
+    /// The kernels of the launches that have returned a right result.
     returned: Kernels,
     /// Those of each launch that has ended a process, and for how many failures it counts.
     failed: Vec<(Kernels, usize)>,
