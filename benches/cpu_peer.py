@@ -37,6 +37,9 @@ SHAPES = [
     (8, 131072, 32768),
     (1, 2000000, 100000),
     (1, 2000000, 1000000),
+    (2048, 512, 512),
+    (16, 65536, 65536),
+    (1, 1048576, 1048576),
 ]
 # Not `uniform-bits`, which has NaNs: ONNX does not define their order.
 DISTRIBUTIONS = ["normal", "sorted", "reversed", "all-equal", "clustered", "few-distinct"]

@@ -25,4 +25,5 @@ mod support_table;
 mod tables;
 mod threads;
 mod top_k;
+mod wide_sort;
 mod worked_example;

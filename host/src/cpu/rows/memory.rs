@@ -40,7 +40,8 @@ impl Needs {
         let packed =
             |count: usize| count.min(size) as u64 * size_of::<<K::Ordered as Ranked>::Packed>() as u64;
         let sorted = candidate::most_sorted(k.min(size)).min(size);
-        let copy = if sort::uses_radix_sort::<K::Ordered>(sorted) { packed(sorted) } else { 0 };
+        let copy =
+            if sort::uses_radix_sort::<<K::Ordered as Ranked>::Packed>(sorted) { packed(sorted) } else { 0 };
         let (fixed, growing) = match strategy {
             // No selection has the second.
             CpuStrategy::Nothing | CpuStrategy::Histograms => (0, 0),

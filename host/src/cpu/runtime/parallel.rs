@@ -103,20 +103,18 @@ pub(crate) fn for_each_chunk<T: Send>(
     });
 }
 
-pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T]) {
-    let descending = |a: &T, b: &T| b.cmp(a);
-    let Some(Lent { threads, .. }) = Lent::installed() else {
-        return items.par_sort_unstable_by(descending);
-    };
+/// Gives each thread a part of the items, all above those of the next part, and lets it `sort` them.
+pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T], sort: impl Fn(&mut [T]) + Send + Sync) {
+    let threads = Lent::installed().map_or_else(rayon::current_num_threads, |lent| lent.threads);
     // The first levels of a quicksort, a loop for each, until every thread has a part.
     let part = items.len().div_ceil(threads.next_power_of_two()).max(1);
     for level in (0..threads.next_power_of_two().ilog2()).rev() {
         let half = part << level;
         for_each_chunk(items, 2 * half, |_, both| {
             if both.len() > half {
-                both.select_nth_unstable_by(half, descending);
+                both.select_nth_unstable_by(half, |a, b| b.cmp(a));
             }
         });
     }
-    for_each_chunk(items, part, |_, part| part.sort_unstable_by(descending));
+    for_each_chunk(items, part, |_, part| sort(part));
 }
