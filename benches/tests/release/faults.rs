@@ -130,8 +130,7 @@ fn a_hung_kernel_does_not_outlive_a_comparison_that_is_out_of_time() {
 #[test]
 fn a_part_that_runs_out_of_time_names_its_launch() {
     let folder = gathered("faults-time", &[]);
-    let arguments =
-        "--results out --only fit,options --seconds warm=0,fit=8,options=10 -- --host-clock f32,1,64,4";
+    let arguments = "--results out --only fit,options --seconds warm=0,fit=15,options=17 -- --host-clock --hang-after 100 f32,1,64,4";
     let (has_passed, summary) = release_with("=hang", &folder, "release", arguments);
     let line = |start| summary.lines().find(|line| line.trim().starts_with(start)).expect(&summary);
     assert!(!has_passed && summary.contains("fit: OUT OF TIME"), "{summary}");

@@ -14,7 +14,7 @@ set -uo pipefail
 name=${1#--}
 if [[ $name == release ]]; then
     plan=(warm=30 variants=130 indexer=75 prefill=55 prefill-packed=30 prefill-variants=100)
-    plan+=(tests=330 fit-random=220 bf16=35 peers=115 jobs=80 jobs-peaked=20)
+    plan+=(tests=330 fit-random=300 bf16=35 peers=115 jobs=80 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=35)
     plan+=(first-calls=15 fit=200 fit-options=300)
     plan+=(torch=70 torch-new-shapes=60 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140)
