@@ -7,7 +7,6 @@ use super::candidate::Candidate;
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::workers::Workers;
-use cluster_topk_abi::key_order::KeyBits;
 
 /// This many wide ranks or more are sorted by several threads. Narrow ones were faster on one than on two.
 const PARALLEL_SORT: usize = 1 << 16;
