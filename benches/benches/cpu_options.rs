@@ -1,5 +1,5 @@
-//! What the options of a request cost on the CPU engine: the time of each over that of the plain call on the
-//! same keys.
+//! What the options of a request cost on the CPU engine: the time of the plain call over that with each, on
+//! the same keys.
 //!
 //! The calls take turns, and the fastest of each counts, so that other work on the machine changes the ratios
 //! little.
@@ -75,7 +75,7 @@ fn main() {
     for (option, (name, _)) in columns[0].iter().enumerate().skip(1) {
         line(
             name,
-            &columns.each_ref().map(|times| format!("{:.2}", times[option].1.div_duration_f64(times[0].1))),
+            &columns.each_ref().map(|times| format!("{:.2}", times[0].1.div_duration_f64(times[option].1))),
         );
     }
 }

@@ -194,7 +194,7 @@ route,ours,1,1,1,right
             })
         }
     };
-    let table = python_times::table(read("right")).unwrap().replace("../python/benches/", "");
+    let table = python_times::gpu_table(read("right")).unwrap().replace("../python/benches/", "");
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
@@ -203,16 +203,24 @@ route,ours,1,1,1,right
             "| [selections, routing and sampling: eager, on the host's clock](h200-training.csv) † | torch 2.11 | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
             "| [the same, compiled](h200-training.csv) † | torch 2.11 | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
             "| [JAX: a layer, results dropped](h200-jax-programs.csv) | JAX 0.11 | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
+            "",
+            "(a GPU, commits 1234567, 7654321. † The run was cut short, so some cases are missing.)",
+        ]
+    );
+    let table = python_times::cpu_table(read("right")).unwrap().replace("../python/benches/", "");
+    assert_eq!(
+        Vec::from_iter(table.lines().skip(2)),
+        [
             "| [`topk` on one CPU thread](cpu.csv) | torch 2.15 | **3.00** (3.00–3.00) | 0/1 | 3.0 |",
             "",
-            "(a CPU; a GPU, commits 1234567, 7654321. † The run was cut short, so some cases are missing.)",
+            "(a CPU.)"
         ]
     );
     assert!(
         python_times::cpu_sentence(read("right")).unwrap().ends_with("torch 2.15 is **3.00** (3.00–3.00).\n")
     );
     assert_eq!(
-        python_times::table(read("WRONG")).unwrap_err(),
+        python_times::cpu_table(read("WRONG")).unwrap_err(),
         "python/benches/cpu.csv: a call has the verdict `WRONG`"
     );
 }

@@ -110,11 +110,11 @@ os.environ["RAYON_NUM_THREADS"] = "1"
 torch.set_num_threads(1)
 torch.manual_seed(0)
 print(f"NumPy {np.__version__}, torch {torch.__version__}\n")
-print("| call | beside | ours, µs | theirs, µs | ratio |\n| --- | --- | --- | --- | --- |")
+print("| call | beside | ours, µs | theirs, µs | our speed |\n| --- | --- | --- | --- | --- |")
 for call, ours, peer, theirs in cases():
     assert (ours() == theirs()).all(), call
     count = max(1, int(0.005 / timeit.timeit(ours, number=1)))
     # In turns, so that a busy second of the machine spoils neither figure.
     turns = [[timeit.timeit(each, number=count) for each in (ours, theirs)] for _ in range(30)]
     own, other = np.min(turns, axis=0) / count * 1e6
-    print(f"| {call} | {peer} | {own:,.0f} | {other:,.0f} | {own / other:.2f} |")
+    print(f"| {call} | {peer} | {own:,.0f} | {other:,.0f} | {other / own:.2f} |")

@@ -188,7 +188,7 @@ impl<'a> Figures<'a> {
 
     /// What single options cost, and other keys than normal ones.
     fn slowdowns(&self) -> String {
-        let mut table = Table::new(&["call", "range of the geometric means", "worst case"]);
+        let mut table = Table::new(&["call", "speed: range of the geometric means", "worst case"]);
         let mut shown = Vec::new();
         for (call, what, part) in [
             ("keys and indices", "options", "options"),
@@ -207,7 +207,7 @@ impl<'a> Figures<'a> {
             let (Some(means), Some(Slowdown { name, ratios })) = (means, Slowdown::worst(all)) else {
                 continue;
             };
-            let Ratio { value, of: worst } = ratios.greatest();
+            let Ratio { value, of: worst } = ratios.least();
             table.push(vec![
                 marked(&format!("{call}, {} {what}", means.count()), run.is_cut_short),
                 format!("{:.2} to {:.2}", means.least().value, means.greatest().value),

@@ -115,10 +115,4 @@ impl<'a> Pair<'a> {
     pub fn speedup(self) -> Ratio<Self> {
         Ratio { value: self.other.microseconds / self.ours.microseconds, of: self }
     }
-
-    /// Our time over the other.
-    #[must_use]
-    pub fn slowdown(self) -> Ratio<Self> {
-        Ratio { value: self.ours.microseconds / self.other.microseconds, of: self }
-    }
 }

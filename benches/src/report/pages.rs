@@ -1,10 +1,10 @@
-//! The tables of GPU times in the documentation, written from the CSV files in `benches/results` and from
+//! The tables of times in the documentation, written from the CSV files in `benches/results` and from
 //! those in `python/benches`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
-//! [`Figures::table`] lists the names, but for `untested`, `tested`, `anywhere`, `programs`, `python`,
-//! `python-gpu` and `python-cpu`. With `<!-- table: NAME; HEADING -->` the table gets that heading, and both
-//! are left out as long as nothing was measured.
+//! [`Figures::table`] lists the names, but for `untested`, `tested`, `anywhere`, `programs`, `python-on-gpu`,
+//! `python-on-cpu`, `python-gpu` and `python-cpu`. With `<!-- table: NAME; HEADING -->` the table gets that
+//! heading, and both are left out as long as nothing was measured.
 
 use super::anywhere;
 use super::figures::Figures;
@@ -18,7 +18,8 @@ use std::fs;
 use std::path::Path;
 
 /// The pages with tables, from the root of the workspace.
-const PAGES: [&str; 4] = ["README.md", "docs/drivers.md", "docs/gpu-performance.md", "docs/python.md"];
+const PAGES: [&str; 4] =
+    ["README.md", "docs/drivers.md", "docs/gpu-performance.md", "docs/cpu-performance.md"];
 const RESULTS: &str = "benches/results";
 const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";
@@ -47,7 +48,8 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     let table = |name: &str| match name {
         "untested" => Ok(tested.count()),
         "tested" => Ok(tested.details()),
-        "python" => python_times::table(read),
+        "python-on-gpu" => python_times::gpu_table(read),
+        "python-on-cpu" => python_times::cpu_table(read),
         "python-gpu" => Ok(python.sentence()),
         "python-cpu" => python_times::cpu_sentence(read),
         "programs" => programs::published(root),

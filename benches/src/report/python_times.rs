@@ -45,10 +45,14 @@ const fn training(words: &'static str, call: Option<&'static str>, column: &'sta
 }
 
 const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default");
-const KINDS: [Kind; 15] = [
+const ON_A_CPU: [Kind; 3] = [
+    beside_torch("the patched `torch.topk` on one CPU thread", "cpu.csv", "patched"),
+    CPU,
+    beside_torch("the same for 4 of 64 floats", "cpu.csv", "tiny"),
+];
+const ON_A_GPU: [Kind; 12] = [
     beside_torch("the patched `torch.topk` in a CUDA graph", "h200.csv", "patched"),
     training("the patched `torch.topk` with its backward pass", Some(PATCHED), "forward and backward"),
-    beside_torch("the patched `torch.topk` on one CPU thread", "cpu.csv", "patched"),
     beside_torch("`topk` in a CUDA graph", "h200.csv", "default"),
     beside_torch("eager `topk`, the host's time", "h200.csv", "host"),
     training("`topk` with its backward pass, on the host's clock", Some("topk"), "forward and backward"),
@@ -59,8 +63,6 @@ const KINDS: [Kind; 15] = [
     beside_lax("JAX: a layer, results dropped", "h200-jax-programs.csv", "layers-dropped"),
     beside_lax("JAX: a `scan` step, results kept", "h200-jax-programs.csv", "scan"),
     beside_lax("JAX: a `scan` step, results dropped", "h200-jax-programs.csv", "scan-dropped"),
-    CPU,
-    beside_torch("the same for 4 of 64 floats", "cpu.csv", "tiny"),
 ];
 
 fn field<'a>(record: &'a Record, column: &str) -> Result<&'a str, String> {
@@ -122,16 +124,29 @@ impl Kind {
     }
 }
 
-/// The table of `docs/python.md`, without the rows that nobody has measured. `read` gives the text of a file,
-/// by its path from the root of the workspace.
+/// The table of `docs/gpu-performance.md`, without the rows that nobody has measured. `read` gives the text
+/// of a file, by its path from the root of the workspace.
 ///
 /// # Errors
 ///
 /// Those of `read`, and if a file is not its script's output, names no machine, or has a wrong result.
-pub fn table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+pub fn gpu_table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    table(&ON_A_GPU, read)
+}
+
+/// That of `docs/cpu-performance.md`.
+///
+/// # Errors
+///
+/// As for [`gpu_table`].
+pub fn cpu_table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    table(&ON_A_CPU, read)
+}
+
+fn table(kinds: &[Kind], read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     let mut table = Table::new(&["call", "against", "our speed", "cases lost", "our least time, µs"]);
     let mut origins = Origins::default();
-    for kind in &KINDS {
+    for kind in kinds {
         let text = read(&kind.path())?;
         let ratios = kind.ratios(&text)?;
         let least_time = ratios.iter().map(|ratio| ratio.of).min_by(f64::total_cmp);
@@ -155,7 +170,7 @@ pub fn table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, St
 ///
 /// # Errors
 ///
-/// As for [`table`], and if the file has no default calls.
+/// As for [`gpu_table`], and if the file has no default calls.
 pub fn cpu_sentence(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     let text = read(&CPU.path())?;
     let speedups = Summary::of(CPU.ratios(&text)?);

@@ -8,7 +8,7 @@ use crate::results::Row;
 pub(super) struct Slowdown<'a> {
     /// The options or the distribution.
     pub(super) name: &'a str,
-    /// The times over those without it.
+    /// The times without it over those with it, so that less is worse, as beside a peer.
     pub(super) ratios: Summary<Pair<'a>>,
 }
 
@@ -24,9 +24,9 @@ impl<'a> Slowdown<'a> {
         Self::grouped(&Line::beside_normal_keys(rows), |row| &row.distribution)
     }
 
-    /// The one with the greatest single ratio.
+    /// The one with the least single ratio.
     pub(super) fn worst(all: impl IntoIterator<Item = Self>) -> Option<Self> {
-        all.into_iter().max_by(|a, b| a.ratios.greatest().value.total_cmp(&b.ratios.greatest().value))
+        all.into_iter().min_by(|a, b| a.ratios.least().value.total_cmp(&b.ratios.least().value))
     }
 
     /// One for each name, in the order in which they first appear.
@@ -37,7 +37,7 @@ impl<'a> Slowdown<'a> {
             if all.iter().all(|known| known.name != name) {
                 let of_name = pairs.iter().filter(|pair| name_of(pair.ours) == name);
                 all.extend(
-                    Summary::of(of_name.map(|pair| pair.slowdown())).map(|ratios| Self { name, ratios }),
+                    Summary::of(of_name.map(|pair| pair.speedup())).map(|ratios| Self { name, ratios }),
                 );
             }
         }

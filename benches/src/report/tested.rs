@@ -54,15 +54,14 @@ impl Tested {
         Ok(Self { machine: machine.into(), commit: commit.into(), modules: modules.len(), untested })
     }
 
-    /// README's sentence, which links to the [`details`](Self::details).
+    /// The sentence on README's first screen, which links to its status.
     pub(super) fn count(&self) -> String {
-        const DETAILS: &str = "docs/drivers.md#what-has-run-on-a-gpu";
         let modules = self.modules;
         match self.untested.len() {
-            0 => format!("All {modules} kernel modules [have passed the tests on a GPU]({DETAILS}).\n"),
-            untested => format!(
-                "**No GPU has tested [{untested} of today's {modules} kernel modules]({DETAILS}).**\n"
-            ),
+            0 => format!("All {modules} kernel modules [have passed the tests on a GPU](#status).\n"),
+            untested => {
+                format!("**No GPU has tested [{untested} of today's {modules} kernel modules](#status).**\n")
+            }
         }
     }
 

@@ -9,9 +9,10 @@ A call with tensors takes one of four ways. `ways.py` chooses it, and the public
 | operator | compilers, transforms, modes | `operators/` | torch's dispatcher calls the native module. |
 | sharded | a `DTensor` | `sharded/` | The function is called again, with this rank's rows. |
 
-The last three share `calls/`, and the middle two `derivatives/`. Only they import SymPy, Dynamo or Inductor, and the
-way "gradient" does not: these take seconds, and fail without a cache folder.
+The last three ways share `calls/`. The ways "gradient" and "operator" share `derivatives/`, and all four `storage.py`.
+The first two import neither SymPy, Dynamo nor Inductor, which take seconds, and fail without a cache folder.
 
-`storage.py` serves all four. The other files import no torch, so that any program can import them: `probes.py` tells
-what a value is, `ranks.py` follows the process group, and `timing.py` and `variable.py` serve the commands.
+Five files do not import torch, so that any program can import them: `private.py` finds torch's private names,
+`probes.py` tells what a value is, `ranks.py` follows the process group, and `timing.py` and `variable.py` serve the
+commands.
 """
