@@ -63,9 +63,7 @@ def test_no_selection_from_long_rows_rules_out_the_fast_path_on_an_h200(kind, mo
     def recording(function, **implied):
         def call(x, *arguments, **keywords):
             if x.shape[-1] > 4096:
-                # For full rows the estimates may prefer another kernel. A rule leaves lengths to the serving kernel.
-                lengths = {"lengths": kind.xp.zeros(x.shape[:-1], dtype=kind.xp.int32)}
-                named = [f"{name}={_as_source(each)}" for name, each in {**lengths, **implied, **keywords}.items()]
+                named = [f"{name}={_as_source(each)}" for name, each in {**implied, **keywords}.items()]
                 calls.append(", ".join([*map(_as_source, (x, *arguments)), *named]))
             return function(x, *arguments, **keywords)
 
@@ -84,7 +82,9 @@ def test_no_selection_from_long_rows_rules_out_the_fast_path_on_an_h200(kind, mo
     said = run(f"from emulated import empty\nfrom cluster_topk import plan\n{plans}", EMULATED_GPU="H200")
     paths = re.findall(r"^path +(.*)$", said, re.MULTILINE)
     assert len(paths) == len(calls)
-    assert [(call, path) for call, path in zip(calls, paths, strict=True) if not path.startswith("fast: ")] == []
+    # Which kernel is chosen depends on the estimates. The planner says the second only if no argument is in the way.
+    qualifying = "fast: ", "another kernel is expected or tuned to be faster"
+    assert [(call, path) for call, path in zip(calls, paths, strict=True) if not path.startswith(qualifying)] == []
 
 
 @pytest.mark.only("emulated")
