@@ -186,18 +186,26 @@ fn step(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = 
 /// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
 /// contiguous.
 fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
-    let size = dtype::size(dtype);
-    let mut len = 1usize;
-    let mut is_contiguous = true;
     if shape.contains(&0) {
         return Some((Buffer { address: 0, len: 0, dtype }, true));
     }
+    let size = dtype::size(dtype);
+    let (len, is_contiguous) = span(shape, strides)?;
+    // CuPy divides strides without their sign, so that a negative one arrives as a huge one.
+    isize::try_from(len.checked_mul(size)?).ok()?;
+    address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
+}
+
+/// How many elements lie from the first of an array that has some to its last, and whether the array is
+/// contiguous. None if a stride is negative, or if no memory has so many.
+#[inline]
+pub(crate) fn span(shape: &[usize], strides: &[i64]) -> Option<(usize, bool)> {
+    let mut len = 1usize;
+    let mut is_contiguous = true;
     for (&length, &stride) in shape.iter().zip(strides).rev().filter(|(length, _)| **length > 1) {
         let stride = usize::try_from(stride).ok()?;
         is_contiguous &= stride == len;
         len = len.checked_add(stride.checked_mul(length - 1)?)?;
     }
-    // CuPy divides strides without their sign, so that a negative one arrives as a huge one.
-    isize::try_from(len.checked_mul(size)?).ok()?;
-    address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
+    Some((len, is_contiguous))
 }

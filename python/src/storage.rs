@@ -2,79 +2,72 @@
 //! shrunk it, as FSDP does.
 
 use crate::argument::Object;
-use crate::array::Described;
-use crate::dtype;
-use cluster_topk::KeyType;
-use libloading::Library;
+use crate::array::{Described, span};
+use crate::aten::interface::Interface;
+use crate::aten::tensor::{Storage, Tensor};
 use pyo3::exceptions::PyBufferError;
 use pyo3::intern;
 use pyo3::prelude::*;
-use std::ffi::c_void;
 use std::path::PathBuf;
-use std::ptr;
 
-pub(crate) struct Storage {
-    pub(crate) bytes: usize,
-    /// How many elements lie before the first of the tensor.
-    pub(crate) offset: usize,
-}
-
-impl Storage {
-    /// Whether it has memory for a `span` of elements, the first of which has that `address`.
-    pub(crate) const fn holds(&self, address: usize, span: usize, dtype: KeyType) -> bool {
-        let size = dtype::size(dtype);
-        // That of torch's tensors of zeros has a size, but begins at null.
-        address != self.offset * size && self.offset + span <= self.bytes / size
-    }
-}
-
-/// How many elements lie from the first of a tensor to its last, if it has any.
-pub(crate) fn span(shape: &[usize], strides: &[i64]) -> usize {
-    1 + shape.iter().zip(strides).map(|(&size, &stride)| (size - 1) * stride as usize).sum::<usize>()
-}
-
-/// Finds the storages of tensors. Every call asks, so no Python code runs for a plain tensor.
+/// Finds the storages of tensors. Every call asks, so no Python code runs for that.
 #[pyclass(frozen, module = "cluster_topk._native")]
 pub(crate) struct Storages {
-    /// None before torch 2.14.
-    functions: Option<Functions>,
+    /// None before torch 2.10.
+    torch: Option<&'static Interface>,
     /// Those whose methods are torch's own.
     plain_classes: [Py<PyAny>; 2],
-    /// Returns the fields of a [`Storage`] for a tensor of any other class.
-    of_subclass: Py<PyAny>,
+    /// Returns how many function modes are on.
+    function_modes: Py<PyAny>,
+    /// Makes a context in which no subclass and no function mode sees a method's call.
+    unobserved: Py<PyAny>,
 }
 
 #[pymethods]
 impl Storages {
     /// `extension` is the file of torch's native module.
     #[new]
-    fn new(extension: PathBuf, plain_classes: [Py<PyAny>; 2], of_subclass: Py<PyAny>) -> Self {
-        // SAFETY: Python has loaded the file already, so no initialiser runs.
-        let functions = unsafe { Library::new(extension) }.ok().and_then(Functions::of);
-        Self { functions, plain_classes, of_subclass }
+    fn new(
+        extension: PathBuf,
+        plain_classes: [Py<PyAny>; 2],
+        function_modes: Py<PyAny>,
+        unobserved: Py<PyAny>,
+    ) -> Self {
+        Self { torch: Interface::look_up(&extension).ok(), plain_classes, function_modes, unobserved }
     }
 }
 
 impl Storages {
     /// Refuses a tensor that lacks memory.
     pub(crate) fn expect_memory(&self, array: &Described<'_>) -> PyResult<()> {
-        let Described { name, object: tensor, .. } = array;
-        if array.shape.contains(&0) {
+        let Described { name, object, address, shape, strides, dtype, .. } = array;
+        if shape.contains(&0) {
             return Ok(());
         }
-        let storage = match self.functions.as_ref().and_then(|functions| functions.storage_of(tensor)) {
-            Some(storage) => storage,
-            None if self.plain_classes.iter().any(|class| tensor.get_type().is(class)) => by_methods(tensor)?,
-            None => {
-                let (bytes, offset) = self.of_subclass.bind(tensor.py()).call1((tensor,))?.extract()?;
-                Storage { bytes, offset }
-            }
-        };
-        if storage.holds(array.address, span(&array.shape, &array.strides), array.dtype) {
+        let storage = self.storage_of(object)?;
+        if span(shape, strides).is_some_and(|(span, _)| storage.holds(*address, span, *dtype)) {
             return Ok(());
         }
         let text = format!("{name} has elements, but no memory: its storage has been freed, or is too small");
         Err(PyBufferError::new_err(text))
+    }
+
+    fn storage_of(&self, tensor: &Object<'_>) -> PyResult<Storage> {
+        if let Some(storage) = self.torch.and_then(|torch| Tensor::of_object(torch, tensor)?.storage().ok()) {
+            return Ok(storage);
+        }
+        let py = tensor.py();
+        let is_plain = self.plain_classes.iter().any(|class| tensor.get_type().is(class));
+        if is_plain && !self.function_modes.bind(py).call0()?.is_truthy()? {
+            return by_methods(tensor);
+        }
+        // A subclass may refuse the methods, or record them. A mode, such as `torch.device`, runs Python code
+        // for each.
+        let context = self.unobserved.bind(py).call0()?;
+        context.call_method0(intern!(py, "__enter__"))?;
+        let storage = by_methods(tensor);
+        context.call_method1(intern!(py, "__exit__"), (py.None(), py.None(), py.None()))?;
+        storage
     }
 }
 
@@ -86,51 +79,4 @@ fn by_methods(tensor: &Object<'_>) -> PyResult<Storage> {
         bytes: storage.call_method0(intern!(py, "nbytes"))?.extract()?,
         offset: tensor.call_method0(intern!(py, "storage_offset"))?.extract()?,
     })
-}
-
-type Handle = *mut c_void;
-type Getter = unsafe extern "C" fn(Handle, *mut i64) -> i32;
-
-/// Those of torch's stable C interface. Each returns 0 if it succeeds.
-struct Functions {
-    reference: unsafe extern "C" fn(*mut c_void, *mut Handle) -> i32,
-    bytes: Getter,
-    offset: Getter,
-    release: unsafe extern "C" fn(Handle) -> i32,
-    /// It keeps them loaded.
-    _library: Library,
-}
-
-impl Functions {
-    fn of(library: Library) -> Option<Self> {
-        Some(Self {
-            // SAFETY: the type is that of torch's header, and `_library` outlives the pointer.
-            reference: *unsafe { library.get(b"torch_tensor_from_pyobject") }.ok()?,
-            // SAFETY: as above.
-            bytes: *unsafe { library.get(b"aoti_torch_get_storage_size") }.ok()?,
-            // SAFETY: as above.
-            offset: *unsafe { library.get(b"aoti_torch_get_storage_offset") }.ok()?,
-            // SAFETY: as above.
-            release: *unsafe { library.get(b"aoti_torch_delete_tensor_object") }.ok()?,
-            _library: library,
-        })
-    }
-
-    fn storage_of(&self, tensor: &Object<'_>) -> Option<Storage> {
-        let mut handle = ptr::null_mut();
-        // SAFETY: the object is alive, this thread has the GIL, and the place is there to be written.
-        if unsafe { (self.reference)(tensor.as_ptr().cast(), &raw mut handle) } != 0 {
-            return None;
-        }
-        let get = |getter: Getter| {
-            let mut number = 0;
-            // SAFETY: the handle is alive, and the place is there to be written.
-            let status = unsafe { getter(handle, &raw mut number) };
-            (status == 0).then_some(number as usize)
-        };
-        let storage = get(self.bytes).zip(get(self.offset)).map(|(bytes, offset)| Storage { bytes, offset });
-        // SAFETY: the reference is ours, and is not used again.
-        unsafe { (self.release)(handle) };
-        storage
-    }
 }

@@ -82,7 +82,7 @@ def test_the_check_runs_no_python_wherever_the_keys_lie(kind):
     """
     (functions,), _ = in_process(kind, program)
     assert "topk" in functions
-    assert not {"expect_readable", "lacks_memory", "bytes_and_offset"} & set(functions.split())
+    assert not {"expect_readable", "any_lacks_memory"} & set(functions.split())
 
 
 @with_interface

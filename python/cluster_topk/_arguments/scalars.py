@@ -14,23 +14,24 @@ def wrong_class(name: str, value: Any, required: str) -> TypeError:
     return TypeError(f"{name} is of {type(value)}: it must be {required}")
 
 
-def _why_unreadable(name: str, value: Any) -> Exception | None:
+def _is_readable(value: Any) -> bool:
     if isinstance(value, (int, float)):
-        return None
+        return True
     if is_tensor(value):
-        from .._torch.storage import lacks_memory
+        from .._torch.storage import any_lacks_memory
 
-        if lacks_memory(value):
-            return BufferError(f"{name} has elements, but no memory: its storage has been freed, or is too small")
-    elif (masked := sys.modules.get("numpy.ma")) and isinstance(value, masked.MaskedArray) and masked.is_masked(value):
-        return TypeError(f"{name} is a masked array, whose mask DLPack would drop: pass its filled(…), or its data")
-    return None
+        return not any_lacks_memory([value])
+    masked = sys.modules.get("numpy.ma")
+    return masked is None or not (isinstance(value, masked.MaskedArray) and masked.is_masked(value))
 
 
 def expect_readable(name: str, value: Any) -> None:
     """Refuses an array whose memory does not hold its values. One without dimensions may stand for a number."""
-    if (error := _why_unreadable(name, value)) is not None:
-        raise error
+    if _is_readable(value):
+        return
+    if is_tensor(value):
+        raise BufferError(f"{name} has elements, but no memory: its storage has been freed, or is too small")
+    raise TypeError(f"{name} is a masked array, whose mask would be ignored: pass its filled(…), or its data")
 
 
 def is_bool(value: Any) -> bool:
@@ -53,7 +54,7 @@ def plain_integer(value: Any) -> Any:
         return value
     if is_traced_numpy_number(value):
         return as_tensor(value).item()
-    if _why_unreadable("it", value) is not None:
+    if not _is_readable(value):
         return value
     try:
         index(value)

@@ -89,7 +89,7 @@ class Framework(ABC):
 
     def moved_last(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the last dimension."""
-        return self.module.moveaxis(x, dim, -1)
+        return self.module.moveaxis(self.plain(x), dim, -1)
 
     def moved_first(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the first dimension."""
@@ -118,6 +118,22 @@ class Framework(ABC):
     def expect_readable(self, name: str, x: Any) -> None:
         """Refuses an array whose memory does not hold its values, before the framework's own functions read it."""
         scalars.expect_readable(name, x)
+
+    def plain(self, x: Any) -> Any:
+        """An array without a subclass that could change what the framework's own functions do. It has the same memory.
+
+        torch's subclasses stay, since they must see these functions.
+        """
+        return x
+
+    def readable(self, name: str, x: Any) -> Any:
+        """An argument, checked and ready for the framework's own functions."""
+        self.expect_readable(name, x)
+        return self.plain(x)
+
+    def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
+        """The same for the arrays of a list."""
+        return [self.readable(f"a part of {name}", part) for part in parts]
 
     def unwrapped(self, name: str, x: Any) -> Any:
         """For an argument of a subclass, the array that has its memory."""

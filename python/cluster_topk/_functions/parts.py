@@ -15,11 +15,11 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     if not isinstance(values, (list, tuple)):
         if _is_list_of_arrays(ids):
             framework = framework_of("values", values)
-            ids = _stacked(framework, ids, max(_checked_lengths(framework, "ids", ids)))
+            ids = _stacked(framework, *_checked(framework, "ids", ids))
         return values, ids, id_offsets
 
     framework = framework_of("values[0]", values[0])
-    lengths = _checked_lengths(framework, "values", values)
+    values, lengths = _checked(framework, "values", values)
     if _is_list_of_arrays(ids):
         return _joined_lists(framework, values, lengths, ids, id_offsets)
 
@@ -31,13 +31,13 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
         shape = (len(values), *values[0].shape[:-1], longest)
         # The native module says what is wrong with any other `ids`.
         if issubclass(type(ids), framework.array) and ids.shape == shape:
-            framework.expect_readable("ids", ids)
+            ids = framework.readable("ids", ids)
             id_parts = [ids[part] for part in range(len(values))]
             if not _can_read(framework, ids):
                 # This cuts the surplus off, so that the padding of the values is never selected.
                 return _joined_lists(framework, values, lengths, id_parts, id_offsets)
-            _expect_empty_surplus(framework, id_parts, lengths)
-    return _stacked(framework, values, longest), ids, id_offsets
+            _expect_empty_surplus(framework, id_parts, [longest] * len(lengths), lengths)
+    return _stacked(framework, values, lengths), ids, id_offsets
 
 
 def _is_list_of_arrays(ids: Any) -> bool:
@@ -51,13 +51,14 @@ def _joined_lists(
     framework: Framework, values: Sequence[Any], value_lengths: list[int], ids: Sequence[Any], id_offsets: Any
 ) -> tuple[Any, Any, Any]:
     """`joined` for a list of values and a list of ids."""
-    lengths = _common_lengths(framework, ids, value_lengths)
-    values = _cut(values, lengths)
-    ids = _cut(ids, lengths)
-    longest = max(lengths)
+    ids, id_lengths = _checked(framework, "ids", ids)
+    lengths = _common_lengths(id_lengths, value_lengths)
+    _expect_empty_surplus(framework, ids, id_lengths, value_lengths)
+    values = _cut(values, value_lengths, lengths)
+    ids = _cut(ids, id_lengths, lengths)
     total = sum(lengths)
-    if len(lengths) * longest <= 2 * total:
-        return _stacked(framework, values, longest), _stacked(framework, ids, longest), id_offsets
+    if len(lengths) * max(lengths) <= 2 * total:
+        return _stacked(framework, values, lengths), _stacked(framework, ids, lengths), id_offsets
 
     # Padded to the longest, the parts would be mostly empty. Pieces of the mean length are at most half empty.
     piece_length = (total + len(lengths) - 1) // len(lengths)
@@ -68,33 +69,38 @@ def _joined_lists(
     return value_pieces, id_pieces, id_offsets
 
 
-def _checked_lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:
-    """The length of each part. Refuses parts that differ in anything else."""
-    first = parts[0]
+def _checked(framework: Framework, name: str, parts: Sequence[Any]) -> tuple[Sequence[Any], list[int]]:
+    """The parts, ready for the framework's functions, and their lengths. Refuses parts that differ in anything else."""
     for part in parts:
         if not isinstance(part, framework.array):
             raise TypeError(f"{name} holds a {type(part)}: all its parts must be of {framework.array}")
-        framework.expect_readable(f"a part of {name}", part)
+    parts = framework.readable_parts(name, parts)
+    first = parts[0]
+    dtype = first.dtype
+    rows = first.shape[:-1]
+    device = getattr(first, "device", None)
+    lengths = []
+    # Each look at a tensor shows in the time of a call with many parts.
     for part in parts:
-        if part.dtype != first.dtype:
-            raise TypeError(f"{name} has parts of {first.dtype} and of {part.dtype}: they must have one dtype")
-        if not part.shape or part.shape[:-1] != first.shape[:-1]:
-            raise ValueError(f"{name} has a part of the shape {list(part.shape)}: all must be (*rows, length)")
-        if getattr(part, "device", None) != getattr(first, "device", None):
-            raise ValueError(f"{name} has parts on {first.device} and on {part.device}: they must be on one device")
-    return [part.shape[-1] for part in parts]
+        shape = part.shape
+        if part.dtype != dtype:
+            raise TypeError(f"{name} has parts of {dtype} and of {part.dtype}: they must have one dtype")
+        if not shape or shape[:-1] != rows:
+            raise ValueError(f"{name} has a part of the shape {list(shape)}: all must be (*rows, length)")
+        if getattr(part, "device", None) != device:
+            raise ValueError(f"{name} has parts on {device} and on {part.device}: they must be on one device")
+        lengths.append(shape[-1])
+    return parts, lengths
 
 
-def _common_lengths(framework: Framework, ids: Sequence[Any], value_lengths: list[int]) -> list[int]:
+def _common_lengths(id_lengths: list[int], value_lengths: list[int]) -> list[int]:
     """How many places of each part have both a value and an id. The others are empty."""
-    id_lengths = _checked_lengths(framework, "ids", ids)
     if len(id_lengths) != len(value_lengths):
         raise ValueError(f"ids has {len(id_lengths)} parts: it must have {len(value_lengths)}, as values has")
     if max(id_lengths) < max(value_lengths):
         raise ValueError(
             f"ids has parts of at most {max(id_lengths)} items: one must have {max(value_lengths)}, as in values"
         )
-    _expect_empty_surplus(framework, ids, value_lengths)
     return [min(one, other) for one, other in zip(id_lengths, value_lengths, strict=True)]
 
 
@@ -103,11 +109,13 @@ def _can_read(framework: Framework, x: Any) -> bool:
     return not is_compiling() and framework.way(x, None) == "direct" and not framework.is_capturing(x)
 
 
-def _expect_empty_surplus(framework: Framework, id_parts: Sequence[Any], value_lengths: list[int]) -> None:
+def _expect_empty_surplus(
+    framework: Framework, id_parts: Sequence[Any], id_lengths: list[int], value_lengths: list[int]
+) -> None:
     """Refuses ids behind the values of a part, unless they are empty places or cannot be read. Waits for a GPU."""
     for part, length in enumerate(value_lengths):
         ids = id_parts[part]
-        if ids.shape[-1] <= length or not _can_read(framework, ids):
+        if id_lengths[part] <= length or not _can_read(framework, ids):
             continue
         if math.prod(ids.shape) == 0:
             continue
@@ -119,10 +127,10 @@ def _expect_empty_surplus(framework: Framework, id_parts: Sequence[Any], value_l
                 raise ValueError(f"{counts}: an id without a value must be {empty}, an empty place")
 
 
-def _cut(parts: Sequence[Any], lengths: list[int]) -> list[Any]:
-    """Each part without the places behind its length."""
+def _cut(parts: Sequence[Any], present: list[int], lengths: list[int]) -> list[Any]:
+    """Each part, which has its `present` length, without the places behind its new one."""
     return [
-        part[..., :length] if part.shape[-1] > length else part for part, length in zip(parts, lengths, strict=True)
+        part[..., :length] if now > length else part for part, now, length in zip(parts, present, lengths, strict=True)
     ]
 
 
@@ -131,10 +139,11 @@ def _empty_places(framework: Framework, like: Any, count: int, length: int) -> A
     return framework.allocate(like, (count, *like.shape[:-1], length), dtype, _EMPTY_IDS.get(dtype, 0))
 
 
-def _stacked(framework: Framework, parts: Sequence[Any], longest: int) -> Any:
+def _stacked(framework: Framework, parts: Sequence[Any], lengths: list[int]) -> Any:
     """The parts as one array. Shorter parts end in empty places."""
+    longest = max(lengths)
     with framework.working(parts[0]):
-        if all(part.shape[-1] == longest for part in parts) and framework.can_stack(parts):
+        if all(length == longest for length in lengths) and framework.can_stack(parts):
             return framework.module.stack(list(parts))
         whole = _empty_places(framework, parts[0], len(parts), longest)
         for place, part in enumerate(parts):
@@ -171,7 +180,7 @@ def _repeated(framework: Framework, id_offsets: Any, counts: list[int]) -> Any:
         raise ValueError(f"id_offsets has the shape {shape}: it must be [{len(counts)}]")
     if is_list:
         return [offset for offset, count in zip(given, counts, strict=True) for _ in range(count)]
-    framework.expect_readable("id_offsets", given)
+    given = framework.readable("id_offsets", given)
     with framework.working(given):
         repeated = framework.allocate(given, (sum(counts),), framework.dtype_name(given.dtype), None)
         place = 0

@@ -58,7 +58,9 @@ class Torch(Framework):
         self.module = torch
         self.array = Tensor
         self.export = None if hasattr(Tensor, "__dlpack_c_exchange_api__") else to_dlpack
-        self.storages = _native.Storages(private.EXTENSION.get(), (Tensor, Parameter), storage.bytes_and_offset)
+        self.storages = _native.Storages(
+            private.EXTENSION.get(), (Tensor, Parameter), private.FUNCTION_MODES.get(), private.UNOBSERVED.get()
+        )
 
     def stream(self, x: Tensor) -> int:
         return int(torch.cuda.current_stream(x.device).cuda_stream)
@@ -104,7 +106,7 @@ class Torch(Framework):
         return str(dtype).removeprefix("torch.")
 
     def is_capturing(self, like: Tensor) -> bool:
-        if not like.is_cuda or storage.is_compiling():
+        if not like.is_cuda or storage.is_compiling_or_exporting():
             return False
         # Each GPU has its own current stream.
         with torch.cuda.device(like.device):
@@ -134,6 +136,12 @@ class Torch(Framework):
         _expect_local(name, x)
         expect_readable(name, x)
 
+    def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
+        are_plain = all(type(part) is Tensor for part in parts)
+        if are_plain and not storage.any_lacks_memory(parts):
+            return parts
+        return super().readable_parts(name, parts)
+
     def unwrapped(self, name: str, x: Any) -> Any:
         if type(x) is Parameter:
             return x
@@ -158,11 +166,13 @@ class Torch(Framework):
         return bool(torch.are_deterministic_algorithms_enabled() or ways.needs_gradient(x))
 
     def is_plain_on_cpu(self, x: Tensor) -> bool:
-        return not storage.is_compiling() and x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
+        if storage.is_compiling_or_exporting():
+            return False
+        return x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
 
     def is_plain_on_gpu(self, x: Tensor) -> bool:
         # A build for ROCm also calls its tensors CUDA's.
-        if storage.is_compiling() or torch.version.hip is not None:
+        if storage.is_compiling_or_exporting() or torch.version.hip is not None:
             return False
         return x.is_cuda and x.layout == torch.strided and self.way(x, None) == "direct"
 

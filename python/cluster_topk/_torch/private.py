@@ -43,10 +43,10 @@ FUNCTION_MODES = Private("2.0", "torch._C:_len_torch_function_stack")
 IS_KEY_INCLUDED = Private("2.0", "torch._C:_dispatch_tls_is_dispatch_key_included")
 FORWARD_LEVEL = Private("2.0", "torch.autograd.forward_ad:_current_level")
 IS_KEY_EXCLUDED = Private("2.0", "torch._C:_dispatch_tls_is_dispatch_key_excluded")
-# Likewise. They read the storage of a subclass without its knowledge. The first's file has torch's C interface.
+# Likewise. They read a storage unseen by subclasses and function modes. The first's file has torch's C interface.
 EXTENSION = Private("2.0", "torch._C:__file__")
 HAS_STORAGE = Private("2.0", "torch._C:_has_storage")
-WITHOUT_SUBCLASSES = Private("2.0", "torch._C:DisableTorchFunctionSubclass")
+UNOBSERVED = Private("2.0", "torch._C:DisableTorchFunction")
 # It tells whether a result has been written since. Without it calls with `largest=False` and the like raise.
 VERSION = Private("2.0", "torch:Tensor._version")
 

@@ -1,6 +1,6 @@
 """Whether torch's own functions would read a tensor beyond its storage. `src/storage.rs` guards the native module."""
 
-from typing import Any
+from collections.abc import Iterable
 
 import torch
 from torch import Tensor
@@ -9,24 +9,32 @@ from . import private
 
 is_wrapped = private.IS_WRAPPED.get()
 is_tracing = private.IS_TRACING.or_else(lambda: False)
-# Unlike that of `probes.py`, it also knows of an export. Older versions lack it.
-is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)
+# Older versions lack it.
+is_compiling_or_exporting = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)
 _has_storage = private.HAS_STORAGE.get()
-_without_subclasses = private.WITHOUT_SUBCLASSES.get()
+_unobserved = private.UNOBSERVED.get()
 
 
-def bytes_and_offset(x: Tensor) -> tuple[int, int]:
-    # A subclass may refuse these functions, or record them.
-    with _without_subclasses():
-        return x.untyped_storage().nbytes(), x.storage_offset()
-
-
-def lacks_memory(x: Any) -> bool:
+def any_lacks_memory(tensors: Iterable[Tensor]) -> bool:
+    """`merge` asks for all its parts at once, and each step for a part shows in its time."""
     # Tensors of a trace, of a transform and of a class with its own operators need no memory.
-    if is_compiling() or is_tracing() or type(x).__torch_dispatch__ is not Tensor.__torch_dispatch__:
+    if is_compiling_or_exporting() or is_tracing():
         return False
-    with _without_subclasses():
-        if is_wrapped(x) or not _has_storage(x) or x.is_meta or x.is_nested or not x.numel():
-            return False
-        last = sum((size - 1) * stride for size, stride in zip(x.shape, x.stride(), strict=True))
-        return bool(x.untyped_storage().nbytes() < (x.storage_offset() + last + 1) * x.element_size())
+    # A subclass may refuse these functions, or record them.
+    with _unobserved():
+        for x in tensors:
+            has_own_operators = type(x) is not Tensor and type(x).__torch_dispatch__ is not Tensor.__torch_dispatch__
+            if has_own_operators or is_wrapped(x) or not _has_storage(x) or x.is_nested:
+                continue
+            span = x.numel() if x.is_contiguous() else _span(x)
+            if span and x.untyped_storage().nbytes() < (x.storage_offset() + span) * x.element_size() and not x.is_meta:
+                return True
+    return False
+
+
+def _span(x: Tensor) -> int:
+    """How many elements lie from the first of a tensor to its last. One without elements counts as contiguous."""
+    span = 1
+    for size, stride in zip(x.shape, x.stride(), strict=True):
+        span += (size - 1) * stride
+    return span

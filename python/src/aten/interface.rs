@@ -1,5 +1,5 @@
-//! The functions of torch's stable C interface that the kernel uses. They are looked up in the torch that is
-//! loaded, so that the package links none.
+//! The functions of torch's stable C interface that the package uses. They are looked up in the torch that
+//! is loaded, so that the package links none.
 //!
 //! torch's headers `csrc/stable/c/shim.h` and `csrc/inductor/aoti_torch/c/shim*.h` declare them. Those that
 //! return a `Status` catch every exception of C++.
@@ -29,7 +29,7 @@ pub(super) const PLACE: *const c_char = c"cluster_topk".as_ptr();
 pub(super) struct Status(i32);
 
 /// A function of torch has caught an exception.
-pub(super) struct Failed;
+pub(crate) struct Failed;
 
 impl Status {
     pub(super) const fn checked(self) -> Result<(), Failed> {
@@ -109,7 +109,7 @@ const DTYPES: [KeyType; 9] = {
     [F32, BF16, F16, F64, I64, I32, I16, I8, U8]
 };
 
-pub(super) struct Interface {
+pub(crate) struct Interface {
     pub(super) functions: Functions,
     /// torch's numbers for [`DTYPES`].
     dtypes: [i32; DTYPES.len()],
@@ -117,6 +117,8 @@ pub(super) struct Interface {
     pub(super) cpu: i32,
     /// Only a build for CUDA has it.
     pub(super) current_stream: Option<unsafe extern "C" fn(i32, *mut *mut c_void) -> Status>,
+    /// A new reference to the tensor of a Python object. Versions before 2.14 lack it.
+    pub(super) of_object: Option<unsafe extern "C" fn(*mut c_void, *mut Handle) -> Status>,
     /// The message of the thread's last exception. Older versions log it instead.
     pub(super) last_error: Option<unsafe extern "C" fn() -> *const c_char>,
     /// `at::cpu::topk` and `at::cuda::topk`. They are no part of the stable interface, so nothing depends on
@@ -130,7 +132,7 @@ static INTERFACE: OnceLock<Interface> = OnceLock::new();
 
 impl Interface {
     /// Finds the functions in the libraries that `extension`, torch's native module, has loaded.
-    pub(super) fn look_up(extension: &Path) -> Result<&'static Self, String> {
+    pub(crate) fn look_up(extension: &Path) -> Result<&'static Self, String> {
         if let Some(interface) = Self::get() {
             return Ok(interface);
         }
@@ -152,6 +154,8 @@ impl Interface {
             cpu: constant("aoti_torch_device_type_cpu")?,
             // SAFETY: the type is that of torch's header.
             current_stream: unsafe { required(&library, "aoti_torch_get_current_cuda_stream") }.ok(),
+            // SAFETY: as above.
+            of_object: unsafe { required(&library, "torch_tensor_from_pyobject") }.ok(),
             // SAFETY: as above.
             last_error: unsafe { required(&library, "torch_exception_get_what_without_backtrace") }.ok(),
             own_kernels: ["_ZN2at3cpu4topkERKNS_6TensorEllbb", "_ZN2at4cuda4topkERKNS_6TensorEllbb"]

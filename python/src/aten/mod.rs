@@ -13,15 +13,17 @@
 //! | `threads`, `engines` | the engine of a call on the CPU, and of one on a GPU |
 //! | `tensor` | a reference to a tensor |
 //! | `interface` | torch's functions |
+//!
+//! The last two also serve the module `storage`.
 
 mod copy;
 mod engines;
 mod exception;
-mod interface;
+pub(crate) mod interface;
 mod kernel;
 mod order;
 mod selection;
-mod tensor;
+pub(crate) mod tensor;
 mod threads;
 
 use interface::{Interface, Registration};

@@ -1,9 +1,10 @@
 //! A reference to one of torch's tensors.
 
 use super::interface::{Failed, Getter, Handle, Interface};
-use crate::array::{Dims, View};
+use crate::argument::Object;
+use crate::array::{self, Dims, View};
 use crate::buffer::Buffer;
-use crate::storage::{self, Storage};
+use crate::dtype;
 use cluster_topk::KeyType;
 use std::mem::{ManuallyDrop, MaybeUninit};
 use std::{ptr, slice};
@@ -15,8 +16,24 @@ pub(super) struct Place {
     pub(super) index: i32,
 }
 
+/// Where a tensor lies in its storage, which a program may have freed or shrunk.
+pub(crate) struct Storage {
+    pub(crate) bytes: usize,
+    /// How many elements lie before the first of the tensor.
+    pub(crate) offset: usize,
+}
+
+impl Storage {
+    /// Whether it has memory for a `span` of elements, the first of which has that `address`.
+    pub(crate) const fn holds(&self, address: usize, span: usize, dtype: KeyType) -> bool {
+        let size = dtype::size(dtype);
+        // That of torch's tensors of zeros has a size, but begins at null.
+        address != self.offset * size && self.offset + span <= self.bytes / size
+    }
+}
+
 /// It keeps the tensor alive until it is dropped.
-pub(super) struct Tensor {
+pub(crate) struct Tensor {
     pub(super) torch: &'static Interface,
     handle: Handle,
 }
@@ -27,6 +44,15 @@ impl Tensor {
     /// The entry of a stack is a tensor, and the caller owns it.
     pub(super) const unsafe fn from_stack(torch: &'static Interface, entry: u64) -> Self {
         Self { torch, handle: ptr::with_exposed_provenance_mut(entry as usize) }
+    }
+
+    /// None if this version of torch has no function for that, or if it fails.
+    pub(crate) fn of_object(torch: &'static Interface, object: &Object<'_>) -> Option<Self> {
+        let of_object = torch.of_object?;
+        let mut handle = ptr::null_mut();
+        // SAFETY: the object is alive, this thread has the GIL, and the place is there to be written.
+        unsafe { of_object(object.as_ptr().cast(), &raw mut handle) }.checked().ok()?;
+        Some(Self { torch, handle })
     }
 
     /// Gives the reference up, to whoever takes the entry.
@@ -106,19 +132,22 @@ impl Tensor {
         self.for_each_dimension(self.torch.functions.strides)
     }
 
-    /// See [`storage::span`].
+    /// See [`array::span`]. torch makes no tensor that has none.
     pub(super) fn span(&self) -> Result<usize, Failed> {
-        Ok(storage::span(self.shape()?, self.strides()?))
+        array::span(self.shape()?, self.strides()?).map(|(span, _)| span).ok_or(Failed)
+    }
+
+    pub(crate) fn storage(&self) -> Result<Storage, Failed> {
+        let functions = &self.torch.functions;
+        Ok(Storage {
+            bytes: self.get(functions.storage_bytes)? as usize,
+            offset: self.get(functions.storage_offset)? as usize,
+        })
     }
 
     /// Whether its storage holds all its elements, of which there are some.
     pub(super) fn has_memory(&self, dtype: KeyType) -> Result<bool, Failed> {
-        let functions = &self.torch.functions;
-        let storage = Storage {
-            bytes: self.get(functions.storage_bytes)? as usize,
-            offset: self.get(functions.storage_offset)? as usize,
-        };
-        Ok(storage.holds(self.address()?, self.span()?, dtype))
+        Ok(self.storage()?.holds(self.address()?, self.span()?, dtype))
     }
 
     /// That of its first element, for reading.
