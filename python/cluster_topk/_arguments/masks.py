@@ -38,7 +38,7 @@ def mask_words(
     """The words for booleans beside an array of this shape, with rows along `dim`. None for any other mask."""
     if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
         return None
-    framework.expect_readable("mask", mask)
+    mask = framework.readable("mask", mask)
     options = {name: value for name, value in (options or {}).items() if value is not None}
     has_begins = any(name in options for name in ("starts", "offsets", "begins"))
     if has_begins and has_row_map:
@@ -127,7 +127,7 @@ def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> No
     Unless it has the shape of the keys, it may be words for longer rows. Only its numbers tell, and to read them waits
     for a GPU. A capture cannot wait, but the warm-up call before it has made this check.
     """
-    if has_shape_of_keys or (not framework.is_capturing(mask) and _has_only_zeros_and_ones(mask)):
+    if has_shape_of_keys or (not framework.is_capturing(mask) and _has_only_zeros_and_ones(framework.plain(mask))):
         raise TypeError(
             "mask has an integer for each key, but integers are words of 32 keys: pass booleans, such as mask != 0"
         )

@@ -27,6 +27,10 @@ class NumPy(Framework):
         alias = SimpleNamespace(__array_interface__={**interface, "data": (address, False)}, owner=x)
         return self.export(self.module.asarray(alias))
 
+    def plain(self, x: Any) -> Any:
+        # A `matrix`, for example, has two dimensions whatever is done to it.
+        return x if type(x) is self.array else self.module.ndarray.view(x, self.array)
+
     def stream(self, x: Any) -> int:
         raise TypeError("a NumPy array over the memory of a GPU has no stream: pass it as a CuPy array")
 
@@ -38,7 +42,7 @@ class NumPy(Framework):
             return self.module.arange(count, dtype="int64")
 
     def converted(self, x: Any, dtype: str) -> Any:
-        return x.astype(dtype, order="C")
+        return self.plain(x).astype(dtype, order="C")
 
     def on_host(self, numbers: Any, dtype: str) -> Any:
         return sys.modules["numpy"].array(numbers, dtype)
@@ -49,7 +53,7 @@ class NumPy(Framework):
 
     def assign(self, to: Any, source: Any) -> None:
         with self.working(to):
-            self.module.copyto(to, source)
+            self.module.copyto(self.plain(to), source)
 
     def put(self, to: Any, places: Any, value: bool) -> None:
         # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.

@@ -20,7 +20,7 @@ def _flattened_mask(framework: Framework, x: Any, mask: Any) -> Any:
         mask = framework.listed(x, "mask", mask, "int32")
     if not issubclass(type(mask), framework.array):
         return mask
-    framework.expect_readable("mask", mask)
+    mask = framework.readable("mask", mask)
     if mask.shape == x.shape:
         with framework.working(mask):
             return mask.reshape((-1,))

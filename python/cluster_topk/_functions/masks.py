@@ -16,7 +16,7 @@ def pack_mask(allowed: Any) -> Any:
     have the shape of `x`: pass them as they are.
     """
     framework = framework_of("allowed", allowed)
-    framework.expect_readable("allowed", allowed)
+    allowed = framework.readable("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
     if not allowed.shape:
