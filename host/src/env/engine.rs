@@ -73,7 +73,7 @@ impl Engine<HostMemory> for Cpu {
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
     fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<Plan, Error> {
-        cpu::plan(self, call, spec, "the environment names the CPU engine")
+        cpu::plan(self, call, spec, "the input is in the CPU's memory")
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]

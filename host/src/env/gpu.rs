@@ -34,7 +34,7 @@ impl Engine<DeviceMemory> for Gpu {
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
     fn plan<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<Plan, Error> {
-        Self::plan(self, call, spec, "the environment names the GPU engine")
+        Self::plan(self, call, spec, "the input is in the GPU's memory")
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]

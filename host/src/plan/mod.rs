@@ -111,12 +111,15 @@ impl fmt::Display for CpuStrategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => f.write_str("nothing to write"),
-            Self::SelectAll => f.write_str("select all: k covers the segment"),
-            Self::Delegates { group } => write!(f, "delegates: one per {group} keys bounds the k-th key"),
+            Self::SelectAll => f.write_str("all keys are taken, since k is at least their number"),
+            Self::Delegates { group } => write!(
+                f,
+                "the best of every {group} keys set a threshold, and only groups that reach it are read again"
+            ),
             Self::Histograms => f.write_str("histograms: they find the k-th key, and no items are listed"),
-            Self::Direct => {
-                f.write_str("direct selection: k is large for the segment, or the segment is short")
-            }
+            Self::Direct => f.write_str(
+                "one pass over all keys, since k is large for the segment or the segment is short",
+            ),
         }
     }
 }
@@ -136,7 +139,7 @@ impl fmt::Display for Plan {
         if self.max_length_assumed {
             writeln!(
                 f,
-                "lengths   not known to the host: a segment may be as long as the key buffer; `Segments::max_length` gives a tighter bound"
+                "lengths   not known to the host: a segment may hold all keys; `max_length` gives a tighter bound"
             )?;
         }
         writeln!(f, "contract  {}", self.contract)?;
@@ -144,10 +147,12 @@ impl fmt::Display for Plan {
             EnginePlan::Cpu(cpu) => {
                 writeln!(f, "engine    CPU, {} ({})", threads(cpu.threads), self.reason)?;
                 writeln!(f, "strategy  {}", cpu.strategy)?;
-                let split = if cpu.splits_segments { "; long segments are split among threads" } else { "" };
+                let split =
+                    if cpu.splits_segments { ", but long segments are split among threads" } else { "" };
+                writeln!(f, "threads   each takes one segment at a time{split}")?;
                 write!(
                     f,
-                    "threads   one segment per thread at a time{split}; scratch {} bytes a worker at most",
+                    "scratch   at most {} bytes of memory for each thread",
                     cpu.scratch_bytes_per_worker
                 )
             }
@@ -197,8 +202,9 @@ mod tests {
             format!(
                 "request   3 largest of 1 segment of up to 1000 keys, f32\ncontract  {contract}\n\
                  engine    CPU, 1 thread (asked for)\n\
-                 strategy  delegates: one per 16 keys bounds the k-th key\n\
-                 threads   one segment per thread at a time; scratch 640 bytes a worker at most"
+                 strategy  the best of every 16 keys set a threshold, and only groups that reach it are read again\n\
+                 threads   each takes one segment at a time\n\
+                 scratch   at most 640 bytes of memory for each thread"
             )
         );
         let text = plan(2, cpu(8, true)).to_string();
@@ -209,6 +215,6 @@ mod tests {
             "{text}"
         );
         let text = Plan { max_length_assumed: true, ..plan(1, cpu(1, false)) }.to_string();
-        assert!(text.contains("\nlengths   ") && text.contains("`Segments::max_length`"), "{text}");
+        assert!(text.contains("\nlengths   ") && text.contains("`max_length`"), "{text}");
     }
 }

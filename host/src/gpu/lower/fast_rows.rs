@@ -63,7 +63,7 @@ impl DeviceCall {
             (shape.axis.inner <= 1, "the axis", "the last one"),
             (!writes_twice(self, shape), "the pitch of the keys' output", "one pitch for all outputs"),
             (self.key_type.kind() == KeyKind::Float, "the type of the keys", "floats of 16 or 32 bits"),
-            (size.is_some(), "the offsets of the segments", "rows of one pitch, which may have lengths"),
+            (size.is_some(), "the offsets of the segments", "evenly spaced rows, which may have lengths"),
             (!eligible.by_magnitude, "`by_magnitude`", "the order of the keys themselves"),
             (eligible.mask.is_none(), "`mask`", "a call without a mask"),
             (eligible.first == 0, "`always_first`", "a call without it"),
