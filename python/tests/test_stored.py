@@ -1,13 +1,15 @@
 """What earlier versions have stored still opens. `stored/write.py` has the calls, with `x = [[1, 3, 2]]`."""
 
 import inspect
+import json
 import pickle
 from importlib.util import find_spec
 from pathlib import Path
-from typing import get_type_hints
+from typing import Any, get_type_hints
 
 import numpy as np
 import pytest
+from process import python, run
 
 import cluster_topk
 
@@ -72,16 +74,53 @@ def test_the_modules_that_pickles_name(module):
             assert tuple(get_type_hints(member)) == member._fields
 
 
+def fixture_for(torch: Any, name: str) -> Path:
+    # Newer versions of torch open nothing of 2.5.
+    if "2.6" <= torch.__version__ < "2.11":
+        pytest.skip("there is no fixture for this version of torch")
+    version = "2.5" if torch.__version__ < "2.6" else "2.11"
+    return STORED / f"{name}-torch-{version}.pt2"
+
+
+def assert_returns_our_results(path: Path) -> None:
+    """In a process that has made no call."""
+    program = f"""
+import json, torch, cluster_topk, cluster_topk.ops
+found = torch.export.load({str(path)!r}).module()(torch.tensor([[1.0, 3.0, 2.0]]))
+assert all(type(result) is getattr(cluster_topk, name) for name, result in found.items())
+print(json.dumps({{name: [x if x is None else x.tolist() for x in result] for name, result in found.items()}}))
+"""
+    assert json.loads(run(program)) == RESULTS
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_may_return_our_results(tmp_path: Path) -> None:
+    classes = [getattr(cluster_topk, name) for name in cluster_topk.__all__]
+    assert {each.__name__ for each in classes if hasattr(each, "_fields")} == set(RESULTS)
+    done = python(STORED / "write.py", tmp_path / "results.pt2")
+    assert done.returncode == 0, done.stderr
+    assert_returns_our_results(tmp_path / "results.pt2")
+
+
+@pytest.mark.only("torch")
+def test_a_program_keeps_its_own_name_for_a_result() -> None:
+    program = """
+import warnings, torch.utils._pytree as pytree
+from cluster_topk import TopK
+pytree._register_namedtuple(TopK, serialized_type_name="mine")
+warnings.filterwarnings("error", ".*already registered")
+import cluster_topk.ops
+print(pytree.treespec_dumps(pytree.tree_structure(TopK(1, 2))))
+"""
+    assert '"mine"' in run(program)
+
+
 @pytest.mark.only("torch")
 def test_an_exported_program(kind):
     import cluster_topk.ops  # noqa: F401
 
     torch = kind.xp
-    # Newer versions of torch open nothing of 2.5.
-    if "2.6" <= torch.__version__ < "2.11":
-        pytest.skip("there is no fixture for this version of torch")
-    version = "2.5" if torch.__version__ < "2.6" else "2.11"
-    program = torch.export.load(STORED / f"e91814b1-torch-{version}.pt2")
+    program = torch.export.load(fixture_for(torch, "e91814b1"))
     x = torch.tensor([[5.0, 1.0, 4.0]])
     found = {name: result.tolist() for name, result in program.module()(x).items()}
     assert found == {

@@ -36,7 +36,7 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
 
         return sharded.route(partial(run, job, first_name), first, arguments)
     if way == "operator":
-        from .._torch import operators
+        from . import operators
 
         return getattr(operators, job)(first, **arguments)
     results = (_WRAPPED.get(job) or getattr(_native, job))(framework, first, arguments)

@@ -171,7 +171,7 @@ def topk(
 
         return TopK(*sharded.select(topk, x, k, dim, largest, sorted, {"out": out}, options))
     else:
-        from .._torch import operators
+        from . import operators
 
         return TopK(*operators.topk(x, k, dim, largest, sorted, out, options))
     # Most programs have nothing to remember or to forget, and the call would show in their time.
@@ -237,7 +237,7 @@ def select(
         outputs = dict(zip(_RESULTS, wanted, strict=True))
         return Selected(*sharded.select(select, x, k, dim, largest, sorted, outputs, options))
     else:
-        from .._torch import operators
+        from . import operators
 
         return Selected(*operators.select(x, k, dim, largest, sorted, wanted, options))
     if not largest or RECORDS or "by_magnitude" in options or "nans" in options:

@@ -70,6 +70,11 @@ UNWRAP_BATCHED = Private("2.0", "torch._C._functorch:_unwrap_batched")
 ADD_BATCH_DIM = Private("2.0", "torch._C._functorch:_add_batch_dim")
 EXCLUDING_KEYS = Private("2.1", "torch._C:_ExcludeDispatchKeyGuard")
 
+# Without the first `torch.export.save` refuses a program that returns one of our named tuples. The second has those
+# that can be saved already.
+REGISTER_NAMED_TUPLE = Private("2.4", "torch.utils._pytree:_register_namedtuple")
+NAMED_CLASSES = Private("2.1", "torch.utils._pytree:SUPPORTED_SERIALIZED_TYPES")
+
 # Without these `torch.compile` fails. The first is the mark of `assume_constant_result`, which would import Dynamo.
 CONSTANT_MARK = Private("2.0", "torch:compiler.assume_constant_result._dynamo_marked_constant")
 SPECIALIZES_FLOATS = Private("2.4", "torch._dynamo.config:specialize_float")

@@ -1,5 +1,7 @@
 """Writes a fixture for `test_stored.py` with the installed package: `write.py FILE.pickle` or `write.py FILE.pt2`.
 
+If the name of a program has the word "results", it is the one that returns the package's named tuples.
+
 A fixture is named after the commit that wrote it, and is never written again.
 """
 
@@ -33,8 +35,23 @@ def results():
     }
 
 
-def program():
-    """It has every operator."""
+def named_tuples(x):
+    """Every class of results, for a tensor."""
+    import torch
+
+    return {
+        "TopK": ct.topk(x, 1),
+        "Selected": ct.select(x, 1, tie_counts=True),
+        "Sampled": ct.sample(x, 1, **DRAW),
+        "Scored": ct.sample(x, 1, log_probabilities="survivors", **DRAW),
+        "Routed": ct.route(x, 1, activation="identity"),
+        "Merged": ct.merge([ct.topk(x, 2)], 1),
+        "Packed": ct.topk_packed(x[0], 1, offsets=torch.arange(2) * 3, size=1),
+    }
+
+
+def program(has_named_tuples):
+    """Without them it has every operator."""
     import torch
 
     class Calls(torch.nn.Module):
@@ -52,7 +69,11 @@ def program():
                 "topk_packed": ct.topk_packed(x[0], 1, offsets=torch.arange(2) * 3, size=1).values,
             }
 
-    exported = torch.export.export(Calls(), (torch.tensor(X),))
+    class Results(torch.nn.Module):
+        def forward(self, x):
+            return named_tuples(x)
+
+    exported = torch.export.export(Results() if has_named_tuples else Calls(), (torch.tensor(X),))
     for node in exported.graph.nodes:
         node.meta.pop("stack_trace", None)  # it has the paths of the machine
     return exported
@@ -65,4 +86,4 @@ if __name__ == "__main__":
     else:
         import torch
 
-        torch.export.save(program(), path)
+        torch.export.save(program("results" in path.name), path)

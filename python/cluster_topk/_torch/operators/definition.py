@@ -40,3 +40,11 @@ def define(
     library = getattr(definition, private.LIBRARY.name)
     register_rule(library, name, batched)
     register_gradient(library, name, differentiable, check_tangents)
+
+
+def name_result(result: type) -> None:
+    """Lets `torch.export` save and load a named tuple. Saved programs have the name, so it can never change."""
+    register = private.REGISTER_NAMED_TUPLE.or_else(None)
+    # A program may have chosen a name itself, which its own saved programs have.
+    if register is not None and result not in private.NAMED_CLASSES.or_else(()):
+        register(result, serialized_type_name=f"cluster_topk.{result.__name__}")
