@@ -17,7 +17,15 @@ functions share.
 
 import os
 
-from . import _native
+try:
+    from ._native import VERSION as _VERSION
+    from ._native import forget_threads as _forget_threads
+except ModuleNotFoundError:
+    raise ImportError(
+        f"{os.path.dirname(__file__)} has only the sources of cluster_topk, and they hide the installed package: "
+        "run Python in another folder, and keep this one's parent out of PYTHONPATH"
+    ) from None
+
 from ._functions import pickles as _pickles
 from ._functions.filter_logits import filter_logits
 from ._functions.masks import pack_mask, token_mask
@@ -61,11 +69,11 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
     "Merged",
     "Packed",
 ]
-__version__ = _native.VERSION
+__version__ = _VERSION
 __docformat__ = "google"
 
 _pickles.keep_names(globals())
 _ranks.watch_torch()
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_native.forget_threads)
+    os.register_at_fork(after_in_child=_forget_threads)

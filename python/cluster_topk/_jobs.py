@@ -4,6 +4,7 @@ from typing import Any, NamedTuple
 
 from . import _native
 from ._arguments.direction import ADVICE, MAGNITUDES, NANS, check_for, check_for_smallest, remember
+from ._arguments.scalars import expect_one_k
 from ._arguments.warn import warn
 from ._frameworks import Framework, looked_up
 from ._helpers.locks import lock_of
@@ -141,6 +142,7 @@ class Accumulator:
             from ._torch.operators.merging import add_outside_the_graph
 
             return Merged(*add_outside_the_graph(self, x, ids, mask))
+        expect_one_k(self._arguments["k"])
         framework = looked_up("x", x)
         if framework.way(x, None) != "direct":
             framework.expect_readable("x", x)

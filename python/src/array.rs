@@ -63,9 +63,8 @@ impl<'py> Described<'py> {
         let invalid = |error| PyBufferError::new_err(format!("{name}: {error}"));
         let view = view.map_err(invalid)?;
         let Some(dtype) = dtype::among(allowed, view.dtype()) else {
-            let names: Vec<_> = allowed.iter().copied().map(dtype::name).collect();
             let given = object.getattr("dtype")?;
-            let names = names.join(" or ");
+            let names = dtype::in_words(allowed);
             return Err(PyTypeError::new_err(format!("{name} has the dtype {given}: it must be {names}")));
         };
         let device = match (view.device().device_type, usize::try_from(view.device().device_id)) {

@@ -62,6 +62,20 @@ pub(crate) const fn name(dtype: KeyType) -> &'static str {
     describe(dtype).0
 }
 
+/// What a dtype must be to be one of the `allowed`.
+pub(crate) fn in_words(allowed: &[KeyType]) -> String {
+    let lacking: Vec<_> = INTEGERS.iter().filter(|dtype| !allowed.contains(dtype)).collect();
+    let integers = match lacking[..] {
+        [] => Some("one of integers".to_owned()),
+        [&only] => Some(format!("one of integers other than {}", name(only))),
+        _ => None,
+    };
+    let others = allowed.iter().filter(|dtype| integers.is_none() || !INTEGERS.contains(dtype));
+    let mut words: Vec<_> = others.map(|&dtype| name(dtype)).chain(integers.as_deref()).collect();
+    let last = words.pop().unwrap_or_default();
+    if words.is_empty() { last.into() } else { format!("{} or {last}", words.join(", ")) }
+}
+
 pub(crate) const fn size(dtype: KeyType) -> usize {
     dtype.width().bytes() as usize
 }

@@ -1,14 +1,20 @@
 //! The library's errors as exceptions.
 
+use crate::wording::{RowNames, message};
 use cluster_topk::Error;
 use pyo3::exceptions::{PyMemoryError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`. Advice that
-/// names Rust functions is replaced.
+/// For a call that checks no number of each row.
 pub(crate) fn raised(error: Error) -> PyErr {
+    raised_for(&error, RowNames::default())
+}
+
+/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`.
+pub(crate) fn raised_for(error: &Error, rows: RowNames<'_>) -> PyErr {
+    let text = message(error, rows);
     match error {
         Error::BufferTooShort { .. }
         | Error::OutOfBounds { .. }
@@ -22,22 +28,9 @@ pub(crate) fn raised(error: Error) -> PyErr {
         | Error::PitchTooSmall { .. }
         | Error::TooManySegments { .. }
         | Error::Unaligned { .. }
-        | Error::Overlap { .. } => PyValueError::new_err(error.to_string()),
-        Error::OutOfMemory { .. } => PyMemoryError::new_err(error.to_string()),
-        Error::NotPrimaryContext => PyRuntimeError::new_err(
-            "the current stream belongs to another context than the primary one of the arrays' device, such \
-             as a green context: use a stream of the primary context",
-        ),
-        Error::NotPrepared => PyRuntimeError::new_err(
-            "the stream is being captured and these kernels are not loaded yet: make the same call once \
-             before the capture, or call `prepare`",
-        ),
-        Error::PerThreadStream { .. } => PyRuntimeError::new_err(
-            "the current stream is the per-thread default stream, which is another stream on each thread: \
-             create a stream",
-        ),
-        Error::NoDriver => PyRuntimeError::new_err("no CUDA driver was found on this machine"),
-        _ => PyRuntimeError::new_err(error.to_string()),
+        | Error::Overlap { .. } => PyValueError::new_err(text),
+        Error::OutOfMemory { .. } => PyMemoryError::new_err(text),
+        _ => PyRuntimeError::new_err(text),
     }
 }
 

@@ -73,6 +73,25 @@ impl<'py> Import<'py> {
         Ok(array)
     }
 
+    /// The `error` for an input beside the array `like`, with the conversion that would serve.
+    #[cold]
+    fn with_conversion(
+        &self,
+        like: &Object<'py>,
+        (name, object): (&str, &Object<'py>),
+        allowed: &[KeyType],
+        error: PyErr,
+    ) -> PyErr {
+        let py = object.py();
+        if !error.is_instance_of::<PyTypeError>(py) && !error.is_instance_of::<PyBufferError>(py) {
+            return error;
+        }
+        let dtypes: Vec<_> = allowed.iter().copied().map(dtype::name).collect();
+        let advised = self.adapter.call_method1("with_conversion", (like, name, object, dtypes, &error));
+        // The refusal matters more than a failure to advise.
+        advised.map_or(error, PyErr::from_value)
+    }
+
     fn described(
         &self,
         name: &'static str,
@@ -136,7 +155,9 @@ impl<'py> Framework<'py> {
     ) -> PyResult<(Self, Array<'py>)> {
         let py = adapter.py();
         let import = Import::of(adapter)?;
-        let array = import.array(name, first, allowed)?;
+        let array = import
+            .array(name, first, allowed)
+            .map_err(|error| import.with_conversion(first, (name, first), allowed, error))?;
         let stream = match (array.device, &import.export) {
             (Device::Cpu, _) => 0,
             (Device::Gpu(ordinal), Export::Exchange(exchange)) => {
@@ -170,6 +191,26 @@ impl<'py> Framework<'py> {
             return Err(PyValueError::new_err(format!("{name} is on {given}: it must be on {required}")));
         }
         Ok(array)
+    }
+
+    /// The `error` of an input's import, with the conversion that would serve.
+    pub(crate) fn with_conversion(&self, input: &Argument<'py>, allowed: &[KeyType], error: PyErr) -> PyErr {
+        self.import.with_conversion(&self.first, (input.name, &input.value), allowed, error)
+    }
+
+    /// Refuses an input of any other shape, and says how to give it that one. It was `given` as an array or a
+    /// list.
+    pub(crate) fn expect_shape(
+        &self,
+        given: &Object<'py>,
+        array: &Array<'py>,
+        shape: &[usize],
+    ) -> PyResult<()> {
+        array.expect_shape(shape).map_err(|error| {
+            let arguments = (&self.first, array.name, given, &array.shape[..], shape, &error);
+            let advised = self.call(intern!(self.py(), "with_reshaping"), arguments);
+            advised.map_or(error, PyErr::from_value)
+        })
     }
 
     /// An array that the caller has given for a result.

@@ -8,7 +8,7 @@ use crate::dtype::{self, with_type};
 use crate::framework::{Framework, Held};
 use cluster_topk::args::{Argument as _, DeferredSequence, Lowered};
 use cluster_topk::{KeyType, Mask, PageTable};
-use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyTuple};
 
@@ -169,9 +169,11 @@ impl<'f, 'py> Inputs<'f, 'py> {
     }
 
     /// An array or a list, as an array that the engine reads.
-    pub(crate) fn array(&self, argument: Argument<'py>, elements: Elements) -> PyResult<Array<'py>> {
-        let Argument { name, value } = self.listed(argument, elements)?;
-        let array = self.framework.import(name, value, elements.given)?;
+    pub(crate) fn array(&self, argument: &Argument<'py>, elements: Elements) -> PyResult<Array<'py>> {
+        let array = self
+            .framework
+            .import(argument.name, self.listed(argument, elements)?, elements.given)
+            .map_err(|error| self.framework.with_conversion(argument, elements.given, error))?;
         if elements.read.contains(&array.dtype) {
             Ok(array)
         } else {
@@ -179,11 +181,11 @@ impl<'f, 'py> Inputs<'f, 'py> {
         }
     }
 
-    fn listed(&self, argument: Argument<'py>, elements: Elements) -> PyResult<Argument<'py>> {
+    fn listed(&self, argument: &Argument<'py>, elements: Elements) -> PyResult<Object<'py>> {
         if !is_list(&argument.value) {
-            return Ok(argument);
+            return Ok(argument.value.clone());
         }
-        Ok(Argument { value: self.framework.listed(&argument, elements.to)?, ..argument })
+        self.framework.listed(argument, elements.to)
     }
 
     pub(crate) fn of_shape(
@@ -192,15 +194,17 @@ impl<'f, 'py> Inputs<'f, 'py> {
         shape: &[usize],
         elements: Elements,
     ) -> PyResult<Buffer> {
-        let array = self.array(argument, elements)?;
-        array.expect_shape(shape)?;
+        let array = self.array(&argument, elements)?;
+        self.framework.expect_shape(&argument.value, &array, shape)?;
         self.contiguous(array)
     }
 
     /// Booleans of the shape `rows`, as bytes.
     pub(crate) fn flags(&mut self, argument: Argument<'py>, rows: &[usize]) -> PyResult<Buffer> {
         let value = self.framework.bytes_of_flags(&argument)?;
-        self.of_shape(Argument { value, ..argument }, rows, Elements::INTEGERS)
+        let bytes = self.framework.import(argument.name, value, &[KeyType::U8])?;
+        self.framework.expect_shape(&argument.value, &bytes, rows)?;
+        self.contiguous(bytes)
     }
 
     /// An array of the shape `rows`, or one without dimensions for all rows, and whether it is that.
@@ -210,9 +214,9 @@ impl<'f, 'py> Inputs<'f, 'py> {
         rows: &[usize],
         elements: Elements,
     ) -> PyResult<(Buffer, bool)> {
-        let array = self.array(argument, elements)?;
+        let array = self.array(&argument, elements)?;
         let is_shared = array.shape.is_empty();
-        array.expect_shape(if is_shared { &[] } else { rows })?;
+        self.framework.expect_shape(&argument.value, &array, if is_shared { &[] } else { rows })?;
         Ok((self.contiguous(array)?, is_shared))
     }
 
@@ -222,15 +226,15 @@ impl<'f, 'py> Inputs<'f, 'py> {
         rows: &[usize],
         keys: Masked<'_, 'py>,
     ) -> PyResult<Table> {
-        let words = self.words(mask, row_map.is_some(), keys)?;
+        let words = self.words(&mask, row_map.is_some(), keys)?;
         let is_shared = words.shape.len() == 1;
-        self.table(words, is_shared, row_map, rows)
+        self.table((&mask.value, words), is_shared, row_map, rows)
     }
 
     /// Those of a mask that is given as words or as booleans.
-    fn words(&self, mask: Argument<'py>, has_row_map: bool, keys: Masked<'_, 'py>) -> PyResult<Array<'py>> {
-        let Argument { name, value } = self.listed(mask, Elements::WORDS)?;
-        let import = |object| self.framework.import(name, object, Elements::WORDS.given);
+    fn words(&self, mask: &Argument<'py>, has_row_map: bool, keys: Masked<'_, 'py>) -> PyResult<Array<'py>> {
+        let value = self.listed(mask, Elements::WORDS)?;
+        let import = |object| self.framework.import(mask.name, object, Elements::WORDS.given);
         match import(value.clone()) {
             Ok(words) => {
                 // For a single key both readings agree. With a row map, the first dimension of a mask is not
@@ -245,13 +249,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
             }
             Err(error) => match self.framework.packed(&value, keys, has_row_map)? {
                 Some(packed) => import(packed),
-                None if error.is_instance_of::<PyTypeError>(value.py()) => {
-                    let cause = error.value(value.py());
-                    Err(PyTypeError::new_err(format!(
-                        "{cause}. For a flag of each key pass booleans, and for ids their token_mask"
-                    )))
-                }
-                None => Err(error),
+                None => Err(self.framework.with_conversion(mask, Elements::WORDS.given, error)),
             },
         }
     }
@@ -261,12 +259,12 @@ impl<'f, 'py> Inputs<'f, 'py> {
         (table, row_map): (Argument<'py>, Option<Argument<'py>>),
         rows: &[usize],
     ) -> PyResult<Table> {
-        self.table(self.array(table, Elements::INTEGERS)?, false, row_map, rows)
+        self.table((&table.value, self.array(&table, Elements::INTEGERS)?), false, row_map, rows)
     }
 
     fn table(
         &mut self,
-        table: Array<'py>,
+        (given, table): (&Object<'py>, Array<'py>),
         is_shared: bool,
         row_map: Option<Argument<'py>>,
         rows: &[usize],
@@ -274,7 +272,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
         let width = table.shape.last().copied().unwrap_or(1);
         match &row_map {
             _ if is_shared => {}
-            None => table.expect_shape(&with_last(rows, width))?,
+            None => self.framework.expect_shape(given, &table, &with_last(rows, width))?,
             Some(_) if table.shape.len() == 2 => {}
             Some(map) => {
                 let name = table.name;

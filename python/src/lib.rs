@@ -22,6 +22,7 @@
 //! | `argument` | numbers, flags and words |
 //! | `environment` | variables that are read in every call |
 //! | `error` | the library's errors as exceptions |
+//! | `wording` | its texts in the words of Python |
 
 mod argument;
 mod array;
@@ -43,6 +44,7 @@ mod storage;
 mod topk;
 mod trial;
 mod tuning;
+mod wording;
 mod xla;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held

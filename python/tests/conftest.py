@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+import wording
 from hypothesis import HealthCheck, settings
 
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy", "jax", "jax-cuda")
@@ -112,6 +113,12 @@ def kind(request):
     if real_gpu and IS_CUDA_EMULATED and request.param == "torch-cuda":
         pytest.skip(f"it needs a real GPU: {real_gpu.args[0]}")
     return Kind(request.param, importlib.import_module(request.param.removesuffix("-cuda")))
+
+
+@pytest.fixture(autouse=True)
+def in_words_of_python(monkeypatch):
+    """Every refusal that any test expects of the package is also searched for words of Rust."""
+    monkeypatch.setattr(pytest, "raises", wording.raises)
 
 
 @pytest.fixture(params=["plain", "checked"])

@@ -178,6 +178,8 @@ def refusals(mesh):
     # The first two would fit the rows of the first ranks.
     with pytest.raises(ValueError, match=r"lengths has the shape \[3\]: it must begin with \[4\]"):
         topk(x, 2, lengths=[1, 2, 3])
+    with pytest.raises(ValueError, match=r"Pass torch.broadcast_to\(lengths, \(4,\)\)"):
+        topk(x, 2, lengths=torch.tensor([1]))
     with pytest.raises(ValueError, match=r"mask has the shape \[3, 8\]"):
         topk(x, 2, mask=keys(3, 8) > 0)
     with pytest.raises(ValueError, match="k is 9"):
@@ -214,6 +216,7 @@ CASES = {
     ),
     "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, [Shard(0), Shard(1)]), "mask": (ALLOWED, [WHOLE] * 2)}),
     "a broadcast mask": of_rows(topk, mask=ALLOWED[:1]),
+    "a mask of fewer dimensions": of_rows(topk, mask=ALLOWED[0]),
     "a mask of one row": of_rows(topk, mask=ALLOWED[0, 0]),
     "words and pages": of_rows(topk, mask=pack_mask(ALLOWED), page_table=counting(3, 4, 2, below=11), page_size=4),
     "tables": of_rows(

@@ -55,7 +55,7 @@ def small_entry(file):
 
 def class_of(status):
     """The fields of an entry for the class that `_native.tuning_status` has named."""
-    numbers = re.findall(r"(rows|length|k) (\d+)\.\.=(\d+)", status.class_name)
+    numbers = re.findall(r"(rows|length|k) (\d+) to (\d+)", status.class_name)
     ranges = {name: [int(least), int(most)] for name, least, most in numbers}
     lengths = re.search(r"\((\w+)\)", status.class_name)[1]
     order = "by_index" if "by_index" in status.class_name else "unsorted"

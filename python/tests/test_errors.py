@@ -7,19 +7,19 @@ from cluster_topk import topk
 
 ROWS = np.array([1, 1])
 CASES = [
-    ({"k": 41}, ValueError, r"k is 41: it must lie within 0\.\.=40"),
+    ({"k": 41}, ValueError, r"k is 41: it must be at most 40, the length of a row\. select takes a larger k"),
     ({"k": -1}, ValueError, "k is -1"),
     ({"k": 2**70}, OverflowError, "k is too large"),
-    ({"k": None}, TypeError, "k is of <class 'NoneType'>"),
+    ({"k": None}, TypeError, "k is missing"),
     ({"dim": True}, TypeError, "dim is of <class 'bool'>: it must be an integer"),
     ({"dim": 2**64}, OverflowError, "dim is too large"),
     ({"largest": 1}, TypeError, "largest is of <class 'int'>: it must be a bool"),
     ({"dim": 0, "axis": 0}, TypeError, "dim and axis are the same argument"),
     ({"input": ROWS}, TypeError, "x and input are the same argument"),
-    ({"x": None}, TypeError, "x is of <class 'NoneType'>"),
+    ({"x": None}, TypeError, "x is missing"),
     ({"k": 2.0}, TypeError, "float"),
     ({"k": 3}, ValueError, r"out\[0\] has the shape \[2, 2\]: it must be \[2, 3\]"),
-    ({"dim": 2}, IndexError, r"dim is 2: it must lie within -2\.\.=1"),
+    ({"dim": 2}, IndexError, r"dim is 2: it must be from -2 to 1"),
     ({"dim": -3}, IndexError, "dim is -3"),
     ({"x": [1, 2]}, TypeError, "x is of <class 'list'>"),
     ({"x": np.ones((2, 40), bool)}, TypeError, "x has the dtype .*bool"),
@@ -50,13 +50,13 @@ CASES = [
     ({"mask": np.ones((2, 2))}, TypeError, "mask has the dtype .*float64: it must be int32 or uint32"),
     ({"mask": np.ones((2, 39), bool)}, ValueError, r"mask has the shape \[2, 39\]: as booleans it must be \[2, 40\]"),
     ({"mask": np.ones((2, 40), bool), "mask_rows": ROWS, "starts": ROWS, "ends": ROWS}, TypeError, "leave mask_rows"),
-    ({"mask": np.ones(1, np.int32)}, ValueError, "the mask is too short"),
-    ({"mask": np.ones((2, 1), np.int32), "ks": ROWS}, ValueError, "the pitch of the mask is 1"),
+    ({"mask": np.ones(1, np.int32)}, ValueError, "mask is too short: its last dimension is 1, and must be at least 2"),
+    ({"mask": np.ones((2, 1), np.int32), "ks": ROWS}, ValueError, "mask is too short: .* is 1, and must be at least 2"),
     ({"mask": np.ones((3, 2), np.int32)}, ValueError, r"mask has the shape \[3, 2\]"),
     ({"page_size": 4}, ValueError, "go together"),
     ({"page_table": ROWS[:, None]}, ValueError, "go together"),
-    ({"page_table": ROWS[:, None], "page_size": 0}, ValueError, "the page size is 0"),
-    ({"page_table": ROWS[:, None], "page_size": 8}, ValueError, "the pitch of the page table is 1"),
+    ({"page_table": ROWS[:, None], "page_size": 0}, ValueError, "page_size is 0"),
+    ({"page_table": ROWS[:, None], "page_size": 8}, ValueError, "page_table is too short: .* is 1, .* 5"),
     ({"lengths": ROWS, "fill_index": 2**63}, ValueError, "fill_index is .*: int64 cannot hold it"),
     ({"lengths": ROWS, "fill_value": "x"}, TypeError, "str"),
     ({"nans": "first"}, ValueError, "nans is 'first': it must be one of by_sign_and_payload, largest"),
@@ -95,8 +95,8 @@ def test_index_dtype_is_an_index_type_and_that_of_out(kind):
 
 def test_numbers_above_their_bound(kind):
     if kind.device == "cpu":
-        assert_refused(kind, {"lengths": ROWS * 41}, ValueError, "the segment size of segment 0 is 41")
-        assert_refused(kind, {"ks": ROWS * 3}, ValueError, "k of segment 0 is 3")
+        assert_refused(kind, {"lengths": ROWS * 41}, ValueError, r"lengths\[0\] is 41")
+        assert_refused(kind, {"ks": ROWS * 3}, ValueError, r"ks\[0\] is 3")
     else:
         results = topk(kind.put([[1, 2, 3], [6, 5, 4]]), 2, lengths=kind.put(ROWS * 99), ks=kind.put(ROWS * 99))
         assert kind.lists(results) == [[[3, 2], [6, 5]], [[2, 1], [0, 1]]]

@@ -103,13 +103,13 @@ def test_shapes(kind):
 
 
 WRONG = [
-    ({"k": 2**31}, ValueError, r"k is 2147483648: it must lie within 0\.\.=2147483647"),
+    ({"k": 2**31}, ValueError, "k is 2147483648: it must be at most 2147483647"),
     ({"min_tokens_to_keep": -1}, ValueError, "min_tokens_to_keep is -1"),
     ({"min_tokens_to_keep": True}, TypeError, "min_tokens_to_keep is of <class 'bool'>"),
     ({"mask": np.ones((3, 1), "int32")}, ValueError, r"mask has the shape \[3, 1\]"),
-    ({"mask": np.ones(0, "int32")}, ValueError, "mask .* too short"),
+    ({"mask": np.ones(0, "int32")}, ValueError, "mask is too short"),
     ({"mask": np.ones((2, 5), "int32")}, TypeError, "pass booleans"),
-    ({"top_p": 1.5}, ValueError, "top-p is 1.5"),
+    ({"top_p": 1.5}, ValueError, "top_p is 1.5"),
     ({"top_p": False}, TypeError, "top_p is of <class 'bool'>"),
     ({"top_p_among": "all"}, ValueError, "top_p_among .* must be one of"),
     ({"ks": np.int32([1])}, ValueError, r"ks has the shape \[1\]"),

@@ -394,7 +394,7 @@ def test_wrong_arguments(x, k, axis, error, text):
         ("float32", [((), "float32"), ((), "int32")], "has no dimension"),
         ("float32", [((2, 3), "float32"), ((2, 3), "int8")], "and the indices int32"),
         ("float32", [((1, 3), "float32"), ((2, 3), "int32")], "must have the shape of the operand"),
-        ("float32", [((2, 6), "float32"), ((2, 6), "int32")], r"k is 6: it must lie within 0\.\.=5"),
+        ("float32", [((2, 6), "float32"), ((2, 6), "int32")], "k is 6: it must be at most 5"),
     ],
 )
 def test_an_error_of_the_handler_reaches_python(kind, dtype, results, text):

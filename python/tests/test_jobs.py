@@ -192,7 +192,7 @@ def wrong_calls(kind, logits):
         (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),
         (lambda: sample(logits, log_probabilities=True, **draw), ValueError, "log_probabilities is 'True'"),
         (lambda: route(logits, 1, activation="softmax", select_by_logits=1), TypeError, "select_by_logits is of"),
-        (lambda: sample(logits, 2, top_p=2, **draw), ValueError, "top-p is 2"),
+        (lambda: sample(logits, 2, top_p=2, **draw), ValueError, "top_p is 2"),
         (lambda: sample(logits, 2, top_p=kind.put([True, True]), **draw), TypeError, "top_p has the dtype"),
         (lambda: sample(logits, 2, seed=kind.put([1.0, 1.0]), position=0), TypeError, "seed has the dtype"),
         (lambda: sample(logits, 2, seed=2**64, position=0), OverflowError, "seed is too large"),
@@ -232,7 +232,7 @@ def wrong_calls(kind, logits):
         (lambda: route(logits, 1, activation="sigmoid", group_score=2), ValueError, "group_score is '2'"),
         (lambda: route(logits, 1, activation="sigmoid", weight_sum="1"), TypeError, "weight_sum is of <class 'str'>"),
         (lambda: route(logits, 1, activation="sigmoid", weight_factor=[1]), TypeError, "weight_factor is of <class"),
-        (lambda: merge(logits, None, 1), TypeError, "ids is of <class 'NoneType'>"),
+        (lambda: merge(logits, None, 1), TypeError, "ids is missing"),
         (lambda: merge(logits, kind.put([[1] * 4] * 2), 1, nans=None), ValueError, "nans is 'None'"),
     ]
 

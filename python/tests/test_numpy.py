@@ -50,7 +50,7 @@ def test_unaligned_arrays(kind):
 
 
 def test_other_byte_order_is_refused():
-    with pytest.raises(BufferError, match=r"x cannot be exported.*byte order"):
+    with pytest.raises(BufferError, match=r"x has the dtype .i4, whose byte order"):
         topk(np.ones(3, np.dtype("i4").newbyteorder()), 1)
 
 

@@ -103,6 +103,6 @@ def test_wrong_results(kind):
         with pytest.raises(error, match=message):
             select(x, 1, **options)
     if kind.device == "cpu":
-        with pytest.raises(ValueError, match="segment 0"):
+        with pytest.raises(ValueError, match="row 0"):
             select(x[:, :2], 1, indices=out, starts=[1], lengths=[2])
     assert kind.get(out).tolist() == [[7]]

@@ -50,7 +50,7 @@ def test_max_length_bounds_lengths(kind):
     found = topk(x, 12, lengths=kind.put(lengths), max_length=99)
     assert_same(kind, found, expected(X, 12, lengths=lengths, fill=(-np.inf, -1)))
     if kind.device == "cpu":
-        with pytest.raises(ValueError, match=r"segment size.* is 30: it must lie within 0\.\.=9"):
+        with pytest.raises(ValueError, match=r"lengths\[4\] is 30: it must be from 0 to 9"):
             topk(x, 12, lengths=kind.put(lengths), max_length=9)
     else:
         found = topk(x, 12, lengths=kind.put(lengths), max_length=9)
@@ -60,7 +60,7 @@ def test_max_length_bounds_lengths(kind):
 @pytest.mark.only("numpy", "torch")
 @pytest.mark.parametrize("options", [{"ends": [21, 20]}, {"ends": [22], "next_n": 2}, {"lengths": [20], "next_n": 2}])
 def test_a_row_must_end_within_its_view(kind, options):
-    with pytest.raises(ValueError, match=r"segment 0 holds keys 2 to 21: it must lie within 0\.\.20"):
+    with pytest.raises(ValueError, match="row 0 begins at 2 and ends at 21: both must be from 0 to 20"):
         topk(kind.put(X)[:2, :20], 1, starts=[2, 0], **options)
 
 

@@ -114,9 +114,9 @@ print((peak() - before) / w.nbytes, np.count_nonzero(w) / w.size)
 
 
 def test_sparsify_names_the_shapes_of_a_mask(kind):
-    for shape, required in [((2, 3), r"\[2, 3\] or \[6\]"), ((6,), r"\[6\]")]:
-        with pytest.raises(ValueError, match=rf"mask has the shape \[3\]: as booleans it must be {required}$"):
-            sparsify(kind.put(np.ones(shape)), 1, None, mask=[True, False, True])
+    for shape, required in [((2, 3), r"\[2, 3\] or \[6\], or broadcast to the first"), ((6,), r"\[6\]")]:
+        with pytest.raises(ValueError, match=rf"mask has the shape \[2\]: as booleans it must be {required}$"):
+            sparsify(kind.put(np.ones(shape)), 1, None, mask=[True, False])
 
 
 def test_sparsify_refuses(kind):
@@ -179,7 +179,7 @@ def test_packed_rows_refuse(kind):
     x = kind.put([3, 1, 4])
     on_cpu = [
         (ValueError, "size is 1: it must be at least 2", {"size": 1}),
-        (ValueError, "not monotone", {"offsets": [0, 2, 1]}),
+        (ValueError, "must not decrease", {"offsets": [0, 2, 1]}),
     ]
     for error, text, arguments in [
         (TypeError, "neither k nor ks", {"k": None}),

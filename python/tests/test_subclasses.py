@@ -44,10 +44,12 @@ CALLS: dict[str, Callable[[Callable[[Any], Any]], Any]] = {
     "one array of ids": lambda of: merge([of(X[0]), of(X[1, :2])], of(np.where(IDS < 6, IDS, -1)), 3),
     "one array of values": lambda of: merge(of(np.stack([X, X])), [of(IDS), of(IDS + 8)], 3),
     "chunks": lambda of: Accumulator(2).add(of(X), ids=of(IDS.astype("uint32")), mask=of(X < 9)),
-    "sample": lambda of: sample(of(X), 9, seed=of(EACH), position=0, top_p=of(EACH / 2), mask=of(X < 9), survivors=True),
+    "sample": lambda of: sample(
+        of(X), 9, seed=of(EACH), position=0, top_p=of(EACH / 2), mask=of(X < 9), survivors=True
+    ),
     "filter": lambda of: [filter_logits(of(X), ks=of(EACH), keep_ties=True, min_tokens_to_keep=2, mask=of(X < 9))],
     "route": lambda of: route(of(X), 2, activation="identity", bias=of(IDS[0]), padding=of(EACH > 1)),
-    "masks": lambda of: [pack_mask(of(X < 9)), token_mask(of(IDS.astype(">i4")), 40, allowed=True)],
+    "masks": lambda of: [pack_mask(of(X < 9)), token_mask(of(IDS), 40, allowed=True)],
 }
 SUBCLASSES = {
     "matrix": lambda x: x.view(np.matrix) if x.ndim == 2 else x,

@@ -121,7 +121,7 @@ def test_plan_prints_and_writes_nothing(kind, capsys):
     out = kind.put([[9, 9]], np.int32), kind.put([[9, 9]], np.int64)
     plan(kind.put([[1, 2, 3]], np.int32), 2, largest=False, out=out)
     text = capsys.readouterr().out
-    assert "2 smallest of 1 segment of up to 3 keys, i32" in text
+    assert "2 smallest of 1 row of up to 3 keys, int32" in text
     assert f"engine    {'CPU' if kind.device == 'cpu' else 'GPU'}" in text
     assert kind.lists(out) == [[[9, 9]], [[9, 9]]]
 

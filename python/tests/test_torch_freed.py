@@ -6,7 +6,7 @@ import torch
 from freed_calls import Watching
 from test_torch_patch import in_process, with_interface
 
-from cluster_topk import topk
+from cluster_topk import merge, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -83,6 +83,23 @@ def test_the_check_runs_no_python_wherever_the_keys_lie(kind):
     (functions,), _ = in_process(kind, program)
     assert "topk" in functions
     assert not {"expect_readable", "any_lacks_memory"} & set(functions.split())
+
+
+@pytest.mark.only("torch")
+def test_a_function_mode_does_not_see_the_check(kind):
+    """`torch.device` is one, and each function that it sees takes microseconds."""
+    seen = []
+
+    class Seeing(torch.overrides.TorchFunctionMode):
+        def __torch_function__(self, function, types, args=(), kwargs=None):
+            seen.append(function.__name__)
+            return function(*args, **kwargs or {})
+
+    x, lengths = torch.ones(2, 4), torch.tensor([1, 2])
+    with Seeing():
+        merge([topk(x, 1, lengths=lengths)] * 2, 1)
+    assert "stack" in seen
+    assert not {"untyped_storage", "storage_offset"} & set(seen)
 
 
 @with_interface

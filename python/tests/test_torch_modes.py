@@ -771,7 +771,7 @@ def test_compiled_sampling_takes_numbers_of_numpy(kind):
     first = x, seeds[0], np.int32(1), np.float32(3), np.float64(0.9)
     second = x, seeds[1], np.int32(2), np.float32(0.5), np.float64(0.7)
     program = compiled_as_eager(call, first, second)
-    with pytest.raises(ValueError, match="the temperature is -1"):
+    with pytest.raises(ValueError, match="temperature is -1"):
         program(*second[:3], np.float32(-1), second[4])
     with pytest.raises(TypeError, match="seed"):
         sample(x.requires_grad_(), seed=torch.tensor(1.0), position=0)

@@ -93,7 +93,7 @@ def test_compile_once_for_all_floats(kind, name):
         assert_equal(compiled(x, step / 13), WITH_A_FLOAT[name](x, step / 13))
     assert counter.frame_count == 2
     if name == "temperature":
-        with pytest.raises(ValueError, match="the temperature is -1"):
+        with pytest.raises(ValueError, match="temperature is -1"):
             compiled(x, -1.0)
 
 

@@ -212,7 +212,7 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
         re.fullmatch(r"(.*): the tuning table has no entry. To tune it: python -m \w+ (.*)", one) for one in lines
     ]
     assert missed[0][1] == (
-        "32-bit keys, rows 3..=4, length 4097..=8192 (on_device), k 1025..=2048, unsorted, mapped_indices, fast path"
+        "32-bit keys, rows 3 to 4, length 4097 to 8192 (on_device), k 1025 to 2048, unsorted, mapped_indices, fast path"
     )
     assert len(missed) == 5, "padded and unpadded rows share a class"
     for miss in missed:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from .scalars import expect_readable, is_bool, plain_integer, wrong_class
+from .remedies import wrong_array, wrong_dtype
+from .scalars import expect_readable, is_bool, plain_integer
 from .warn import warn
 
 if TYPE_CHECKING:
@@ -88,7 +89,9 @@ def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
     if isinstance(flags, (list, tuple)):
         flags = listed(framework, like, name, flags, "bool")
     if not issubclass(type(flags), framework.array):
-        raise wrong_class(name, flags, f"of {framework.array}")
+        raise wrong_array(framework, like, name, flags)
     if framework.dtype_name(flags.dtype) != "bool":
-        raise TypeError(f"{name} has the dtype {flags.dtype}: it must be bool")
+        if name == "out":
+            raise TypeError(f"out has the dtype {flags.dtype}: it must be bool")
+        raise wrong_dtype(framework, name, flags, "bool", "bool")
     return flags.view(framework.module.uint8)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _native
 from .lists import leaves_of
+from .shapes import broadcasts
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
@@ -65,10 +66,17 @@ def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has
         return words(framework, mask)
     if has_row_map:
         raise ValueError(f"mask has the shape {given}: as booleans it must be [masks, {length}]")
-    broadcasts = len(given) == len(shape) and all(one in (1, other) for one, other in zip(given, shape, strict=True))
-    if not broadcasts or given[dim] != length:
+    # One dimension is always a row. To line it up with the last would mean something else for a square array.
+    if len(given) == 1 and given != [1]:
         required = f"{shape} or [{length}]" if len(shape) > 1 else f"{shape}"
         raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
+    if not broadcasts(given, shape):
+        raise ValueError(f"mask has the shape {given}: as booleans it must be {shape}, or broadcast to that")
+    # Rows that are the same are packed once.
+    distinct = [1] * (len(shape) - len(given)) + given
+    distinct[dim] = length
+    if distinct != given:
+        mask = framework.module.broadcast_to(mask, tuple(distinct))
     packed = words(framework, framework.moved_last(mask, dim))
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 

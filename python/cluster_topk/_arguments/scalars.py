@@ -8,10 +8,35 @@ from .._torch.probes import as_tensor, holds, is_float_symbol, is_symbol, is_ten
 
 # The greatest `k` of a function that allows one above the length of the rows.
 MOST_K = 2**31 - 1
+# None stands for these if a call leaves them out, since `x` may come as `input`.
+_REQUIRED = ("x", "k")
+# Each is a number, or an array or a list with one for each row.
+_FOR_ALL_OR_EACH = ("seed", "position", "temperature", "min_p", "top_p", "index_offsets")
 
 
 def wrong_class(name: str, value: Any, required: str) -> TypeError:
+    if value is None and name in _REQUIRED:
+        return TypeError(f"{name} is missing: it must be {required}")
     return TypeError(f"{name} is of {type(value)}: it must be {required}")
+
+
+def _are_several(value: Any) -> bool:
+    """Whether it is a list, or an array of any library that cannot stand for one number."""
+    return isinstance(value, (list, tuple, range)) or any(size != 1 for size in getattr(value, "shape", ()))
+
+
+def _not_a_number(name: str, value: Any, required: str) -> TypeError:
+    if name == "k" and _are_several(value):
+        required += ". For a k of each row pass them as ks, and the largest of them as k"
+    elif name in _FOR_ALL_OR_EACH and _are_several(value):
+        required += f", or have one for each row as a list or an array. Pass list({name})"
+    return wrong_class(name, value, required)
+
+
+def expect_one_k(k: Any) -> None:
+    """For a function that has no `ks`, which the usual refusal would advise."""
+    if not isinstance(k, int) and _are_several(k):
+        raise wrong_class("k", k, "one integer for all rows")
 
 
 def _is_readable(value: Any) -> bool:
@@ -73,7 +98,7 @@ def any_integer(name: str, value: Any) -> Any:
     value = plain_integer(value)
     if not is_integer(value):
         expect_readable(name, value)
-        raise wrong_class(name, value, "an integer")
+        raise _not_a_number(name, value, "an integer")
     return value
 
 
@@ -110,7 +135,7 @@ def number(name: str, value: Any) -> Any:
         raise _too_large(name) from None
     except TypeError:
         pass
-    raise wrong_class(name, value, "a number")
+    raise _not_a_number(name, value, "a number")
 
 
 def word(value: Any) -> str:

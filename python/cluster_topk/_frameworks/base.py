@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Literal
 
 from .. import _native
-from .._arguments import lists, masks, scalars
+from .._arguments import lists, masks, remedies, scalars
 from .._helpers.versions import require
 
 # The ways of a call to the native module. `_torch/__init__.py` shows them; other frameworks have only the first.
@@ -28,6 +28,8 @@ class Framework(ABC):
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
     refuse_flags = masks.refuse_flags
+    with_conversion = remedies.with_conversion
+    with_reshaping = remedies.with_reshaping
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -150,6 +152,14 @@ class Framework(ABC):
             require(self.module, f"the export of {name} by DLPack")
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
+
+    def source_of_array(self, numbers: str, like: Any) -> str:
+        """For a message: source code that makes an array of the `numbers`, on the device of `like`."""
+        return f"{self.module.__name__}.asarray({numbers})"
+
+    def source_of_conversion(self, name: str, dtype: str) -> str:
+        """For a message: source code that gives an argument this dtype."""
+        return f'{name}.astype("{dtype}")'
 
     def way(self, x: Any, out: Any) -> Way:
         """The way of a call that is not being compiled. `out` holds the arrays that are given for its results."""

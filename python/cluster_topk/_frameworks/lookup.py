@@ -3,7 +3,7 @@
 import sys
 from typing import Any
 
-from .._arguments.scalars import wrong_class
+from .._arguments.remedies import not_an_array
 from .._torch.probes import is_compiling, is_tensor
 from .base import Framework, Way
 from .cupy import CuPy
@@ -25,7 +25,7 @@ def _adapter(name: str, x: Any) -> Framework:
             return FRAMEWORKS.setdefault(array, adapter(module))
     if (jax := sys.modules.get("jax")) and issubclass(array, (jax.Array, jax.core.Tracer)):
         raise TypeError(f"{name} is an array of JAX: the only function that takes one is cluster_topk.jax.top_k")
-    raise wrong_class(name, x, "an array of torch, NumPy or CuPy")
+    raise not_an_array(name, x)
 
 
 # By the class of an array. `torch.compile` must not see this table, or it would compile again when that changes.

@@ -31,6 +31,16 @@ class NumPy(Framework):
         # A `matrix`, for example, has two dimensions whatever is done to it.
         return x if type(x) is self.array else self.module.ndarray.view(x, self.array)
 
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        # NumPy's own words are about DLPack, and do not name the dtype.
+        if x.dtype.kind not in "biufc" or x.dtype.char in "gG":
+            return type(error)(f"{name} has the dtype {x.dtype}, which cannot be read from an array of NumPy")
+        if not x.dtype.isnative:
+            return type(error)(f"{name} has the dtype {x.dtype}, whose byte order is not the machine's")
+        if any(stride % x.dtype.itemsize for stride in getattr(x, "strides", ())):
+            return type(error)(f"{name} has strides that are no whole elements, as in records: use {name}.copy()")
+        return super().refusal(name, x, error)
+
     def stream(self, x: Any) -> int:
         raise TypeError("a NumPy array over the memory of a GPU has no stream: pass it as a CuPy array")
 

@@ -4,6 +4,7 @@ import math
 from typing import Any
 
 from .. import _native
+from .._arguments.shapes import broadcasts
 from .base import Framework
 
 
@@ -21,12 +22,15 @@ def _flattened_mask(framework: Framework, x: Any, mask: Any) -> Any:
     if not issubclass(type(mask), framework.array):
         return mask
     mask = framework.readable("mask", mask)
+    are_booleans = framework.dtype_name(mask.dtype) == "bool"
+    if are_booleans and mask.shape != x.shape and broadcasts(mask.shape, x.shape):
+        mask = framework.module.broadcast_to(mask, x.shape)
     if mask.shape == x.shape:
         with framework.working(mask):
             return mask.reshape((-1,))
     flat_shape = [math.prod(x.shape)]
-    if len(x.shape) > 1 and list(mask.shape) != flat_shape and framework.dtype_name(mask.dtype) == "bool":
-        required = f"{list(x.shape)} or {flat_shape}"
+    if are_booleans and len(x.shape) > 1 and list(mask.shape) != flat_shape:
+        required = f"{list(x.shape)} or {flat_shape}, or broadcast to the first"
         raise ValueError(f"mask has the shape {list(mask.shape)}: as booleans it must be {required}")
     return mask
 

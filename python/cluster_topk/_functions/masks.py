@@ -4,6 +4,7 @@ from typing import Any
 
 from .. import _native
 from .._arguments.masks import words
+from .._arguments.remedies import wrong_dtype
 from .._arguments.scalars import any_integer, expect_readable
 from .._frameworks import framework_of
 from .._torch.probes import holds
@@ -18,7 +19,7 @@ def pack_mask(allowed: Any) -> Any:
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
-        raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
+        raise wrong_dtype(framework, "allowed", allowed, "bool", "bool")
     if not allowed.shape:
         raise ValueError("allowed has no dimensions: it must have at least one")
     return words(framework, allowed)
@@ -33,11 +34,11 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     framework = framework_of("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
-        raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
+        raise wrong_dtype(framework, "tokens", tokens, "one of integers", "int64")
     expect_readable("allowed", allowed)
     length = any_integer("length", length)
     if not tokens.shape or holds(length < 0) or holds(length >= 2**31):
-        raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
+        raise ValueError("tokens must have a dimension, and length must be from 0 to 2147483647")
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
     framework.assume(length >= 0)

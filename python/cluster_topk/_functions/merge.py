@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any, overload
 
 from .._arguments.direction import ADVICE, MAGNITUDES, NANS, check_for, check_for_smallest, remember
+from .._arguments.scalars import expect_one_k
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
 from .._options import REQUIRED, UNSAID, Nans
@@ -100,6 +101,11 @@ def merge(
                 k = ids
             ids = [result[1] for result in values]
             values = [result[0] for result in values]
+    if ids is None or k is None:
+        # A number in the place of `ids` was meant as `k`.
+        missing = "ids" if k is not None or isinstance(ids, int) else "k"
+        raise TypeError(f"{missing} is missing: write merge(values, ids, k), or merge(results, k) for results of topk")
+    expect_one_k(k)
     parts = values if isinstance(values, (list, tuple)) else [values]
     if largest is UNSAID:
         if check_for_smallest(parts):

@@ -3,6 +3,7 @@
 from typing import Any, Literal
 
 from .._arguments.parameters import check_for_bools, checked_best_groups
+from .._arguments.scalars import expect_one_k
 from .._jobs import Routed
 from .dispatch import run
 
@@ -49,6 +50,7 @@ def route(
         padding: Booleans of shape `tokens`. The tokens for which they are true are padding, too.
         out: The arrays to write experts and weights to. Experts may also be uint32, or at the cost of a copy int64.
     """
+    expect_one_k(k)
     best_groups = checked_best_groups(groups, best_groups)
     numbers: dict[str, Any] = {"weight_sum": weight_sum, "weight_factor": weight_factor}
     if isinstance(bias, (list, tuple)):

@@ -117,9 +117,10 @@ def topk(
         ks: Integers of shape `rows`: how many items each row gives, at most `k`. One that is negative or above `k` is a
             ValueError on the CPU, and counts as 0 or `k` on a GPU.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
-            word `i // 32` is set. Or booleans in the shape of `x`, or of one row. Words count from where a row
-            begins, but booleans always line up with the elements of `x`. With `offsets` or `begins`, booleans make the
-            call wait for a GPU unless you pass `max_length`.
+            word `i // 32` is set. Or booleans that broadcast to the shape of `x` as in torch, such as a causal mask of
+            `(Q, S)` beside scores of `(B, H, Q, S)`. Booleans of one dimension are one row, whatever `dim` is. Words
+            count from where a row begins, but booleans always line up with the elements of `x`. With `offsets` or
+            `begins`, booleans make the call wait for a GPU unless you pass `max_length`.
 
             Integers are always read as words, so an attention mask of 0s and 1s is a TypeError: pass `mask != 0`. For
             a list of ids use `token_mask`. If a mask has exactly one integer for each element of a row, its shape may
@@ -154,7 +155,8 @@ def topk(
         IndexError: `x` has no dimension `dim`.
         OverflowError: 64 bits cannot hold a number.
         MemoryError: The CPU engine cannot allocate its scratch memory.
-        BufferError: DLPack cannot describe an array, or the storage of a tensor has been freed or shrunk.
+        BufferError: An array's memory cannot be read, as for NumPy's objects and dates, or a tensor whose storage has
+            been freed or shrunk.
         RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
     if input is not None or axis is not UNSAID:

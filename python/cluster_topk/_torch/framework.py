@@ -161,6 +161,12 @@ class Torch(Framework):
         expect_readable(name, x)
         return super().refusal(name, x, error)
 
+    def source_of_array(self, numbers: str, like: Any) -> str:
+        return f"torch.as_tensor({numbers})" if like.is_cpu else f'torch.as_tensor({numbers}, device="{like.device}")'
+
+    def source_of_conversion(self, name: str, dtype: str) -> str:
+        return f"{name}.to(torch.{dtype})"
+
     def must_repeat(self, x: Tensor) -> bool:
         # Within an operator `x` shows no gradient. There `calls/repeating.py` has seen to it.
         return bool(torch.are_deterministic_algorithms_enabled() or ways.needs_gradient(x))

@@ -331,7 +331,7 @@ def _checked(arguments: list[str]) -> argparse.Namespace:
     if not shapes:
         parser.error("give --indexer or --shape")
     if not all(0 < rows < 2**31 and 0 < k <= length < 2**31 for rows, length, k in shapes):
-        parser.error("rows, length and k must lie within 1..=2147483647, and k must not exceed the length")
+        parser.error("rows, length and k must be from 1 to 2147483647, and k must not exceed the length")
     if given.gpu not in range(2**31) or not given.seconds >= 0 or not given.minutes >= 0 or given.processes < 1:
         parser.error("--gpu, --minutes and --seconds must not be negative, and --processes must be at least 1")
     return given

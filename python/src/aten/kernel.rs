@@ -6,6 +6,7 @@ use super::interface::{Failed, Interface, PLACE, VERSION};
 use super::selection::{Arguments, Declined, select};
 use super::tensor::Tensor;
 use crate::error::text_of;
+use crate::wording::{RowNames, message};
 use cluster_topk::{Error, KeyType};
 use std::ffi::CString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -133,7 +134,7 @@ fn report(x: &Tensor, error: &Error) -> bool {
     match error {
         Error::OutOfBounds { .. } | Error::TooManySegments { .. } => return true,
         Error::NotPrepared | Error::OutOfMemory { .. } => {}
-        _ => warn_of_failure(torch, &error.to_string()),
+        _ => warn_of_failure(torch, &message(error, RowNames::default())),
     }
     false
 }

@@ -40,7 +40,7 @@ pub(crate) fn filter_logits<'py>(
             with_type!(dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
                 // SAFETY: the arrays live until this function returns, in the memory of the engine. The
                 // output overlaps no input, unless it is the logits themselves.
-                run!(&framework, M => unsafe { call.filtering::<K, M>() })
+                run!(&of_rows, &framework, M => unsafe { call.filtering::<K, M>() })
             })
         };
         if let Some(out) = &out

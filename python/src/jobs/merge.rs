@@ -65,7 +65,7 @@ pub(crate) fn merge<'py>(
         let call = Merge { goal: Goal::new(k, arguments, &results)?, values, ids, offsets, shape };
         with_type!(values.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
-            run!(&framework, M => unsafe { call.merging::<K, M>() }, with_workspace)
+            run!(&[], &framework, M => unsafe { call.merging::<K, M>() }, with_workspace)
         })?;
         Ok(results.map(|held| held.array.object))
     })
@@ -122,10 +122,11 @@ pub(crate) fn accumulate<'py>(
         let k = arguments.get("k")?.count()?;
         let dtype = x.dtype;
         let inputs = &mut Inputs::new(&framework);
-        let ids = arguments.optional("ids", |ids| {
-            let ids = inputs.array(ids, Elements::INT64)?;
+        let ids = arguments.optional("ids", |given| {
+            let ids = inputs.array(&given, Elements::INT64)?;
             let is_shared = ids.shape.len() < 2;
-            ids.expect_shape(&with_last(if is_shared { &[] } else { &rows }, length))?;
+            let shape = with_last(if is_shared { &[] } else { &rows }, length);
+            framework.expect_shape(&given.value, &ids, &shape)?;
             Ok((inputs.contiguous(ids)?, if is_shared { 0 } else { length }))
         })?;
         let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
@@ -153,6 +154,7 @@ pub(crate) fn accumulate<'py>(
             Add { goal: Goal::new(k, arguments, &results)?, chunk, ids, next_id: resumes.then_some(next_id) };
         with_type!(dtype, K => {
             run!(
+                &[],
                 &framework,
                 // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
                 // results overlap nothing.

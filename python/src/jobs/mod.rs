@@ -58,9 +58,12 @@ macro_rules! attempt {
     };
 }
 
-/// `attempt!` with the error as an exception.
+/// `attempt!` with the error as an exception. `$rows` is the shape of the rows, for its message.
 macro_rules! run {
-    ($($call:tt)*) => { attempt!($($call)*).map_err(crate::error::raised) };
+    ($rows:expr, $($call:tt)*) => {
+        attempt!($($call)*)
+            .map_err(|error| crate::error::raised_for(&error, crate::wording::RowNames::of($rows)))
+    };
 }
 
 pub(crate) mod filter;

@@ -4,11 +4,12 @@ use super::{MaskedRows, Order};
 use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use crate::error::{raised, without_panic};
+use crate::error::{raised_for, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, Masked, Table, bounded};
-use crate::topk::keys::checked;
+use crate::topk::keys::{LargeK, checked};
 use crate::topk::ragged::Ragged;
+use crate::wording::RowNames;
 use cluster_topk::packing::Packing;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{BufferName, Error, Key, KeyType};
@@ -34,7 +35,7 @@ pub(crate) fn topk_packed<'py>(
         let inputs = &mut Inputs::new(&framework);
         let ragged =
             Ragged::new(inputs, &x, arguments.get("offsets")?, None, arguments.optional("max_length", Ok)?)?;
-        let (_, k) = checked(&x.shape, 0, arguments.get("k")?.integer()?, true)?;
+        let (_, k) = checked(&x.shape, 0, arguments.get("k")?.integer()?, LargeK::Padded)?;
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &[ragged.count()], Elements::INTEGERS))?;
         let masked = Masked { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
         let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &[ragged.count()], masked))?;
@@ -56,18 +57,18 @@ pub(crate) fn topk_packed<'py>(
             // results are new.
             attempt!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under contract)
         });
-        outcome.map_err(explained)?;
+        outcome.map_err(|error| explained(&error, ragged.count()))?;
         Ok(results.map(|held| held.array.object))
     })
 }
 
 /// Only a `size` can make the results too short.
-fn explained(error: Error) -> PyErr {
+fn explained(error: &Error, rows: usize) -> PyErr {
     match error {
         Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => PyValueError::new_err(
             format!("size is {given}: it must be at least {required}, the number of items"),
         ),
-        other => raised(other),
+        other => raised_for(other, RowNames::of(&[rows])),
     }
 }
 

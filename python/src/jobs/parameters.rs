@@ -2,11 +2,10 @@
 
 use crate::argument::{Argument, Arguments};
 use crate::buffer::{Addressed, Buffer};
-use crate::error::raised;
 use crate::inputs::{Elements, Inputs, bounded, is_array};
 use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, Lowered, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
-use cluster_topk::{ArgumentName, Error};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
 /// Those that say which tokens survive.
@@ -27,6 +26,17 @@ pub(super) fn among(argument: Argument<'_>) -> PyResult<Among> {
     Ok(argument.choice(&words, |(word, _)| word)?.1)
 }
 
+/// It is checked before results of that length are allocated.
+fn top_k(argument: &Argument<'_>) -> PyResult<usize> {
+    let k = argument.integer()?;
+    let required = match usize::try_from(k) {
+        Ok(k) if k <= LIMIT as usize => return Ok(k),
+        Ok(_) => format!("be at most {LIMIT}"),
+        Err(_) => "not be negative".into(),
+    };
+    Err(PyValueError::new_err(format!("k is {k}: it must {required}. None turns top-k off")))
+}
+
 impl Filters {
     /// Those for `rows` of `length` logits.
     pub(super) fn of<'py>(
@@ -35,15 +45,7 @@ impl Filters {
         rows: &[usize],
         length: usize,
     ) -> PyResult<Self> {
-        let k = arguments.optional("k", |k| k.count())?;
-        // Before results of that length are allocated.
-        if let Some(k) = k.filter(|&k| k > LIMIT as usize) {
-            let argument = ArgumentName::K;
-            let hi = LIMIT.into();
-            let value = k as i128;
-            return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
-        }
-        let k = k.unwrap_or(length);
+        let k = arguments.optional("k", |k| top_k(&k))?.unwrap_or(length);
         let single = |number: &Argument<'py>| Ok(number.float()? as f32);
         let mut float = |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, single);
         let floats = [float("temperature")?, float("min_p")?, float("top_p")?];

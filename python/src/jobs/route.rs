@@ -4,13 +4,14 @@ use super::{LOGITS, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{INDICES, with_type};
-use crate::error::without_panic;
+use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch, given};
-use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
+use cluster_topk::{ArgumentName, Error, KeyType};
+use cluster_topk_abi::params::RouterShape;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -69,9 +70,20 @@ pub(crate) fn route<'py>(
         };
         // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results
         // overlap nothing.
-        run!(&framework, M => unsafe { call.routing::<M>() })?;
+        attempt!(&framework, M => unsafe { call.routing::<M>() }).map_err(explained)?;
         Ok([results[0].finish(&framework)?, results[1].finish(&framework)?])
     })
+}
+
+fn explained(error: Error) -> PyErr {
+    match error {
+        Error::OutOfBounds { argument: ArgumentName::K, hi, value, .. } => PyValueError::new_err(format!(
+            "k is {value}: it must be at most {hi}, since a token gets at most {} experts, all from its best \
+             groups",
+            RouterShape::MAX_K
+        )),
+        other => raised(other),
+    }
 }
 
 /// The experts and the weights, and the distance between their rows if they are slices of wider arrays.

@@ -50,7 +50,7 @@ pub(crate) fn sample<'py>(
         let call = Call { rows, filters, integers, tokens: results[0].buffer, log_probabilities, survivors };
         with_type!(rows.keys.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
-            run!(&framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
+            run!(&shape, &framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
         })?;
         let mut results = Vec::from_iter(results.into_iter().map(|held| held.array.object));
         // The engine writes a column for each candidate, but the shape of these two follows from `k` alone.

@@ -9,7 +9,7 @@ use crate::error::without_panic;
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, Masked, Table, bounded, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
-use crate::topk::keys::checked;
+use crate::topk::keys::{LargeK, checked};
 use cluster_topk::sparsity::{self, Sparsifying};
 use cluster_topk::{Key, KeyType};
 use pyo3::prelude::*;
@@ -35,7 +35,7 @@ pub(crate) fn sparsify<'py>(
         let is_whole = dim.is_none() || shape.is_empty();
         let all = element_count(&shape);
         let of_keys = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
-        let (dim, k) = checked(&of_keys, dim.unwrap_or(0), arguments.get("k")?.integer()?, false)?;
+        let (dim, k) = checked(&of_keys, dim.unwrap_or(0), arguments.get("k")?.integer()?, LargeK::Refused)?;
         let mut rows = of_keys.clone();
         let length = rows.remove(dim);
 
@@ -58,9 +58,14 @@ pub(crate) fn sparsify<'py>(
         let run = |source, out, pitch| {
             let call = Call { source, order, k, ks, mask, are_flags, out, pitch };
             with_type!(dtype, K => {
-                // SAFETY: the arrays live until this function returns, in the memory of the engine. The
-                // output overlaps no input, unless it is the keys themselves.
-                run!(&framework, M => unsafe { call.sparsifying::<K, M>() }, with_workspace under order.contract)
+                run!(
+                    &rows,
+                    &framework,
+                    // SAFETY: the arrays live until this function returns, in the memory of the engine. The
+                    // output overlaps no input, unless it is the keys themselves.
+                    M => unsafe { call.sparsifying::<K, M>() },
+                    with_workspace under order.contract
+                )
             })
         };
 

@@ -6,10 +6,11 @@ use super::rows::{Reading, Rows, around, check_starts};
 use super::uneven::{Cover, Demand, Uneven};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
-use crate::error::raised;
+use crate::error::raised_for;
 use crate::inputs::Inputs;
-use cluster_topk::{ArgumentName, Error};
-use pyo3::exceptions::PyIndexError;
+use crate::wording::RowNames;
+use cluster_topk::args::LIMIT;
+use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;
 
 pub(super) struct Keys<'py> {
@@ -55,7 +56,8 @@ impl<'py> Keys<'py> {
         Terms { may_exceed, has_row_results }: Terms,
     ) -> PyResult<Self> {
         let ragged = Ragged::of(options, inputs, x)?;
-        let (dim, k) = checked(&x.shape, dim, k, may_exceed || ragged.is_some())?;
+        let large = if may_exceed || ragged.is_some() { LargeK::Padded } else { LargeK::LeftToSelect };
+        let (dim, k) = checked(&x.shape, dim, k, large)?;
         let (mut shape, mut of_rows) = (Dims::new(), Dims::new());
         if let Some(ragged) = ragged {
             shape.push(ragged.count());
@@ -78,7 +80,8 @@ impl<'py> Keys<'py> {
             (tables.starts, tables.lengths, inputs.framework.device)
         {
             // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
-            unsafe { check_starts(starts, lengths, length) }.map_err(raised)?;
+            unsafe { check_starts(starts, lengths, length) }
+                .map_err(|error| raised_for(&error, RowNames::of(&of_rows)))?;
         }
         let may_be_short = tables.lengths.is_some()
             || tables.ks.is_some()
@@ -121,32 +124,51 @@ impl<'py> Keys<'py> {
         })
     }
 
+    pub(super) fn row_names(&self) -> RowNames<'_> {
+        let are_lengths_given =
+            self.tables.lengths.is_some_and(|lengths| !lengths.are_ends && lengths.next_n == 1);
+        RowNames { shape: &self.of_rows, are_lengths_given }
+    }
+
     pub(super) fn cover(&self) -> Option<&Cover> {
         self.uneven.as_ref()?.cover()
     }
 }
 
-/// The dimension, counted from the front, and `k`. That `may_exceed` the length of a dimension, if there is
-/// one.
-pub(crate) fn checked(shape: &[usize], dim: i128, k: i128, may_exceed: bool) -> PyResult<(usize, usize)> {
+/// What a function makes of a `k` above the length of the rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LargeK {
+    Padded,
+    /// It is refused, but `select` would take the call.
+    LeftToSelect,
+    Refused,
+}
+
+/// The dimension, counted from the front, and `k`.
+pub(crate) fn checked(shape: &[usize], dim: i128, k: i128, large: LargeK) -> PyResult<(usize, usize)> {
     let dims = shape.len().max(1) as i128;
     if !(-dims..dims).contains(&dim) {
         return Err(PyIndexError::new_err(format!(
-            "dim is {dim}: it must lie within {}..={}",
+            "dim is {dim}: it must be from {} to {}",
             -dims,
             dims - 1
         )));
     }
     let dim = if dim < 0 { dim + dims } else { dim } as usize;
-    let hi = if may_exceed && !shape.is_empty() { i32::MAX.into() } else { around(shape, dim)[1] as i128 };
-    if !(0..=hi).contains(&k) {
-        return Err(raised(Error::OutOfBounds {
-            argument: ArgumentName::K,
-            segment: None,
-            lo: 0,
-            hi,
-            value: k,
-        }));
+    if k < 0 {
+        return Err(PyValueError::new_err(format!("k is {k}: it must not be negative")));
+    }
+    // A result without dimensions has no room for padding.
+    let large = if shape.is_empty() { LargeK::Refused } else { large };
+    let (most, why) = match large {
+        LargeK::Padded => (LIMIT as usize, ""),
+        LargeK::LeftToSelect => {
+            (shape[dim], ", the length of a row. select takes a larger k, and pads its results")
+        }
+        LargeK::Refused => (around(shape, dim)[1], ", the length of a row"),
+    };
+    if k > most as i128 {
+        return Err(PyValueError::new_err(format!("k is {k}: it must be at most {most}{why}")));
     }
     // As in torch: a result without dimensions has an element even if k is 0.
     Ok((dim, if shape.is_empty() { 1 } else { k as usize }))

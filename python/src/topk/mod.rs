@@ -21,6 +21,7 @@ use crate::framework::Framework;
 use crate::inputs::Inputs;
 use crate::outcome::Outcome;
 use crate::tuning::Status;
+use crate::wording::reworded;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Direction, KeyType, NanOrder};
@@ -88,7 +89,11 @@ pub(crate) fn plan<'py>(
             (_, Some(uneven)) => uneven.note(),
             _ => String::new(),
         };
-        Ok(format!("{}{note}", plan.to_string().trim_end()))
+        // The first line ends in the type of the keys.
+        let key_type = plan.key_type;
+        let text =
+            plan.to_string().replacen(&format!("{key_type}\n"), &format!("{}\n", dtype::name(key_type)), 1);
+        Ok(format!("{}{note}", reworded(text.trim_end())))
     })
 }
 
@@ -170,7 +175,7 @@ impl<'py> Call<'_, 'py> {
         let Self { framework, selection, keys, .. } = self;
         match &keys.uneven {
             // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-            None => unsafe { run::run(framework, selection, goal, variant) },
+            None => unsafe { run::run(framework, (selection, keys.row_names()), goal, variant) },
             // SAFETY: as above.
             Some(uneven) => unsafe { run::run_uneven(framework, (selection, uneven), goal, variant) },
         }

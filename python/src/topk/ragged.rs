@@ -46,7 +46,7 @@ impl Ragged {
         if x.shape.len() != 1 {
             return Err(PyValueError::new_err(format!("{name} needs an x of one dimension")));
         }
-        let begins = inputs.array(begins, Elements::PLACES)?;
+        let begins = inputs.array(&begins, Elements::PLACES)?;
         let [count] = begins.shape[..] else {
             let shape = &begins.shape;
             return Err(PyValueError::new_err(format!(

@@ -5,9 +5,10 @@ use super::uneven::Uneven;
 use crate::buffer::{Addressed, Buffer, Written};
 use crate::counters::counting;
 use crate::engine::{Engine, is_capturing, keeping_context};
-use crate::error::raised;
+use crate::error::{raised, raised_for};
 use crate::framework::Framework;
 use crate::tuning::{Status, Terms, Tuner};
+use crate::wording::RowNames;
 use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
@@ -48,7 +49,7 @@ pub(super) enum Answer {
 /// kernels alone they may be any.
 pub(super) unsafe fn run(
     framework: &Framework<'_>,
-    selection: &Selection<'_>,
+    (selection, rows): (&Selection<'_>, RowNames<'_>),
     goal: Goal<'_>,
     variant: Option<Variant>,
 ) -> PyResult<Answer> {
@@ -99,7 +100,7 @@ pub(super) unsafe fn run(
             reach(goal, (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer)))
         }
     };
-    done.map_err(raised)
+    done.map_err(|error| raised_for(&error, rows))
 }
 
 /// The same for rows that have no common pitch. In any goal but the results one call stands for all.
@@ -113,8 +114,10 @@ pub(super) unsafe fn run_uneven(
     goal: Goal<'_>,
     variant: Option<Variant>,
 ) -> PyResult<Answer> {
+    // Such a call has no argument with a number for each row.
+    let rows = RowNames::default();
     // SAFETY: the caller's promise.
-    let one = |each: &Selection<'_>| unsafe { run(framework, each, goal, variant) };
+    let one = |each: &Selection<'_>| unsafe { run(framework, (each, rows), goal, variant) };
     if goal != Goal::Results {
         return one(&selection.first_run(uneven.runs()));
     }

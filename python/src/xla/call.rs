@@ -80,7 +80,10 @@ impl Call {
             return Err(invalid("both results must have the shape of the operand, with k as its last size"));
         }
         if values.last > keys.last {
-            return Err(invalid(&format!("k is {}: it must lie within 0..={}", values.last, keys.last)));
+            return Err(invalid(&format!(
+                "k is {}: it must be at most {}, the length of a row",
+                values.last, keys.last
+            )));
         }
         Ok(Self {
             keys: keys.buffer,

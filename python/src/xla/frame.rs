@@ -1,6 +1,7 @@
 //! What XLA passes to a handler, and the services that it offers: errors and the stream.
 
 use super::abi::*;
+use crate::wording::{RowNames, message};
 use cluster_topk::Error;
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::null_mut;
@@ -13,16 +14,15 @@ pub(super) enum Failure {
 }
 
 impl From<Error> for Failure {
-    /// Advice that names Rust functions is replaced.
     fn from(error: Error) -> Self {
         let refusal = |text: &str| Self::Own(XLA_FFI_Error_Code_FAILED_PRECONDITION, text.into());
+        let text = message(&error, RowNames::default());
         match error {
-            Error::NoDriver => refusal("no CUDA driver was found on this machine"),
             Error::NotPrimaryContext => refusal("XLA's stream is not in the primary context of its device"),
             Error::NotPrepared => refusal("XLA records the call in a graph, but has not initialised it"),
-            Error::OutOfMemory { .. } => Self::Own(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, error.to_string()),
-            Error::Driver { .. } => Self::Own(XLA_FFI_Error_Code_INTERNAL, error.to_string()),
-            _ => refusal(&error.to_string()),
+            Error::OutOfMemory { .. } => Self::Own(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, text),
+            Error::Driver { .. } => Self::Own(XLA_FFI_Error_Code_INTERNAL, text),
+            _ => refusal(&text),
         }
     }
 }

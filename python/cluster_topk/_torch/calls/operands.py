@@ -7,12 +7,17 @@ import torch
 from torch import Tensor
 
 from ..._arguments.lists import leaves_of
+from ..._arguments.remedies import wrong_array
 from ..._arguments.scalars import number, wrong_class
 from .. import private
 from ..framework import TORCH
 from ..probes import is_traced_numpy_number, run_by_tracer
 
 _check_value = private.CHECK_VALUE.get()
+# What a refusal of `k` adds, in the words of the native module.
+ROW_LIMIT = ", the length of a row"
+TOPK_LIMIT = f"{ROW_LIMIT}. select takes a larger k, and pads its results"
+_TO_TURN_OFF = ". None turns top-k off"
 
 
 @run_by_tracer
@@ -63,7 +68,8 @@ def array(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_requi
         return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
     if value is None and not is_required:
         return None
-    expect_tensor(name, value)
+    if not isinstance(value, Tensor):
+        raise wrong_array(TORCH, like, name, value)
     TORCH.expect_readable(name, value)
     # The operator would get its kernel for meta tensors, which computes nothing.
     if value.is_meta and not like.is_meta:
@@ -84,7 +90,7 @@ def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
     """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
     dims = max(x.dim() - batched, 1)
     if not -dims <= dim < dims:
-        raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
+        raise IndexError(f"dim is {dim}: it must be from {-dims} to {dims - 1}")
     return dim % dims
 
 
@@ -94,23 +100,26 @@ def length_along(x: Tensor, dim: int) -> Any:
     return x.shape[dim] if x.dim() else 1
 
 
-def expect_k(k: int, most: int) -> None:
+def expect_k(k: int, most: int, if_above: str = "", if_negative: str = "") -> None:
     # `_check_value` imports SymPy.
     if type(k) is type(most) is int and 0 <= k <= most:
         return
-    _check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
-    _check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
+    _check_value(k >= 0, lambda: f"k is {k}: it must not be negative{if_negative}")
+    _check_value(k <= most, lambda: f"k is {k}: it must be at most {most}{if_above}")
 
 
 def fake_items(logits: Tensor, k: int | None, most_k: int | None = None) -> tuple[Tensor, Tensor]:
     """Empty tensors for `k` tokens or experts of each row, and for their weights.
 
-    `k` may be `most_k` at most, by default the length of the rows.
+    `k` may be `most_k` at most if it is a filter of sampling, and else the length of the rows.
     """
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
     k = logits.shape[-1] if k is None else k
-    expect_k(k, logits.shape[-1] if most_k is None else most_k)
+    if most_k is None:
+        expect_k(k, logits.shape[-1], ROW_LIMIT)
+    else:
+        expect_k(k, most_k, if_negative=_TO_TURN_OFF)
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 

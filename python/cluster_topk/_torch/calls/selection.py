@@ -10,7 +10,19 @@ from ... import _native
 from ..._arguments.direction import RECORDS, remember
 from ..._arguments.scalars import bits, flag, integer, number, word, wrong_class
 from ..framework import TORCH
-from .operands import array, computed, expect_k, from_front, is_array, length_along, varies, with_placeholders, written
+from .operands import (
+    ROW_LIMIT,
+    TOPK_LIMIT,
+    array,
+    computed,
+    expect_k,
+    from_front,
+    is_array,
+    length_along,
+    varies,
+    with_placeholders,
+    written,
+)
 from .refusals import expect_no_gradient, expect_no_tangent
 
 # The options that are tensors. They follow the first five parameters of an operator, in this order.
@@ -124,7 +136,7 @@ def run_wanted(
     if arrays:
         options.update(zip(SELECT_ARRAYS, arrays, strict=False))
     if as_topk:
-        expect_k(k, length_along(x, dim))
+        expect_k(k, length_along(x, dim), TOPK_LIMIT if x.dim() else ROW_LIMIT)
     arguments: Any = x, k, dim, largest, sorted, options
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
     results = _native.select(TORCH, arguments, wanted)
@@ -177,7 +189,7 @@ def _keyword(name: str, value: Any, x: Tensor) -> Any:
 
 def index_dtype_of(name: str, out: Tensor) -> torch.dtype:
     if out.dtype not in (torch.int64, torch.int32, torch.uint32):
-        raise TypeError(f"{name} has the dtype {out.dtype}: it must be int64 or int32 or uint32")
+        raise TypeError(f"{name} has the dtype {out.dtype}: it must be int64, int32 or uint32")
     return out.dtype
 
 

@@ -112,10 +112,19 @@ def for_each_row(numbers: Any, x: Tensor, dim: int) -> Any:
     return numbers.reshape(x.shape[0], *_ones_for_other_rows(x)).expand(_rows(x, dim))
 
 
+def lined_up(mask: Tensor, x: Tensor) -> Tensor:
+    """Booleans with the dimensions of `x`. Those that they lack come behind the batch, and not before it."""
+    while mask.dim() < x.dim():
+        mask = mask.unsqueeze(1)
+    return mask
+
+
 def mask_for_each_row(mask: Any, x: Tensor, dim: int) -> Any:
-    """`for_each_row` for a mask that all rows of an item share."""
-    if mask is None or mask.dim() != 2:
-        return mask
+    """`for_each_row` for a mask that some or all rows of an item share."""
+    if mask is None:
+        return None
+    if mask.dim() != 2:
+        return lined_up(mask, x) if mask.dtype == torch.bool else mask
     mask = mask.reshape(x.shape[0], *_ones_for_other_rows(x), mask.shape[1])
     if mask.dtype == torch.bool:
         # Booleans are broadcast by the call, and lie along the same dimension as the keys.

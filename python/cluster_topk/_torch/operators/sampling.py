@@ -7,7 +7,8 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, bits, flag, integer, number, word, wrong_class
+from ..._arguments.remedies import wrong_array
+from ..._arguments.scalars import MOST_K, bits, flag, integer, number, word
 from .. import private
 from ..calls.operands import array, computed, expect_tensor, fake_items, is_array, varies, written
 from ..calls.refusals import expect_no_gradient, expect_no_tangent, refuse_tangent, refusing_gradient
@@ -160,7 +161,7 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
             arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
         # An array of another framework. The numbers of NumPy have `__dlpack__`, too.
         elif type(value) not in (int, float) and hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
-            raise wrong_class(name, value, f"of {Tensor}")
+            raise wrong_array(TORCH, logits, name, value)
         # A number out of range stays a number, so that it is refused: a GPU does not check a tensor.
         elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
             arrays.append(computed(name, value, logits))

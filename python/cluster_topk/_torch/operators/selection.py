@@ -13,7 +13,7 @@ from torch import Tensor
 from ..._arguments.direction import remember
 from ..._arguments.scalars import MOST_K
 from ..calls import selection as calls
-from ..calls.operands import expect_k, expect_pair, from_front, length_along, varies, written
+from ..calls.operands import ROW_LIMIT, TOPK_LIMIT, expect_k, expect_pair, from_front, length_along, varies, written
 from ..calls.refusals import expect_no_tangent
 from ..derivatives.selected_values import select_with_gradient
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
@@ -49,7 +49,10 @@ def _fake_select(*arguments: Any, **keywords: Any) -> Any:
     x, k, dim, _, _, options, wanted, as_topk = calls.call_of(*arguments, **keywords)
     dim = from_front(x, dim)
     begins = calls.ragged_begins(options)
-    expect_k(k, length_along(x, dim) if as_topk or not x.dim() else MOST_K)
+    if as_topk or not x.dim():
+        expect_k(k, length_along(x, dim), TOPK_LIMIT if x.dim() else ROW_LIMIT)
+    else:
+        expect_k(k, MOST_K)
     if begins is not None:
         row_shape = tuple(begins.shape)
         item_shape = (*row_shape, k)

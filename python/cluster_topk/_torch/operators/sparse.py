@@ -7,11 +7,12 @@ from torch import Tensor
 
 from ..._arguments.direction import remember
 from ..._arguments.scalars import flag, integer, word
+from ..._arguments.shapes import broadcasts
 from ..._frameworks.sparse_calls import run_sparsify, run_topk_packed
-from ..calls.operands import array, expect_k, expect_tensor, from_front, length_along, written
+from ..calls.operands import ROW_LIMIT, array, expect_k, expect_tensor, from_front, length_along, written
 from ..derivatives.kept import kept_elements, packed_with_gradient
 from ..framework import TORCH
-from .batching import InDims, batch_first, mask_for_each_row, one_by_one, stacked
+from .batching import InDims, batch_first, lined_up, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .lean import register_lean
 
@@ -34,7 +35,7 @@ def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, 
 
 
 def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:
-    expect_k(k, x.numel() if dim is None else length_along(x, dim))
+    expect_k(k, x.numel() if dim is None else length_along(x, dim), ROW_LIMIT)
     return x.new_empty(x.shape, dtype=torch.bool if flags else x.dtype)
 
 
@@ -62,6 +63,8 @@ def _batched_sparsify(
     if along is not None and x.dim() > 1:
         return operator(x, k, ks, mask_for_each_row(mask, x, along), dim=along, **options), 0
     # Each item of the batch is one row.
+    if mask is not None and mask.dtype == torch.bool and broadcasts(mask.shape[1:], x.shape[1:]):
+        mask = lined_up(mask, x).expand(x.shape)
     if mask is not None and mask.shape == x.shape:
         mask = mask.unsqueeze(1).flatten(1)
     return operator(x.unsqueeze(1).flatten(1), k, ks, mask, dim=1, **options).view(x.shape), 0

@@ -8,6 +8,9 @@ import torch
 from torch import Tensor
 from torch.distributed.tensor import DTensor, Replicate, Shard
 
+from ..._arguments.remedies import TABLES, with_reshaping
+from ..._arguments.shapes import broadcasts
+from ..framework import TORCH
 from .strided import is_strided, placed_like
 
 
@@ -90,14 +93,19 @@ class Rows:
         """This rank's part of an array with an entry for each row, or for each `next_n` of them."""
         shape = [*self.shape[:-1], self.shape[-1] // next_n]
         if list(given.shape[: len(shape)]) != shape:
-            raise ValueError(f"{name} has the shape {list(given.shape)}: it must begin with {shape}")
+            error = ValueError(f"{name} has the shape {list(given.shape)}: it must begin with {shape}")
+            width = given.shape[-1:] if name in TABLES else ()
+            raise with_reshaping(TORCH, self.keys, name, given, given.shape, (*shape, *width), error)
         return self._part(given, self.of_rows)
 
     def own_booleans(self, mask: Tensor) -> Tensor:
         """This rank's part of a mask that lines up with `x`, or is broadcast to it."""
         shape = list(self.x.shape)
-        if mask.dim() != len(shape) or any(size not in (1, shape[dim]) for dim, size in enumerate(mask.shape)):
-            raise ValueError(f"mask has the shape {list(mask.shape)}: as booleans it must be {shape}, or one row")
+        if not broadcasts(mask.shape, shape):
+            text = f"mask has the shape {list(mask.shape)}: as booleans it must be {shape}, or broadcast to that"
+            raise ValueError(text)
+        while mask.dim() < len(shape):
+            mask = mask.unsqueeze(0)
         return self._part(mask, _gathering(self.of_items, [dim for dim, size in enumerate(mask.shape) if size == 1]))
 
     def joined(self, part: Tensor, *, has_items: bool = True) -> Any:
