@@ -67,6 +67,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # Every refusal that any test expects of the package is also searched for words of Rust.
+    pytest.raises = wording.Raises
     config.addinivalue_line("markers", "only(*kinds): the test is for these kinds of array")
     config.addinivalue_line("markers", "real_gpu(reason): with the kind torch-cuda, the emulated driver will not do")
     if unknown := set(config.getoption("arrays").split(",")) - set(KINDS):
@@ -113,12 +115,6 @@ def kind(request):
     if real_gpu and IS_CUDA_EMULATED and request.param == "torch-cuda":
         pytest.skip(f"it needs a real GPU: {real_gpu.args[0]}")
     return Kind(request.param, importlib.import_module(request.param.removesuffix("-cuda")))
-
-
-@pytest.fixture(autouse=True)
-def in_words_of_python(monkeypatch):
-    """Every refusal that any test expects of the package is also searched for words of Rust."""
-    monkeypatch.setattr(pytest, "raises", wording.raises)
 
 
 @pytest.fixture(params=["plain", "checked"])

@@ -210,7 +210,7 @@ def wrong_calls(kind, logits):
         ),
         (lambda: merge([[1], [2]], [[1], [2]], 1), TypeError, r"values\[0\] is of <class 'list'>"),
         (lambda: merge([], 1), ValueError, "values is an empty list"),
-        (lambda: merge([topk(logits, 1)]), TypeError, "k is of"),
+        (lambda: merge([topk(logits, 1)]), TypeError, "k is missing"),
         (lambda: merge([topk(logits, 1)], kind.put([1]), 1), TypeError, "leave ids out"),
         (lambda: merge([topk(logits, 1), topk(logits[0], 1)], 1), ValueError, "values has a part of the shape"),
         (lambda: merge([topk(logits, 1), topk(kind.put([1]), 1)], 1), TypeError, "values has parts of"),

@@ -20,6 +20,7 @@ NOT_FOR_A_GPU = (
     "run_script",
     "signatures",
     "stored",
+    "subclasses",
     "torch_anywhere",
     "torch_cooperation",
     "torch_cuda_adapters",

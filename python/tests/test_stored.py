@@ -9,6 +9,7 @@ from typing import Any, get_type_hints
 
 import numpy as np
 import pytest
+from conftest import Kind
 from process import python, run
 
 import cluster_topk
@@ -100,6 +101,11 @@ def test_an_exported_program_may_return_our_results(tmp_path: Path) -> None:
     done = python(STORED / "write.py", tmp_path / "results.pt2")
     assert done.returncode == 0, done.stderr
     assert_returns_our_results(tmp_path / "results.pt2")
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_that_returns_our_results(kind: Kind) -> None:
+    assert_returns_our_results(fixture_for(kind.xp, "dded9766-results"))
 
 
 @pytest.mark.only("torch")

@@ -1,8 +1,6 @@
 """Finds what a text of the package has left of Rust, and of the library's names for things."""
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -25,12 +23,24 @@ def words_of_rust(text: str) -> list[str]:
     return [found[0] for found in _RUST.finditer(text)]
 
 
-@contextmanager
-def raises(*arguments: Any, **keywords: Any) -> Iterator[Any]:
-    """`pytest.raises`, which also fails if the package has raised the exception in such words."""
-    with _raises(*arguments, **keywords) as caught:
-        yield caught
-    # The native module has no frames, so the last one is that of its caller. torch's own errors name C++.
-    origin = caught.traceback[-1].frame.f_globals.get("__name__", "")
-    if origin.partition(".")[0] == "cluster_topk":
-        assert not words_of_rust(str(caught.value)), caught.value
+class Raises:
+    """`pytest.raises`, which also fails if the package has raised the exception in such words.
+
+    It is no generator, whose frame would join the traceback in a cycle, and so keep the call's arrays alive.
+    """
+
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        self.context = _raises(*arguments, **keywords)
+
+    def __enter__(self) -> Any:
+        self.caught = self.context.__enter__()
+        return self.caught
+
+    def __exit__(self, *raised: Any) -> bool:
+        if not self.context.__exit__(*raised):
+            return False
+        # The native module has no frames, so the last one is that of its caller. torch's own errors name C++.
+        origin = self.caught.traceback[-1].frame.f_globals.get("__name__", "")
+        if origin.partition(".")[0] == "cluster_topk":
+            assert not words_of_rust(str(self.caught.value)), self.caught.value
+        return True
