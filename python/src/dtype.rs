@@ -66,8 +66,8 @@ pub(crate) const fn name(dtype: KeyType) -> &'static str {
 pub(crate) fn in_words(allowed: &[KeyType]) -> String {
     let lacking: Vec<_> = INTEGERS.iter().filter(|dtype| !allowed.contains(dtype)).collect();
     let integers = match lacking[..] {
-        [] => Some("one of integers".to_owned()),
-        [&only] => Some(format!("one of integers other than {}", name(only))),
+        [] => Some("an integer dtype".to_owned()),
+        [&only] => Some(format!("an integer dtype other than {}", name(only))),
         _ => None,
     };
     let others = allowed.iter().filter(|dtype| integers.is_none() || !INTEGERS.contains(dtype));

@@ -170,12 +170,12 @@ def test_records() -> None:
     ("function", "name", "dtype", "required"),
     [
         *[(each, "logits", "float64", "float32, float16 or bfloat16") for each in (sample, filter_logits, route)],
-        (topk, "lengths", "float32", "one of integers"),
+        (topk, "lengths", "float32", "an integer dtype"),
         (merge, "ids", "int16", "int64, int32 or uint32"),
-        (merge, "id_offsets", "float64", "one of integers other than uint64"),
+        (merge, "id_offsets", "float64", "an integer dtype other than uint64"),
         (route, "padding", "int64", "bool"),
         (pack_mask, "allowed", "uint8", "bool"),
-        (token_mask, "tokens", "float32", "one of integers"),
+        (token_mask, "tokens", "float32", "an integer dtype"),
     ],
 )
 def test_another_dtype(kind: Kind, function: Call, name: str, dtype: str, required: str) -> None:
@@ -194,7 +194,7 @@ def test_another_dtype(kind: Kind, function: Call, name: str, dtype: str, requir
 @pytest.mark.parametrize(("dtype", "best"), [("bool", 0), ("complex64", 1)])
 def test_keys_without_an_order(kind: Kind, dtype: str, best: int) -> None:
     x = kind.put(X[0], dtype)
-    with pytest.raises(TypeError, match=r"float64 or one of integers\.") as refusal:
+    with pytest.raises(TypeError, match=r"float64 or an integer dtype\.") as refusal:
         topk(x, 1)
     assert {int(topk(each, 1).indices[0]) for each in advised(kind, refusal.value, x=x)} == {best}
 

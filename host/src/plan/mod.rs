@@ -114,7 +114,7 @@ impl fmt::Display for CpuStrategy {
             Self::SelectAll => f.write_str("all keys are taken, since k is at least their number"),
             Self::Delegates { group } => write!(
                 f,
-                "the best of every {group} keys set a threshold, and only groups that reach it are read again"
+                "the best keys of groups of {group} set a threshold, and only groups that reach it are read again"
             ),
             Self::Histograms => f.write_str("histograms: they find the k-th key, and no items are listed"),
             Self::Direct => f.write_str(
@@ -202,7 +202,7 @@ mod tests {
             format!(
                 "request   3 largest of 1 segment of up to 1000 keys, f32\ncontract  {contract}\n\
                  engine    CPU, 1 thread (asked for)\n\
-                 strategy  the best of every 16 keys set a threshold, and only groups that reach it are read again\n\
+                 strategy  the best keys of groups of 16 set a threshold, and only groups that reach it are read again\n\
                  threads   each takes one segment at a time\n\
                  scratch   at most 640 bytes of memory for each thread"
             )

@@ -21,7 +21,7 @@ def _advised(error: Exception, *sources: str) -> Exception:
 
 
 def _numbers_of(name: str, value: Any) -> str | None:
-    """Source code for the numbers in a value, in a form that the frameworks make arrays of."""
+    """Source code for the numbers in a value: its name if the frameworks make arrays of it, or an array of NumPy."""
     # Those of pandas and the like, and SciPy's sparse arrays.
     for method in ("to_numpy", "toarray"):
         if hasattr(value, method):
@@ -38,18 +38,23 @@ def not_an_array(name: str, value: Any) -> Exception:
     numbers = _numbers_of(name, value)
     if numbers is None:
         return error
-    # NumPy's default would be refused next.
-    return _advised(error, f'numpy.asarray({numbers}, "float32")' if name == "logits" else f"numpy.asarray({numbers})")
+    # NumPy's default dtype would be refused next.
+    if name == "logits":
+        return _advised(error, f'numpy.asarray({numbers}, "float32")')
+    return _advised(error, f"numpy.asarray({name})" if numbers == name else numbers)
 
 
 def _as_array(framework: Framework, like: Any, name: str, value: Any) -> str | None:
     """Source code for a value as an array of the framework, on the device of `like`."""
     numbers = _numbers_of(name, value)
-    # NumPy reads no memory of a GPU, and no tensor with a gradient.
-    if framework.module.__name__ == "numpy" and is_tensor(value):
-        return f"{name}.numpy(force=True)"
-    if framework.module.__name__ == "numpy" and hasattr(value, "__cuda_array_interface__"):
-        return f"{name}.get()"
+    if framework.module.__name__ == "numpy":
+        # NumPy reads no memory of a GPU, and no tensor with a gradient.
+        if is_tensor(value):
+            return f"{name}.numpy(force=True)"
+        if hasattr(value, "__cuda_array_interface__"):
+            return f"{name}.get()"
+        if numbers != name:
+            return numbers
     return None if numbers is None else framework.source_of_array(numbers, like)
 
 

@@ -34,7 +34,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     framework = framework_of("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
-        raise wrong_dtype(framework, "tokens", tokens, "one of integers", "int64")
+        raise wrong_dtype(framework, "tokens", tokens, "an integer dtype", "int64")
     expect_readable("allowed", allowed)
     length = any_integer("length", length)
     if not tokens.shape or holds(length < 0) or holds(length >= 2**31):
