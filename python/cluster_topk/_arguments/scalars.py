@@ -8,29 +8,55 @@ from .._torch.probes import as_tensor, holds, is_float_symbol, is_symbol, is_ten
 
 # The greatest `k` of a function that allows one above the length of the rows.
 MOST_K = 2**31 - 1
+# None stands for these if a call leaves them out, since `x` may come as `input`.
+_REQUIRED = ("x", "k")
+# Each is a number, or an array or a list with one for each row.
+_FOR_ALL_OR_EACH = ("seed", "position", "temperature", "min_p", "top_p", "index_offsets")
 
 
 def wrong_class(name: str, value: Any, required: str) -> TypeError:
+    if value is None and name in _REQUIRED:
+        return TypeError(f"{name} is missing: it must be {required}")
     return TypeError(f"{name} is of {type(value)}: it must be {required}")
 
 
-def _why_unreadable(name: str, value: Any) -> Exception | None:
-    if isinstance(value, (int, float)):
-        return None
-    if is_tensor(value):
-        from .._torch.storage import lacks_memory
+def _are_several(value: Any) -> bool:
+    """Whether it is a list, or an array of any library that cannot stand for one number."""
+    return isinstance(value, (list, tuple, range)) or any(size != 1 for size in getattr(value, "shape", ()))
 
-        if lacks_memory(value):
-            return BufferError(f"{name} has elements, but no memory: its storage has been freed, or is too small")
-    elif (masked := sys.modules.get("numpy.ma")) and isinstance(value, masked.MaskedArray) and masked.is_masked(value):
-        return TypeError(f"{name} is a masked array, whose mask DLPack would drop: pass its filled(…), or its data")
-    return None
+
+def _not_a_number(name: str, value: Any, required: str) -> TypeError:
+    if name == "k" and _are_several(value):
+        required += ". For a k of each row pass them as ks, and the largest of them as k"
+    elif name in _FOR_ALL_OR_EACH and _are_several(value):
+        required += f", or have one for each row as a list or an array. Pass list({name})"
+    return wrong_class(name, value, required)
+
+
+def expect_one_k(k: Any) -> None:
+    """For a function that has no `ks`, which the usual refusal would advise."""
+    if not isinstance(k, int) and _are_several(k):
+        raise wrong_class("k", k, "one integer for all rows")
+
+
+def _is_readable(value: Any) -> bool:
+    if isinstance(value, (int, float)):
+        return True
+    if is_tensor(value):
+        from .._torch.storage import any_lacks_memory
+
+        return not any_lacks_memory([value])
+    masked = sys.modules.get("numpy.ma")
+    return masked is None or not (isinstance(value, masked.MaskedArray) and masked.is_masked(value))
 
 
 def expect_readable(name: str, value: Any) -> None:
     """Refuses an array whose memory does not hold its values. One without dimensions may stand for a number."""
-    if (error := _why_unreadable(name, value)) is not None:
-        raise error
+    if _is_readable(value):
+        return
+    if is_tensor(value):
+        raise BufferError(f"{name} has elements, but no memory: its storage has been freed, or is too small")
+    raise TypeError(f"{name} is a masked array, whose mask would be ignored: pass its filled(…), or its data")
 
 
 def is_bool(value: Any) -> bool:
@@ -53,7 +79,7 @@ def plain_integer(value: Any) -> Any:
         return value
     if is_traced_numpy_number(value):
         return as_tensor(value).item()
-    if _why_unreadable("it", value) is not None:
+    if not _is_readable(value):
         return value
     try:
         index(value)
@@ -72,7 +98,7 @@ def any_integer(name: str, value: Any) -> Any:
     value = plain_integer(value)
     if not is_integer(value):
         expect_readable(name, value)
-        raise wrong_class(name, value, "an integer")
+        raise _not_a_number(name, value, "an integer")
     return value
 
 
@@ -109,7 +135,7 @@ def number(name: str, value: Any) -> Any:
         raise _too_large(name) from None
     except TypeError:
         pass
-    raise wrong_class(name, value, "a number")
+    raise _not_a_number(name, value, "a number")
 
 
 def word(value: Any) -> str:

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Literal
 
 from .. import _native
-from .._arguments import lists, masks, scalars
+from .._arguments import lists, masks, remedies, scalars
 from .._helpers.versions import require
 
 # The ways of a call to the native module. `_torch/__init__.py` shows them; other frameworks have only the first.
@@ -28,6 +28,8 @@ class Framework(ABC):
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
     refuse_flags = masks.refuse_flags
+    with_conversion = remedies.with_conversion
+    with_reshaping = remedies.with_reshaping
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -89,7 +91,7 @@ class Framework(ABC):
 
     def moved_last(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the last dimension."""
-        return self.module.moveaxis(x, dim, -1)
+        return self.module.moveaxis(self.plain(x), dim, -1)
 
     def moved_first(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the first dimension."""
@@ -119,6 +121,22 @@ class Framework(ABC):
         """Refuses an array whose memory does not hold its values, before the framework's own functions read it."""
         scalars.expect_readable(name, x)
 
+    def plain(self, x: Any) -> Any:
+        """An array without a subclass that could change what the framework's own functions do. It has the same memory.
+
+        torch's subclasses stay, since they must see these functions.
+        """
+        return x
+
+    def readable(self, name: str, x: Any) -> Any:
+        """An argument, checked and ready for the framework's own functions."""
+        self.expect_readable(name, x)
+        return self.plain(x)
+
+    def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
+        """The same for the arrays of a list."""
+        return [self.readable(f"a part of {name}", part) for part in parts]
+
     def unwrapped(self, name: str, x: Any) -> Any:
         """For an argument of a subclass, the array that has its memory."""
         self.expect_readable(name, x)
@@ -134,6 +152,14 @@ class Framework(ABC):
             require(self.module, f"the export of {name} by DLPack")
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
+
+    def source_of_array(self, numbers: str, like: Any) -> str:
+        """For a message: source code that makes an array of the `numbers`, on the device of `like`."""
+        return f"{self.module.__name__}.asarray({numbers})"
+
+    def source_of_conversion(self, name: str, dtype: str) -> str:
+        """For a message: source code that gives an argument this dtype."""
+        return f'{name}.astype("{dtype}")'
 
     def way(self, x: Any, out: Any) -> Way:
         """The way of a call that is not being compiled. `out` holds the arrays that are given for its results."""

@@ -27,6 +27,20 @@ class NumPy(Framework):
         alias = SimpleNamespace(__array_interface__={**interface, "data": (address, False)}, owner=x)
         return self.export(self.module.asarray(alias))
 
+    def plain(self, x: Any) -> Any:
+        # A `matrix`, for example, has two dimensions whatever is done to it.
+        return x if type(x) is self.array else self.module.ndarray.view(x, self.array)
+
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        # NumPy's own words are about DLPack, and do not name the dtype.
+        if x.dtype.kind not in "biufc" or x.dtype.char in "gG":
+            return type(error)(f"{name} has the dtype {x.dtype}, which cannot be read from an array of NumPy")
+        if not x.dtype.isnative:
+            return type(error)(f"{name} has the dtype {x.dtype}, whose byte order is not the machine's")
+        if any(stride % x.dtype.itemsize for stride in getattr(x, "strides", ())):
+            return type(error)(f"{name} has strides that are no whole elements, as in records: use {name}.copy()")
+        return super().refusal(name, x, error)
+
     def stream(self, x: Any) -> int:
         raise TypeError("a NumPy array over the memory of a GPU has no stream: pass it as a CuPy array")
 
@@ -38,7 +52,7 @@ class NumPy(Framework):
             return self.module.arange(count, dtype="int64")
 
     def converted(self, x: Any, dtype: str) -> Any:
-        return x.astype(dtype, order="C")
+        return self.plain(x).astype(dtype, order="C")
 
     def on_host(self, numbers: Any, dtype: str) -> Any:
         return sys.modules["numpy"].array(numbers, dtype)
@@ -49,7 +63,7 @@ class NumPy(Framework):
 
     def assign(self, to: Any, source: Any) -> None:
         with self.working(to):
-            self.module.copyto(to, source)
+            self.module.copyto(self.plain(to), source)
 
     def put(self, to: Any, places: Any, value: bool) -> None:
         # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.

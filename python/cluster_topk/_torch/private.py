@@ -43,10 +43,10 @@ FUNCTION_MODES = Private("2.0", "torch._C:_len_torch_function_stack")
 IS_KEY_INCLUDED = Private("2.0", "torch._C:_dispatch_tls_is_dispatch_key_included")
 FORWARD_LEVEL = Private("2.0", "torch.autograd.forward_ad:_current_level")
 IS_KEY_EXCLUDED = Private("2.0", "torch._C:_dispatch_tls_is_dispatch_key_excluded")
-# Likewise. They read the storage of a subclass without its knowledge. The first's file has torch's C interface.
+# Likewise. They read a storage unseen by subclasses and function modes. The first's file has torch's C interface.
 EXTENSION = Private("2.0", "torch._C:__file__")
 HAS_STORAGE = Private("2.0", "torch._C:_has_storage")
-WITHOUT_SUBCLASSES = Private("2.0", "torch._C:DisableTorchFunctionSubclass")
+UNOBSERVED = Private("2.0", "torch._C:DisableTorchFunction")
 # It tells whether a result has been written since. Without it calls with `largest=False` and the like raise.
 VERSION = Private("2.0", "torch:Tensor._version")
 
@@ -69,6 +69,11 @@ AS_VMAP = Private("2.0", "torch._C._functorch:CVmapInterpreterPtr")
 UNWRAP_BATCHED = Private("2.0", "torch._C._functorch:_unwrap_batched")
 ADD_BATCH_DIM = Private("2.0", "torch._C._functorch:_add_batch_dim")
 EXCLUDING_KEYS = Private("2.1", "torch._C:_ExcludeDispatchKeyGuard")
+
+# Without the first `torch.export.save` refuses a program that returns one of our named tuples. The second has those
+# that can be saved already.
+REGISTER_NAMED_TUPLE = Private("2.4", "torch.utils._pytree:_register_namedtuple")
+NAMED_CLASSES = Private("2.1", "torch.utils._pytree:SUPPORTED_SERIALIZED_TYPES")
 
 # Without these `torch.compile` fails. The first is the mark of `assume_constant_result`, which would import Dynamo.
 CONSTANT_MARK = Private("2.0", "torch:compiler.assume_constant_result._dynamo_marked_constant")
