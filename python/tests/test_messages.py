@@ -157,6 +157,27 @@ def test_a_dtype_that_only_numpy_has(kind: Kind, function: Call, name: str, dtyp
 
 
 @pytest.mark.only("numpy")
+def test_the_advised_conversion_keeps_the_order() -> None:
+    for numbers in ([2**60, 2**60 + 1], [1, 1.5]):
+        x = np.array(numbers, object)
+        with pytest.raises(BufferError, match=r"^x has the dtype object") as refusal:
+            topk(x, 1)
+        assert topk(eval(str(refusal.value).rpartition(". Pass ")[2]), 1).indices.tolist() == [1]
+    with pytest.raises(BufferError, match=r"^x has the dtype <U1") as refusal:
+        topk(np.array(["a", "b"]), 1)
+    assert "Pass" not in str(refusal.value)
+
+
+@pytest.mark.only("torch")
+def test_an_array_that_torch_cannot_wrap(kind: Kind) -> None:
+    for lengths in (np.array([2, 1])[::-1], EACH.astype(object), EACH.astype(">i4")):
+        with pytest.raises(TypeError, match=r"^lengths is of") as refusal:
+            topk(kind.put(X), 1, lengths=lengths)
+        [array] = advised(kind, refusal.value, lengths=lengths)
+        assert array.tolist() == [1, 2]
+
+
+@pytest.mark.only("numpy")
 def test_records() -> None:
     records = np.array([(1, 0), (9, 0)], [("score", "f4"), ("flag", "u1")])
     with pytest.raises(BufferError, match=r'x has the dtype .*\. Pass one field, such as x\["score"\]\.copy\(\)'):
@@ -282,6 +303,7 @@ def test_a_missing_argument(kind: Kind) -> None:
             ("k", lambda: topk(x)),
             ("k", lambda: plan(x)),
             ("x", lambda: topk(k=1)),
+            ("logits", lambda: route(None, 1, activation="identity")),
             ("k", lambda: merge(x, ids)),
             ("k", lambda: merge([(x, ids)])),
             ("ids", lambda: merge([x, x], 1)),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from numbers import Integral
 from typing import TYPE_CHECKING, Any
 
 from .._torch.probes import is_tensor
@@ -44,6 +45,14 @@ def not_an_array(name: str, value: Any) -> Exception:
     return _advised(error, f"numpy.asarray({name})" if numbers == name else numbers)
 
 
+def _only_numpy_reads(value: Any) -> bool:
+    """Whether it is an array of NumPy with objects, another order of bytes or a reversed dimension."""
+    dtype: Any = getattr(value, "dtype", None)
+    if not hasattr(dtype, "isnative") or not hasattr(value, "strides"):
+        return False
+    return bool(dtype.hasobject or not dtype.isnative or min(value.strides, default=0) < 0)
+
+
 def _as_array(framework: Framework, like: Any, name: str, value: Any) -> str | None:
     """Source code for a value as an array of the framework, on the device of `like`."""
     numbers = _numbers_of(name, value)
@@ -55,6 +64,8 @@ def _as_array(framework: Framework, like: Any, name: str, value: Any) -> str | N
             return f"{name}.get()"
         if numbers != name:
             return numbers
+    elif _only_numpy_reads(value):
+        numbers = f"{name}.tolist()"
     return None if numbers is None else framework.source_of_array(numbers, like)
 
 
@@ -72,7 +83,10 @@ def _converted(framework: Framework, name: str, x: Any, dtypes: Sequence[str]) -
         return f"abs({name}) or {name}.real" if takes_keys else None
     if given.startswith(("datetime", "timedelta")):
         choices = ["int64", "float32", "bool"]
-    elif given.startswith(("qint", "quint")):
+    elif given == "object" and all(isinstance(each, Integral) for each in x.flat):
+        # Floats would round large integers, which then tie.
+        choices = ["int64", "float32", "bool"]
+    elif given.startswith(("qint", "quint")) or getattr(x.dtype, "kind", None) in ("S", "T", "U"):
         choices = []
     elif is_foreign or given.startswith("float8"):
         choices = ["float32", "int64", "bool"]

@@ -9,7 +9,7 @@ from .._torch.probes import as_tensor, holds, is_float_symbol, is_symbol, is_ten
 # The greatest `k` of a function that allows one above the length of the rows.
 MOST_K = 2**31 - 1
 # None stands for these if a call leaves them out, since `x` may come as `input`.
-_REQUIRED = ("x", "k")
+_REQUIRED = ("x", "logits", "k")
 # Each is a number, or an array or a list with one for each row.
 _FOR_ALL_OR_EACH = ("seed", "position", "temperature", "min_p", "top_p", "index_offsets")
 

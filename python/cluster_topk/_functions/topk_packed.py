@@ -47,8 +47,8 @@ def topk_packed(
         size: The length of values and indices; behind the last row they are padded with 0 and -1. Without it the call
             waits for the GPU, to learn the number of items. If it is too small, the CPU raises ValueError, and a GPU
             cuts the items and the offsets off at `size`. torch 2.5 needs it to compile the call.
-        mask: Booleans have the shape of `x`. They are converted to words, of which every row gets as many as the
-            longest needs.
+        mask: Booleans have the shape of `x`, or broadcast to it. They are converted to words, of which every row gets
+            as many as the longest needs.
     """
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")

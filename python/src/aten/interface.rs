@@ -166,7 +166,7 @@ impl Interface {
         Ok(INTERFACE.get_or_init(|| interface))
     }
 
-    /// It is there once a kernel has been registered.
+    /// It is there once it has been loaded, which a kernel's registration ensures.
     pub(super) fn get() -> Option<&'static Self> {
         INTERFACE.get()
     }
