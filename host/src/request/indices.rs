@@ -39,7 +39,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///
     /// If a key that may be selected would get an index that the output's type cannot hold, the call returns
     /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in device memory, the
-    /// index keeps its low 32 or 64 bits instead.
+    /// index keeps its low 32 or 64 bits instead. But if lengths or `k` lie there, the call is checked as if
+    /// it selected at least one key, also against a [page table](Self::paged).
     ///
     /// ```
     /// use cluster_topk::prelude::*;

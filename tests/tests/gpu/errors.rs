@@ -325,6 +325,22 @@ fn offsets(device: &'static Device) {
         with_offset!(1).paged(PageTable::rows(&pages, 2), 6),
         Error::OutOfBounds { argument: ArgumentName::PagedIndex, .. }
     );
+    // The host cannot know that the row is empty, and no key would have a page.
+    let empty = stream.clone_htod(&[0u32]).unwrap();
+    macro_rules! of_an_empty_row {
+        ($offset:expr) => {{
+            let row = Segments::rows(&buffers.keys, 1, DeferredSequence::new(&empty).bounds(0..=12));
+            let request = max_indices(row, 1, &mut buffers.indices_out);
+            request.index_offsets($offset).paged(PageTable::rows(&pages, 2), 6)
+        }};
+    }
+    refused!(
+        buffers,
+        &env,
+        of_an_empty_row!(12),
+        Error::OutOfBounds { argument: ArgumentName::PagedIndex, .. }
+    );
+    assert!(of_an_empty_row!(11).plan(&env).is_ok());
     assert!(with_offset!(-11).mask(Mask::shared(&last_key)).plan(&env).is_ok());
 
     with_offset!(u32::MAX - 11).run(&env).unwrap();

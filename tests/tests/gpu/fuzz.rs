@@ -41,6 +41,8 @@ pub(crate) fn add(tests: &mut Tests) {
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
         assert!(failure.ends_with(&format!("seed 7: [{list}, {list}], k 3")), "{failure}");
     });
+    // All its segments are empty, and its offset is the largest that the generator has for a page table.
+    tests.add("small::a_seed_with_pages_and_no_keys", |device| fuzz(device, Recipe::of, 419_007..419_008));
     tests.add("sanitized::fuzz", |device| fuzz(device, Recipe::of, 0..150));
     for (first, (name, _)) in (0..).step_by(28).zip(emulated_driver::GPUS) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);

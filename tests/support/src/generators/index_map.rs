@@ -29,9 +29,10 @@ pub fn with_mapped_indices(request: Request, keys: usize) -> Request {
             pages: None,
         },
         2 => IndexMap { offset: None, pages: Some(pages(rng, segments.len(), longest)) },
+        // A GPU does not see that all segments are empty, so it wants a page for a first key even then.
         _ => IndexMap {
             offset: Some(offset(rng, segments.len(), 0..=20)),
-            pages: Some(pages(rng, segments.len(), longest + 20)),
+            pages: Some(pages(rng, segments.len(), longest.max(1) + 20)),
         },
     };
     Request { index_map, ..request }
