@@ -2,13 +2,13 @@
 
 use super::device::Device;
 use super::eligible::run_case;
-use super::harness::{Outcome, Tests};
-use super::kernels::{calls, named};
+use super::harness::Tests;
+use super::kernels::{calls, forcing, kernels_of, named};
 use super::work::indexer::Indexer;
+use cluster_topk::Gpu;
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::plan::BlockSize::T256;
 use cluster_topk_abi::plan::{Family, ServingMode};
-use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Order, Pair, Requirement};
@@ -16,8 +16,8 @@ use half::bf16;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("small::ascending_in_every_kernel", |device| every_kernel(device, 1));
-    tests.add_skippable("ascending::in_every_kernel", |device| every_kernel(device, 48));
+    tests.add("small::ascending_in_every_kernel", |device| every_kernel(device, 1));
+    tests.add("ascending::in_every_kernel", |device| every_kernel(device, 48));
     tests.add("small::ascending_ties", ties);
     tests.add("small::ascending_runs", runs);
     macro_rules! add_counting {
@@ -31,8 +31,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add_counting!(instructions_of_other_keys);
 }
 
-/// Each way through each kernel, with so many seeds.
-fn every_kernel(device: &'static Device, seeds: u64) -> Outcome {
+/// Each way through each kernel of the GPU, with so many seeds.
+fn every_kernel(device: &'static Device, seeds: u64) {
     fn launched<K: TestKey>(device: &Device, seeds: u64) -> BTreeSet<&'static str> {
         let mut launched = BTreeSet::new();
         let ascending = calls::<K>(device.runner.gpu()).into_iter().filter(|call| call.is_ascending);
@@ -41,27 +41,25 @@ fn every_kernel(device: &'static Device, seeds: u64) -> Outcome {
         }
         launched
     }
-    device.has_clusters()?;
     let launched = &launched::<f32>(device, seeds) | &launched::<bf16>(device, seeds);
-    let all = KERNELS.iter().filter(|kernel| kernel.is_ascending).map(|kernel| kernel.entry);
+    let all = kernels_of(device.runner.gpu()).filter(|kernel| kernel.is_ascending).map(|kernel| kernel.entry);
     assert_eq!(Vec::from_iter(all.filter(|entry| !launched.contains(entry))), [""; 0]);
-    Ok(())
 }
 
 /// Selects the largest of one row in ascending order.
-fn select(device: &Device, (family, mode): (Family, ServingMode), pair: Pair, keys: Vec<f32>, k: usize) {
-    let gpu = device.runner.gpu().clone().with_variant(family).with_variant(mode);
+fn select(gpu: &Gpu, pair: Pair, keys: Vec<f32>, k: usize) {
     let mut case = Case::<f32>::of_full_rows(1, Shape { segments: 1, row: keys.len(), k });
     case.keys = keys;
     case.request.direction = Direction::Largest;
     case.request.requirement = Requirement::of(pair, Order::SortedByIndex);
-    assert!(run_case(&gpu, &case).contains("_ascending_"));
+    assert!(run_case(gpu, &case).contains("_ascending_"));
 }
 
 /// The k-th key has few ties, which are ranked, or is a plateau. Its selected ties lie in several blocks.
 fn ties(device: &Device) {
     for (family, row) in [(Family::Serving(T256), 4096), (Family::ServingCluster(T256), 16_000)] {
-        for mode in [ServingMode::Usual, ServingMode::General] {
+        let Some(gpu) = forcing(device.runner.gpu(), family) else { continue };
+        for gpu in [ServingMode::Usual, ServingMode::General].map(|mode| gpu.clone().with_variant(mode)) {
             for pair in [Pair::Smaller, Pair::Larger] {
                 // One key in 100 is better than the ties.
                 for (period_of_ties, k) in [(80, row / 100 + row / 140), (4, row / 6)] {
@@ -70,7 +68,7 @@ fn ties(device: &Device) {
                         _ if index.is_multiple_of(period_of_ties) => 1.0,
                         _ => -(index as f32) / 4096.0,
                     };
-                    select(device, (family, mode), pair, (0..row).map(key).collect(), k);
+                    select(&gpu, pair, (0..row).map(key).collect(), k);
                 }
             }
         }
@@ -80,6 +78,7 @@ fn ties(device: &Device) {
 /// A row of 140,000 keys has buckets of 256 here. Runs of up to 7 items compare their indices, and longer
 /// ones have a bitmap.
 fn runs(device: &Device) {
+    let gpu = device.runner.gpu().clone().with_variant(Family::Serving(T256));
     for lengths in [&[1, 7, 8, 9, 255, 256, 257][..], &[4096]] {
         let mut keys = Vec::from_iter((0..140_000).map(|index| -1.0 - (index * 7919 % 1000) as f32));
         for (nth, &len) in lengths.iter().enumerate() {
@@ -87,13 +86,7 @@ fn runs(device: &Device) {
             let end = keys.len() - nth * 17_000;
             keys[end - len..end].fill(1.0);
         }
-        select(
-            device,
-            (Family::Serving(T256), ServingMode::Usual),
-            Pair::Smaller,
-            keys,
-            lengths.iter().sum(),
-        );
+        select(&gpu, Pair::Smaller, keys, lengths.iter().sum());
     }
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// As many keys as a segment may have: what stands out, and then all tied.
 fn longest(device: &'static Device) -> Outcome {
+    device.has_clusters()?;
     has_room(device, LIMIT)?;
     let stream = device.stream();
     for start in [0, 1] {
@@ -121,20 +122,22 @@ fn many_clusters(device: &'static Device) -> Outcome {
         let wrong = (0..ROWS).find(|&row| found[row] as usize != row % LEN);
         assert_eq!((wrong, found[ROWS]), (None, UNWRITTEN), "{name}");
     };
-    let radix = Env::gpu(gpu.clone().with_variant(Family::ClusterRadix));
-    let radix = radix.require((GpuToGpu, PreferSmallerIndex, Unsorted)).backend(ForceCluster);
-    check("cluster radix", &|out| max_indices(rows(), 1, out).run(&radix));
     let env = Env::gpu(gpu.clone());
     let draw = Draw { seed: 1, position: 0 };
     check("the draw of teams", &|out| sample_all(rows(), draw, out).top_p(0.5).run(&env));
-    // Rows that are too long for teams fit only if they overlap. Their first best logit is that of a short
-    // one.
-    check("the draw of clusters", &|out| {
-        const LONG: usize = 8200;
-        let periodic = Vec::from_iter((0..2 * ROWS + LONG).map(|at| f32::from(at % LEN == 0)));
-        let periodic = stream.clone_htod(&periodic).expect("the GPU has room");
-        sample_all(Segments::rows(&periodic, ROWS, LONG).pitch(2), draw, out).temperature(0.0).run(&env)
-    });
+    if device.has_clusters().is_ok() {
+        let radix = Env::gpu(gpu.clone().with_variant(Family::ClusterRadix));
+        let radix = radix.require((GpuToGpu, PreferSmallerIndex, Unsorted)).backend(ForceCluster);
+        check("cluster radix", &|out| max_indices(rows(), 1, out).run(&radix));
+        // Rows that are too long for teams fit only if they overlap. Their first best logit is that of a
+        // short one.
+        check("the draw of clusters", &|out| {
+            const LONG: usize = 8200;
+            let periodic = Vec::from_iter((0..2 * ROWS + LONG).map(|at| f32::from(at % LEN == 0)));
+            let periodic = stream.clone_htod(&periodic).expect("the GPU has room");
+            sample_all(Segments::rows(&periodic, ROWS, LONG).pitch(2), draw, out).temperature(0.0).run(&env)
+        });
+    }
 
     // Teams filter these rows. The filter of clusters has no test with so many: no switch gives it short
     // rows, and outputs cannot overlap, so rows that are too long for teams would take 275 GB even as
@@ -193,8 +196,10 @@ fn numbers(device: &'static Device) -> Outcome {
     let too_many = |given: u64, limit, cluster_width| {
         Err(Error::TooManySegments { given: given.into(), limit, cluster_width })
     };
-    assert_eq!(planned(ClusterCaps::PORTABLE, (1 << 28) - 1), Ok((1 << 28) - 1));
-    assert_eq!(planned(ClusterCaps::PORTABLE, 1 << 28), too_many(1 << 28, (1 << 28) - 1, 8));
+    if device.has_portable_clusters().is_ok() {
+        assert_eq!(planned(ClusterCaps::PORTABLE, (1 << 28) - 1), Ok((1 << 28) - 1));
+        assert_eq!(planned(ClusterCaps::PORTABLE, 1 << 28), too_many(1 << 28, (1 << 28) - 1, 8));
+    }
     // Narrower clusters make room for as many segments as a grid has blocks.
     assert_eq!(planned(ClusterCaps::NONE, i32::MAX as u32), Ok(LIMIT as u64));
     assert_eq!(planned(ClusterCaps::NONE, 1 << 31), too_many(1 << 31, LIMIT as u64, 1));

@@ -56,7 +56,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
                     read_once_max_k: 0,
                     ..ClusterCaps::NONE
                 };
-                let runner = device.runner.on_clusters(caps);
+                let runner = device.runner.on_clusters(caps).with_variant(Family::ClusterRadix);
                 // The planner might take narrower clusters than the cap allows.
                 let width = max_cluster_width.unwrap_or(u32::MAX).min(device.widest_cluster());
                 let runner = runner.with_variant(Forced::Width(1 << width.ilog2()));
@@ -75,8 +75,9 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
     of::<u64>(device, chunks);
     let kernels = ["radix_resident_8", "radix_resident_16", "radix_resident_32", "radix_resident_64"];
     // Wider than the portable width is a matter of the product.
+    let widths = [1, 2, 4, 8].map(|width| device.widest_cluster().min(width));
     let wanted: BTreeSet<_> =
-        kernels.iter().flat_map(|kernel| [1, 2, 4, 8].map(|width| (*kernel, width))).collect();
+        kernels.iter().flat_map(|kernel| widths.map(|width| (*kernel, width))).collect();
     let launched = device.runner.launched();
     let missing: Vec<_> = wanted.difference(&launched).collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");

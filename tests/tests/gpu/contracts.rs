@@ -1,5 +1,5 @@
-//! Every requirement where ties and orders matter, by a warp, a block and a wide block per segment; by
-//! clusters in `order`.
+//! Every requirement where ties and orders matter, by a warp, a block and a wide block per segment.
+//! Longer segments are in `order`.
 
 use super::device::Device;
 use super::harness::Tests;

@@ -1,12 +1,13 @@
 //! Rows with `ends` and `next_n`, on each engine and in each kernel that reads their sizes.
 
 use super::harness::Tests;
+use super::kernels::{divided, forcing};
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Key};
-use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::BlockSize::{T256, T512};
 use cluster_topk_abi::plan::{Family, PrefillSize};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -17,23 +18,25 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 fn in_each_kernel(gpu: &Gpu) {
-    let forced = |family| gpu.clone().with_variant(family);
     let few = gpu.clone().with_max_multiprocessors(2).unwrap();
+    let dividing = few.clone().with_variant(divided(Family::Serving(T512)));
     for (next_n, has_starts, are_ends) in
         [(3, false, false), (1, true, true), (2, true, true), (4, true, false)]
     {
         let form = Form { next_n, has_starts, are_ends };
-        for (gpu, shape, kernel) in [
-            (&forced(Family::Warp), [7, 200, 9], "warp_options"),
-            (&forced(Family::Serving(T256)), [7, 2000, 100], "serving_32"),
-            (&forced(Family::ServingCluster(T256)), [3, 12_000, 100], "serving_cluster"),
-            (&forced(Family::Prefill(PrefillSize::T64)), [7, 2000, 100], "prefill_32"),
-            (&forced(Family::SampledCooperative), [2, 20_000, 30], "sampled_cooperative"),
-            // Clusters take the long rows, which they know by their lengths.
-            (&few, [4, 40_000, 30], "serving"),
+        for (gpu, family, shape, kernel) in [
+            (gpu, Family::Warp, [7, 200, 9], "warp_options"),
+            (gpu, Family::Serving(T256), [7, 2000, 100], "serving_32"),
+            (gpu, Family::ServingCluster(T256), [3, 12_000, 100], "serving_cluster"),
+            (gpu, Family::Prefill(PrefillSize::T64), [7, 2000, 100], "prefill_32"),
+            (gpu, Family::SampledCooperative, [2, 20_000, 30], "sampled_cooperative"),
+            // Rows that a block streams, and that several blocks divide by their lengths.
+            (&few, Family::Serving(T512), [4, 40_000, 30], "serving_32"),
+            (&dividing, Family::Serving(T512), [4, 40_000, 30], "serving_divided"),
         ] {
-            let used = form.check(gpu, shape, |key| key as f32);
-            assert!(used.starts_with(kernel) || !gpu.compute_capability().cluster_capable(), "{used}");
+            let Some(gpu) = forcing(gpu, family) else { continue };
+            let used = form.check(&gpu, shape, |key| key as f32);
+            assert!(used.starts_with(kernel), "{used}");
         }
         // No kernel for these keys serves options itself.
         form.check(gpu, [7, 200, 9], u64::from);

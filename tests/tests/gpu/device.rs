@@ -5,6 +5,7 @@ use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_M
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::{Error, Gpu, max_keys};
+use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS};
 use cluster_topk_tests::harness::{Answer, run};
 use cluster_topk_tests::key::TestKey;
@@ -126,8 +127,22 @@ impl Device {
     /// Whether the device launches clusters.
     pub(crate) fn has_clusters(&self) -> Outcome {
         let capability = self.runner.gpu().compute_capability();
-        let has = (capability.major, capability.minor) >= (9, 0);
-        if has { Ok(()) } else { Err(Skip(format!("compute capability {capability} has no clusters"))) }
+        if capability.cluster_capable() {
+            Ok(())
+        } else {
+            Err(Skip(format!("compute capability {capability} has no clusters")))
+        }
+    }
+
+    /// Whether it launches those of [`ClusterCaps::PORTABLE`]. A slice of a GPU may have no room for them.
+    pub(crate) fn has_portable_clusters(&self) -> Outcome {
+        self.has_clusters()?;
+        let widest = self.widest_cluster();
+        if widest >= MAX_PORTABLE_CLUSTER_WIDTH {
+            Ok(())
+        } else {
+            Err(Skip(format!("its clusters have at most {widest} blocks")))
+        }
     }
 
     /// The stream of the shared runner.

@@ -102,6 +102,14 @@ pub(crate) fn is_used() -> bool {
     env::var_os(MARK).is_some()
 }
 
+/// Whether the environment describes a GPU for the emulated driver. Tests with settings of their own would
+/// inherit it, and then run on a GPU that they are not written for.
+pub(crate) fn is_gpu_chosen() -> bool {
+    ["EMULATED_GPU", "EMULATED_CAPABILITY", "EMULATED_MULTIPROCESSORS", "EMULATED_CLUSTER_WIDTH"]
+        .iter()
+        .any(|variable| env::var_os(variable).is_some())
+}
+
 /// Whether this process should hand over to one that uses the emulated driver.
 pub(crate) fn is_wanted(forced: bool) -> bool {
     let no_gpu = || matches!(Gpu::new(0), Err(Error::NoDriver | Error::NoDevice { .. }));

@@ -1,33 +1,34 @@
-//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the
-//! emulated driver runs them in seconds.
+//! Every plain kernel of the GPU that selects or sorts, once for each width of keys, on few enough keys that
+//! the emulated driver runs them in seconds.
 
 use super::device::{Device, SERVED};
-use super::harness::{Outcome, Tests};
-use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided_if_any, reached};
-use cluster_topk::gpu::ClusterCaps;
+use super::harness::Tests;
+use super::kernels::{
+    KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided_if_any, forcing, kernels_of, reached,
+};
+use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::plan::{Family, TILES};
+use cluster_topk_abi::plan::{BlockSize, Family, TILES};
 use cluster_topk_abi::policy::Subwarps;
-use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{
-    Direction, Form, IndexType, Number, Order, Pair, Request, Requirement, Written,
+    Direction, Form, IndexType, Int, Number, Order, Pair, Request, Requirement, Written,
 };
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::f16;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("small::every_kernel", every_kernel);
+    tests.add("small::every_kernel", every_kernel);
     // The sanitizers run the tests of the group `sanitized` only.
-    tests.add_skippable("sanitized::every_kernel", every_kernel);
+    tests.add("sanitized::every_kernel", every_kernel);
     tests.add_on_emulated(
         "every_kernel::on_132_multiprocessors",
         &[("EMULATED_MULTIPROCESSORS", "132")],
-        || every_kernel(Device::get().unwrap()).unwrap(),
+        || every_kernel(Device::get().unwrap()),
     );
     tests.add("small::many_short_segments", |device| {
         many_short_segments::<i8>(device);
@@ -52,30 +53,31 @@ fn many_short_segments<K: TestKey>(device: &Device) {
     }
 }
 
-fn every_kernel(device: &'static Device) -> Outcome {
-    device.has_clusters()?;
-    of::<u8>(device);
-    of::<f16>(device);
-    of::<f32>(device);
-    of::<u64>(device);
+fn every_kernel(device: &'static Device) {
+    // The shared runner also knows what other tests have launched.
+    let runner = &GpuRunner::on(device.runner.gpu().clone());
+    of::<u8>(device, runner);
+    of::<f16>(device, runner);
+    of::<f32>(device, runner);
+    of::<u64>(device, runner);
+    warps_by_length::<f16>(runner);
+    warps_by_length::<f32>(runner);
     kth_of_a_long_segment(device);
-    let launched: BTreeSet<&str> = device.runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
-    let missing: Vec<&str> = KERNELS
-        .iter()
+    let launched: BTreeSet<&str> = runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
+    let missing: Vec<&str> = kernels_of(runner.gpu())
         .filter(|kernel| kernel.selects_or_sorts)
         // The tests of options run these.
-        .filter(|kernel| !kernel.module.contains("_options") && !kernel.entry.ends_with("_by_length"))
+        .filter(|kernel| !kernel.module.contains("_options"))
         .map(|kernel| kernel.entry)
+        .filter(|entry| !entry.ends_with("_portable") || device.has_portable_clusters().is_ok())
         .filter(|entry| !launched.contains(entry))
         .collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
-    Ok(())
 }
 
-fn of<K: TestKey>(device: &Device) {
-    let runner = &device.runner;
+fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
     for &family in Family::ALL {
-        let forced = runner.with(runner.gpu().clone().with_variant(family));
+        let Some(forced) = forcing(runner.gpu(), family).map(|gpu| runner.with(gpu)) else { continue };
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Plain) {
             select::<K>(&forced, (1, row), k, SERVED);
             select::<K>(&forced, (1, row), k, Requirement::DEFAULT);
@@ -91,19 +93,39 @@ fn of<K: TestKey>(device: &Device) {
             }
         }
     }
-    let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });
-    for (runner, count, k, requirement) in [
-        (&capped(ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE }), 1, 50, SERVED),
-        (&capped(THROUGH_RING), 1, 50, SERVED),
-        (&capped(ClusterCaps::NONE), 1, 15_000, SERVED),
-        (&runner.on_clusters(ClusterCaps::PORTABLE), 1, 50, SERVED),
-        // More items than the selecting kernel sorts, whichever it is, and more than one block does.
-        (&runner.on_clusters(ClusterCaps::NONE), 1, 3000, Requirement::DEFAULT),
-        (&runner.on_clusters(ClusterCaps::NONE), 3, 3000, Requirement::DEFAULT),
-        (&capped(ClusterCaps::NONE), 1, 2100, Requirement::DEFAULT),
-        (&capped(ClusterCaps::NONE), 1, 16_500, Requirement::DEFAULT),
-    ] {
-        select::<K>(runner, (count, beyond_the_ring::<K>()), k, requirement);
+    let row = beyond_the_ring::<K>();
+    let radix = |caps| runner.on_clusters(caps).with_variant(Family::ClusterRadix);
+    let narrow = |caps| radix(ClusterCaps { max_cluster_width: Some(2), ..caps });
+    let selecting = if device.has_clusters().is_ok() {
+        let resident = ClusterCaps { streaming: Streaming::Never, ..ClusterCaps::NONE };
+        select::<K>(&narrow(resident), (1, row), 50, SERVED);
+        select::<K>(&narrow(THROUGH_RING), (1, row), 50, SERVED);
+        select::<K>(&narrow(ClusterCaps::NONE), (1, row), 15_000, SERVED);
+        if device.has_portable_clusters().is_ok() {
+            select::<K>(&radix(ClusterCaps::PORTABLE), (1, row), 50, SERVED);
+        }
+        narrow(ClusterCaps::NONE)
+    } else {
+        runner.with_variant(Family::SampledCooperative)
+    };
+    // More items than the selecting kernel sorts, and in the end more than one block does.
+    for (count, k) in [(1, 2100), (1, 3000), (3, 3000), (1, 5000), (1, 16_500)] {
+        select::<K>(&selecting, (count, row), k, Requirement::DEFAULT);
+    }
+}
+
+/// Warps go before the serving kernel if each multiprocessor has many segments, and most of them are short.
+fn warps_by_length<K: TestKey>(runner: &GpuRunner) {
+    let gpu = runner.gpu().clone().with_max_multiprocessors(1).unwrap();
+    let runner = runner.with(gpu.with_variant(Family::Serving(BlockSize::T256)));
+    let mut offsets = vec![0];
+    for (nth, len) in [0, 1, 30, 64, 65, 200, 256, 257, 700, 1024, 1025].into_iter().enumerate() {
+        offsets.push(offsets[nth] + len);
+    }
+    let keys = keys::<K>(&mut rng(0), Distribution::Boundary, offsets[offsets.len() - 1] as usize);
+    let form = Form::Ragged { offsets, int: Int::U32, max_length: None };
+    for requirement in [SERVED, Requirement::DEFAULT] {
+        run(&runner, &Request { requirement, form: form.clone(), ..Request::single(40) }, &keys);
     }
 }
 

@@ -73,6 +73,8 @@ impl Tests {
                 Ok(quietly(test).map(|()| Completion::Completed)?)
             } else if emulated_driver::library().is_none() {
                 Ok(Completion::ignored_with("it needs the emulated driver"))
+            } else if emulated::is_gpu_chosen() {
+                Ok(Completion::ignored_with("it emulates a GPU of its own choice"))
             } else {
                 run_apart(&own, &settings)
             }

@@ -8,9 +8,11 @@ use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
 use cluster_topk_abi::params::FastRows;
-use cluster_topk_abi::plan::{Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant};
+use cluster_topk_abi::plan::{
+    CallFlags, Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant,
+};
 use cluster_topk_abi::selector::Backend;
-use cluster_topk_device::KERNELS;
+use cluster_topk_device::{KERNELS, Kernel};
 use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Int, Mask, Number, Order, Part};
@@ -120,6 +122,18 @@ fn of_indexer<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
+/// The kernels that a GPU has.
+pub(crate) fn kernels_of(gpu: &Gpu) -> impl Iterator<Item = &'static Kernel> {
+    let has_clusters = gpu.compute_capability().cluster_capable();
+    KERNELS.iter().filter(move |kernel| has_clusters || !kernel.needs_cluster)
+}
+
+/// The engine with a family forced. None if the GPU lacks that family, so that another would serve its calls.
+pub(crate) fn forcing(gpu: &Gpu, family: Family) -> Option<Gpu> {
+    let has_family = family.backend() != Backend::Cluster || gpu.compute_capability().cluster_capable();
+    has_family.then(|| gpu.clone().with_variant(family))
+}
+
 /// The variant of that name.
 pub(crate) fn named(name: &str) -> Variant {
     Variant::named(name).expect("a variant has that name")
@@ -182,12 +196,13 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
             Family::Sort => 1400,
             _ => (row / 9).min(200),
         };
-        let demand = Demand {
-            has_options: form != KernelForm::Plain,
-            has_prefill_rows: K::TYPE.kind() == KeyKind::Float,
-            by_index: form == KernelForm::Ascending,
-            ..Demand::rows(width_of::<K>(), 1, row as u64, k as u64)
+        let mut flags = match form {
+            KernelForm::Plain => CallFlags::empty(),
+            KernelForm::Options => CallFlags::MAPS_INDICES,
+            KernelForm::Ascending => CallFlags::BY_INDEX,
         };
+        flags.set(CallFlags::FLOAT_ROWS, K::TYPE.kind() == KeyKind::Float);
+        let demand = Demand::of(width_of::<K>(), [1, row as u64, k as u64], flags);
         Some(Reached { launch: family.launch(&Planner::H200, &demand)?, row, k })
     };
     let mut all = Vec::from_iter(rows.into_iter().filter_map(of_row));
@@ -195,28 +210,29 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
     all
 }
 
-/// Those for keys of type `K`.
+/// Those for keys of type `K`, of the kernels that the GPU has.
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     // Within a family, too, nothing is left to the estimates.
     let forced = |family: Family| {
-        let gpu = gpu.clone().with_max_multiprocessors(4).unwrap().with_variant(family);
-        match family {
+        let gpu = forcing(gpu, family)?.with_max_multiprocessors(4).unwrap();
+        Some(match family {
             Family::SampledCooperative => gpu.with_variant(named("sampled-cooperative")),
             _ => gpu.with_variant(Forced::Width(4)),
-        }
+        })
     };
     let mut all: Vec<Call> = Vec::new();
     for &family in Family::ALL {
+        let Some(gpu) = forced(family) else { continue };
         for form in [KernelForm::Plain, KernelForm::Options, KernelForm::Ascending] {
             for kernel in reached::<K>(family, form) {
                 // Two families of blocks share some kernels.
                 if all.iter().all(|call| call.entry != kernel.launch.kernel.entry) {
-                    all.extend(calls_of_kernel(forced(family), kernel, form));
+                    all.extend(calls_of_kernel(gpu.clone(), kernel, form));
                 }
             }
         }
     }
-    all.extend(further_radix_calls::<K>(&forced(Family::ClusterRadix)));
+    all.extend(forced(Family::ClusterRadix).iter().flat_map(further_radix_calls::<K>));
     all
 }
 

@@ -6,6 +6,7 @@ use super::limits::has_room;
 use super::long::{Long, LongKey};
 use super::special::DIRECTIONS;
 use cluster_topk::gpu::ClusterCaps;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -29,6 +30,7 @@ pub(crate) fn add(tests: &mut Tests) {
         of_every_key(device, 200_003, &[ClusterCaps::NONE, caps(8), caps(1)], true)
     });
     tests.add_skippable("large_k::millions", |device| {
+        device.has_clusters()?;
         has_room(device, 64 << 20)?;
         of::<f32>(device, 2 << 20, &[ClusterCaps::NONE], true);
         of::<f32>(device, 5_000_001, &[ClusterCaps::NONE], false);
@@ -61,7 +63,7 @@ fn of<K: LongKey>(device: &Device, len: usize, caps: &[ClusterCaps], all: bool) 
     for (arrangement, keys) in arrangements::<K>(len + 1).into_iter().take(if all { 4 } else { 2 }) {
         let buffer = device.stream().clone_htod(&keys).expect("the GPU has room");
         for caps in caps {
-            let runner = device.runner.on_clusters(*caps);
+            let runner = device.runner.on_clusters(*caps).with_variant(Family::ClusterRadix);
             let segment = Long { gpu: runner.gpu(), keys: &buffer.slice(1..), stride: 1 };
             for (k, direction) in [len / 5, len / 2, len - 1].into_iter().zip(DIRECTIONS.into_iter().cycle())
             {

@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::harness::Tests;
+use super::kernels::forcing;
 use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::Family;
@@ -9,8 +10,8 @@ use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Distribution, deferred_sizes, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Form, IndexType, Int, Number, Order, Request, Requirement, Written};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::request::{Form, IndexType, Int, Number, Order, Pair, Request, Requirement, Written};
+use cluster_topk_tests::runner::gpu::{GpuRunner, of_gpu};
 use half::bf16;
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -34,11 +35,15 @@ pub(crate) fn add(tests: &mut Tests) {
         beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
     });
     tests.add("small::sorts_in_two_launches", in_two_launches);
-    tests.add_skippable("small::sorts_whose_sample_misleads", |device| {
-        device.has_clusters()?;
+    tests.add("small::sorts_whose_sample_misleads", |device| {
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
-        beyond_a_block(&gpu.with_variant(Family::ClusterRadix), &middle_keys_in_the_sample(), MISLED);
-        Ok(())
+        for gpu in [Family::ClusterRadix, Family::SampledCooperative]
+            .map(|family| forcing(&gpu, family))
+            .iter()
+            .flatten()
+        {
+            beyond_a_block(gpu, &middle_keys_in_the_sample(gpu), MISLED);
+        }
     });
 }
 
@@ -111,16 +116,20 @@ fn beyond_a_block<K: TestKey + cluster_topk::cudarc::driver::DeviceRepr>(gpu: &G
 const MISLED: usize = 18_000;
 
 /// Keys whose sample has only the middle ones, so that the first and the last bucket are both too large for a
-/// block. All keys are selected, so cluster radix hands them over in the order of their indices.
-fn middle_keys_in_the_sample() -> Vec<i64> {
+/// block. All keys are selected, and the sort samples them in the order in which the selecting kernel hands
+/// them over. Cluster radix keeps their order. That of the grid repeats only on the emulated driver.
+fn middle_keys_in_the_sample(gpu: &Gpu) -> Vec<i64> {
     let far = |index: usize| (index as i64 + 1_000_000) * if index.is_multiple_of(2) { 1 } else { -1 };
     let mut keys = Vec::from_iter((0..MISLED).map(far));
+    let unsorted = Requirement::of(Pair::Smaller, Order::Unsorted);
+    let request = Request { requirement: unsorted, ..Request::single(MISLED) };
+    let handed_over = run(&GpuRunner::on(gpu.clone()).aligned(), &request, &keys).selected.remove(0);
     // The sample's size depends on the GPU's shared memory.
     for count in [12 << 5, 12 << 6] {
         let stride = MISLED / count;
         for nth in 0..count {
             let within = (u64::from((nth as u32).wrapping_mul(0x9e37_79b9)) * stride as u64) >> 32;
-            keys[nth * stride + within as usize] = nth as i64;
+            keys[handed_over[nth * stride + within as usize]] = nth as i64;
         }
     }
     keys

@@ -42,7 +42,6 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// Skips where the device lacks the room for `bytes` and 1 GiB more.
 pub(crate) fn has_room(device: &Device, bytes: usize) -> Outcome {
-    device.has_clusters()?;
     let (free, _) = device.stream().context().mem_get_info().expect("the GPU failed");
     let wanted = bytes + (1 << 30);
     if free >= wanted { Ok(()) } else { Err(Skip(format!("{wanted} bytes are needed, {free} are free"))) }
@@ -172,7 +171,7 @@ fn keys_apart(device: &'static Device) -> Outcome {
 /// Eight blocks of 48 KiB, whose width the kernel carries: `len` keys and a few of each width, resident or
 /// not.
 fn portable(device: &'static Device, len: usize, pairs: &[Pair]) -> Outcome {
-    device.has_clusters()?;
+    device.has_portable_clusters()?;
     fn of<K: LongKey>(device: &Device, len: usize, pairs: &[Pair], kernel: &str) {
         let keys: Vec<K> = tiled(3, len + 40);
         let buffer = on_device(device.stream(), &keys);
@@ -286,6 +285,7 @@ impl<K: LongKey> Planted<K> {
 /// 2^30 keys, the answers planted.
 fn a_billion(device: &'static Device) -> Outcome {
     let len = 1 << 30;
+    device.has_clusters()?;
     has_room(device, len * size_of::<f32>())?;
     let stream = device.stream();
     // Between −1 and 1, so that what is planted stands out either way.
@@ -297,10 +297,12 @@ fn a_billion(device: &'static Device) -> Outcome {
     let largest = Planted { better: 9.0, tied: 5.0 }.plant(stream, &mut buffer, 0, len, 0);
     let smallest = Planted { better: -9.0, tied: -5.0 }.plant(stream, &mut buffer, 0, len, 1);
     let [portable, streamed] = [ClusterCaps::PORTABLE, STREAMED].map(|caps| device.runner.on_clusters(caps));
-    for (nth, gpu) in [device.runner.gpu(), portable.gpu(), streamed.gpu()].into_iter().enumerate() {
+    let portable = device.has_portable_clusters().is_ok().then(|| (portable.gpu(), Streaming::Estimated));
+    let usual = [(device.runner.gpu(), Streaming::Estimated), (streamed.gpu(), Streaming::Always)];
+    for (gpu, streaming) in usual.into_iter().chain(portable) {
         let segment = Long { gpu, keys: &buffer.as_view(), stride: 1 };
         let plan = segment.check("1 Gi", &PAIRS, Direction::Largest, &largest);
-        assert_streaming(&plan, if nth == 2 { Streaming::Always } else { Streaming::Estimated });
+        assert_streaming(&plan, streaming);
         segment.check("1 Gi", &PAIRS, Direction::Smallest, &smallest);
     }
     Ok(())

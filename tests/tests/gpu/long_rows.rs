@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests, quietly};
-use super::kernels::{divided, divided_if_any};
+use super::kernels::{divided, divided_if_any, forcing};
 use cluster_topk::gpu::Forced;
 use cluster_topk::{Gpu, NanOrder};
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
@@ -102,19 +102,35 @@ fn of_any_key(gpu: &Gpu, seed: u64, shape: Shape) {
     }
 }
 
-/// A block, a cluster and a divided launch, each with a row that its blocks stream.
-fn small_launches(gpu: &Gpu) -> [(Gpu, usize); 3] {
+/// A launch with few threads.
+struct SmallLaunch {
+    gpu: Gpu,
+    /// The first of the seeds that are its own.
+    first_seed: u64,
+    /// A row that fits the registers of its block, or of its cluster.
+    short_row: usize,
+    /// A row that its blocks stream.
+    row: usize,
+}
+
+/// A block, a cluster if the GPU has any, and a divided launch.
+fn small_launches(gpu: &Gpu) -> Vec<SmallLaunch> {
     let gpu = gpu.clone().with_max_multiprocessors(2).unwrap();
-    let blocks = |size| gpu.clone().with_variant(Family::Serving(size));
-    let clusters = gpu.clone().with_variant(Family::ServingCluster(T256)).with_variant(Forced::Width(2));
-    let dividing = blocks(T512).with_variant(divided(Family::Serving(T512)));
-    [(blocks(T256), 12_000), (clusters, 12_000), (dividing, 24_000)]
+    let all = [
+        (gpu.clone(), Family::Serving(T256), 4000, 12_000),
+        (gpu.clone().with_variant(Forced::Width(2)), Family::ServingCluster(T256), 8000, 12_000),
+        (gpu.with_variant(divided(Family::Serving(T512))), Family::Serving(T512), 8192, 24_000),
+    ];
+    let launches = (0..).step_by(1001).zip(all).filter_map(|(first_seed, (gpu, family, short_row, row))| {
+        Some(SmallLaunch { gpu: forcing(&gpu, family)?, first_seed, short_row, row })
+    });
+    launches.collect()
 }
 
 fn in_small_blocks(gpu: &Gpu, seeds: Range<u64>) {
-    for (first, (gpu, row)) in (0..).step_by(1001).zip(small_launches(gpu)) {
+    for SmallLaunch { gpu, first_seed, row, .. } in small_launches(gpu) {
         for seed in seeds.clone() {
-            of_any_key(&gpu, first + seed, Shape { segments: 1, row, k: 600 });
+            of_any_key(&gpu, first_seed + seed, Shape { segments: 1, row, k: 600 });
         }
     }
 }
@@ -124,10 +140,10 @@ fn in_every_launch(device: &Device, gpu: &Gpu, seeds: Range<u64>) {
     for (size, row) in [(T256, 70_000), (T512, 140_000), (T1024, 300_000)] {
         let blocks = gpu.clone().with_variant(Family::Serving(size));
         let clusters =
-            |width| gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width));
+            |width| Some(forcing(gpu, Family::ServingCluster(size))?.with_variant(Forced::Width(width)));
         let dividing =
             divided_if_any(Family::Serving(size)).map(|divided| blocks.clone().with_variant(divided));
-        let launches = [blocks, clusters(2), clusters(widest)].into_iter().chain(dividing);
+        let launches = [Some(blocks), clusters(2), clusters(widest), dividing].into_iter().flatten();
         for (first, gpu) in (0..).step_by(1002).zip(launches) {
             for seed in seeds.clone() {
                 let k = [2048, 512, 4096, 1, 2047][seed as usize % 5];
@@ -137,8 +153,7 @@ fn in_every_launch(device: &Device, gpu: &Gpu, seeds: Range<u64>) {
     }
 }
 
-/// Keys that buckets of equal width do not spread, in the selection or in the sort. The shorter rows fit the
-/// registers of a block, and of a cluster.
+/// Keys that buckets of equal width do not spread, in the selection or in the sort.
 fn skewed(gpu: &Gpu) {
     fn select<K: TestKey>(gpu: &Gpu, seed: u64, shape: Shape, score: fn(usize, f32) -> f32) {
         let mut case = of_scores::<K>(seed, shape, score);
@@ -152,8 +167,8 @@ fn skewed(gpu: &Gpu) {
         |_, z| z.round(),
     ];
     let mut seed = 0;
-    for ((gpu, long), short) in small_launches(gpu).iter().zip([4000, 8000, 8192]) {
-        for (score, row) in scores.into_iter().flat_map(|score| [(score, short), (score, *long)]) {
+    for SmallLaunch { gpu, short_row, row, .. } in &small_launches(gpu) {
+        for (score, row) in scores.into_iter().flat_map(|score| [(score, *short_row), (score, *row)]) {
             seed += 1;
             let shape = Shape { segments: 1, row, k: [600, 1024, 333][seed as usize % 3] };
             if seed % 5 == 0 {
@@ -194,7 +209,7 @@ fn case_with_nan<K: TestKey>(aligned: usize, direction: Direction, order: Order)
 
 /// The filter reads the sign of an `fma`, and a NaN passes only if that clears it. PTX does not promise so.
 fn nan_behind_the_sample(device: &Device) {
-    for (gpu, row) in small_launches(device.runner.gpu()) {
+    for SmallLaunch { gpu, row, .. } in small_launches(device.runner.gpu()) {
         for order in [Order::Unsorted, Order::SortedByIndex] {
             for direction in [Direction::Largest, Direction::Smallest] {
                 assert!(run_case(&gpu, &case_with_nan::<f32>(row, direction, order)).starts_with("serving"));
@@ -209,7 +224,7 @@ fn nan_behind_the_sample(device: &Device) {
 fn nan_with_another_fma(device: &Device) {
     // SAFETY: only the value of a NaN changes, and the kernels stay within their buffers for any keys.
     let edited = unsafe { device.runner.gpu().clone().with_edited_ptx(keeping_nans) };
-    for (gpu, row) in small_launches(&edited) {
+    for SmallLaunch { gpu, row, .. } in small_launches(&edited) {
         let mut case = case_with_nan::<f32>(row, Direction::Largest, Order::Unsorted);
         assert!(quietly(|| run_case(&gpu, &case)).is_err(), "the NaN was found without the filter");
         case.keys.iter_mut().filter(|key| key.is_nan()).for_each(|key| *key = key.abs());

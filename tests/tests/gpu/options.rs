@@ -3,12 +3,12 @@
 
 use super::device::Device;
 use super::eligible::run_case;
-use super::harness::{Outcome, Tests};
-use super::kernels::divided;
+use super::harness::Tests;
+use super::kernels::{divided, forcing, kernels_of};
 use cluster_topk::Gpu;
+use cluster_topk_abi::params::ServingPlan;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::Case;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Int, Number, Part};
@@ -16,8 +16,8 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("small::options_in_every_kernel", |device| every_kernel(device, 5));
-    tests.add_skippable("options::in_every_kernel", |device| every_kernel(device, 150));
+    tests.add("small::options_in_every_kernel", |device| every_kernel(device, 5));
+    tests.add("options::in_every_kernel", |device| every_kernel(device, 150));
     tests.add("small::rows_by_length", |device| by_length(device, 6));
     tests.add("options::rows_by_length", |device| by_length(device, 200));
 }
@@ -34,19 +34,16 @@ fn case<K: TestKey>(seed: u64, lengths: RangeInclusive<usize>, width: usize) -> 
     case
 }
 
-fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
-    device.has_clusters()?;
+fn every_kernel(device: &'static Device, cases: u64) {
     let mut launched = of::<f32>(device, cases);
     launched.extend(of::<half::bf16>(device, cases.div_ceil(2)));
-    let with_options = KERNELS
-        .iter()
+    let with_options = kernels_of(device.runner.gpu())
         .filter(|kernel| kernel.is_serving || kernel.has_options && !kernel.entry.ends_with("_by_length"))
         // The tests `ascending::` run these.
         .filter(|kernel| !kernel.is_ascending)
         .map(|kernel| kernel.entry);
     let missing: Vec<_> = with_options.filter(|entry| !launched.contains(entry)).collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
-    Ok(())
 }
 
 fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str> {
@@ -61,12 +58,13 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         (Family::ServingCluster(T512), 9000..=20_000),
         (Family::ServingCluster(T1024), 16_500..=20_000),
     ];
-    let forced = |family| device.runner.gpu().clone().with_variant(family);
-    let usual = families.map(|(family, lengths)| (forced(family), family, lengths));
+    let gpu = device.runner.gpu();
+    let usual = families.map(|(family, lengths)| (gpu.clone(), family, lengths));
     let dividing = [T512, T1024]
         .map(Family::Serving)
-        .map(|family| (forced(family).with_variant(divided(family)), family, 25_000..=28_000));
+        .map(|family| (gpu.clone().with_variant(divided(family)), family, 25_000..=28_000));
     for (number, (gpu, family, lengths)) in (0..).zip(usual.into_iter().chain(dividing)) {
+        let Some(gpu) = forcing(&gpu, family) else { continue };
         // Only of rows does the planner know how long they are at most.
         let all = (number * 1000..)
             .map(|seed| case::<K>(seed, lengths.clone(), 1))
@@ -84,39 +82,52 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
 
 /// Rows of every length in one call, so that warps, blocks and clusters each take some.
 fn by_length(device: &'static Device, cases: u64) {
-    let mut kernels = BTreeSet::new();
-    let mut run = |gpu: &Gpu, nth: usize, mut case: Case<f32>| {
-        if nth % 2 == 1 {
-            case.request.remove(&Part::ALL);
-        }
-        kernels.insert(run_case(gpu, &case));
-    };
     for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=80_000, 3)])
     {
         let all = (number * 10_000..).map(|seed| case(seed, lengths.clone(), width));
         let vary = all.filter(|case| {
             !matches!(case.request.form, Form::Rows { .. }) || case.request.row_starts.is_some()
         });
-        vary.take(cases as usize).enumerate().for_each(|(nth, case)| run(device.runner.gpu(), nth, case));
-    }
-    // So many that each gets a warp first. One of 32 keeps its length.
-    let blocks = device.runner.gpu().clone().with_variant(Family::Serving(T512));
-    let many = 8 * device.multiprocessors();
-    let all = (0..).map(|seed| case::<f32>(seed, 9000..=12_000, 2 * many));
-    let ragged = all
-        .filter(|case| matches!(case.request.form, Form::Ragged { .. }) && case.request.form.count() >= many);
-    for (nth, mut case) in ragged.take(cases as usize / 20 + 4).enumerate() {
-        let lengths = case.layout().lengths();
-        let Form::Ragged { offsets, .. } = &mut case.request.form else { unreachable!("it was filtered") };
-        let mut end = 0;
-        for (segment, len) in lengths.into_iter().enumerate() {
-            end += if segment % 32 == 5 { len } else { len / 24 };
-            offsets[segment + 1] = end as i128;
+        for (nth, case) in vary.take(cases as usize).enumerate() {
+            run_every_other_plain::<f32>(device.runner.gpu(), nth, case);
         }
-        case.keys.truncate(end * case.request.stride);
-        run(&blocks, nth, case);
     }
-    for name in ["warp_32_by_length", "warp_options_32_by_length"] {
-        assert!(kernels.contains(name), "{name} is not among {kernels:?}");
+    let gpu = device.runner.gpu();
+    warps_first::<f32>(gpu, cases as usize / 20 + 4);
+    // Fewer multiprocessors need fewer rows, which take long to generate.
+    warps_first::<half::bf16>(&gpu.clone().with_max_multiprocessors(4).unwrap(), cases as usize / 20 + 4);
+}
+
+/// Odd cases lose their options. Returns the first kernel.
+fn run_every_other_plain<K: TestKey>(gpu: &Gpu, nth: usize, mut case: Case<K>) -> &'static str {
+    if nth % 2 == 1 {
+        case.request.remove(&Part::ALL);
+    }
+    run_case(gpu, &case)
+}
+
+/// One of 32 ragged segments keeps its length. None if their mean is still too long for warps to go first.
+fn mostly_short<K: TestKey>(mut case: Case<K>) -> Option<Case<K>> {
+    let lengths = case.layout().lengths();
+    let Form::Ragged { offsets, .. } = &mut case.request.form else { return None };
+    let mut end = 0;
+    for (segment, &len) in lengths.iter().enumerate() {
+        end += if segment % 32 == 5 { len } else { len / 24 };
+        offsets[segment + 1] = end as i128;
+    }
+    case.keys.truncate(end * case.request.stride);
+    (end / lengths.len() <= ServingPlan::WARP_LEN as usize / 2).then_some(case)
+}
+
+/// So many segments that each gets a warp first.
+fn warps_first<K: TestKey>(gpu: &Gpu, cases: usize) {
+    let blocks = gpu.clone().with_variant(Family::Serving(T512));
+    let many = 8 * gpu.multiprocessors() as usize;
+    let all = (0..).map(|seed| case::<K>(seed, 9000..=12_000, 2 * many));
+    let ragged = all.filter(|case| case.request.form.count() >= many).filter_map(mostly_short);
+    let run = |(nth, case)| run_every_other_plain(&blocks, nth, case);
+    let kernels = BTreeSet::from_iter(ragged.take(cases).enumerate().map(run));
+    for name in ["warp", "warp_options"].map(|family| format!("{family}_{}_by_length", K::BITS)) {
+        assert!(kernels.contains(name.as_str()), "{name} is not among {kernels:?}");
     }
 }

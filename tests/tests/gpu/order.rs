@@ -1,5 +1,4 @@
-//! Sorted output of segments that only clusters serve: the selection into a workspace, and the kernel that
-//! sorts it.
+//! Sorted output of long segments: the selection into a workspace, and the kernel that sorts it.
 
 use super::contracts::{all, rows};
 use super::device::Device;
@@ -22,17 +21,14 @@ use cluster_topk_tests::runner::gpu::of_gpu;
 const CAPACITY: usize = 16_384;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("order::few_items_of_long_segments", |device| {
-        device.has_clusters()?;
+    tests.add("order::few_items_of_long_segments", |device| {
         for (seed, k) in (0..).zip([1, 2, 64, 1000, 2048]) {
             rows::<f32>(device, seed, 16_385, k, 5, Distribution::Bits, all());
             rows::<u64>(device, seed, 40_000, k, 2, Distribution::Boundary, all());
             rows::<half::bf16>(device, seed + 1, 131_072, k, 2, Distribution::Clustered, all());
         }
-        Ok(())
     });
-    tests.add_skippable("order::around_what_shared_memory_holds", |device| {
-        device.has_clusters()?;
+    tests.add("order::around_what_shared_memory_holds", |device| {
         for (seed, k) in
             (0..).zip([4096, 4097, CAPACITY / 2, CAPACITY / 2 + 1, CAPACITY - 1, CAPACITY, CAPACITY + 1])
         {
@@ -40,20 +36,16 @@ pub(crate) fn add(tests: &mut Tests) {
             rows::<f64>(device, seed, 20_000, k, 3, Distribution::LastBits, all());
             rows::<u8>(device, seed, 20_000, k, 3, Distribution::Bits, all());
         }
-        Ok(())
     });
-    tests.add_skippable("order::many_items_of_long_segments", |device| {
-        device.has_clusters()?;
+    tests.add("order::many_items_of_long_segments", |device| {
         for (seed, k) in (0..).zip([10_000, 100_000, 131_071, 131_072]) {
             rows::<f32>(device, seed, 131_072, k, 2, Distribution::Bits, all());
             rows::<i64>(device, seed, 131_072, k, 2, Distribution::Outliers, all());
             rows::<u16>(device, seed, 131_072, k, 2, Distribution::Bits, all());
         }
         rows::<u32>(device, 9, 3_000_000, 1_000_000, 1, Distribution::Bits, all());
-        Ok(())
     });
-    tests.add_skippable("order::ties_of_every_type", |device| {
-        device.has_clusters()?;
+    tests.add("order::ties_of_every_type", |device| {
         macro_rules! tied {
             ($name:ident, $t:ty) => {
                 for (seed, distribution) in (0..).zip(Distribution::TIES) {
@@ -63,15 +55,12 @@ pub(crate) fn add(tests: &mut Tests) {
             };
         }
         each_key_type!(tied);
-        Ok(())
     });
     tests.add_skippable("order::a_k_of_each_segment", ks_of_segments);
-    tests.add_skippable("order::normal_keys_of_many_segments", many_segments);
-    tests.add_skippable("sanitized::sorted_on_clusters", |device| {
-        device.has_clusters()?;
+    tests.add("order::normal_keys_of_many_segments", many_segments);
+    tests.add("sanitized::sorted_long_segments", |device| {
         rows::<f32>(device, 3, 20_000, 64, 2, Distribution::Boundary, all());
         rows::<f32>(device, 4, 20_000, 6000, 2, Distribution::Bits, all());
-        Ok(())
     });
     tests.add_skippable("sanitized::sorted_through_stages", |device| through_stages::<f32>(device, 20_000));
     tests.add_skippable("order::through_stages", |device| {
@@ -81,7 +70,7 @@ pub(crate) fn add(tests: &mut Tests) {
         through_stages::<i8>(device, 1_000_000)
     });
     tests.add_skippable("order::what_a_plan_says", plans);
-    tests.add_skippable("order::host_buffers", host_buffers);
+    tests.add("order::host_buffers", |_| host_buffers());
 }
 
 /// Rows of more chunks than stages, which all pass through these, of few and many items, sorted by the
@@ -142,8 +131,7 @@ fn ks_of_segments(device: &'static Device) -> Outcome {
 }
 
 /// More segments than the device has room for at once, of the distribution that calls have.
-fn many_segments(device: &'static Device) -> Outcome {
-    device.has_clusters()?;
+fn many_segments(device: &'static Device) {
     let (count, length) = (700, 17_000);
     let keys = normal(5, count * length);
     for (seed, k) in (0..).zip([10, 300, 2048]) {
@@ -155,7 +143,6 @@ fn many_segments(device: &'static Device) -> Outcome {
         };
         run(&device.runner, &request, &keys);
     }
-    Ok(())
 }
 
 fn plans(device: &'static Device) -> Outcome {
@@ -194,8 +181,7 @@ fn plans(device: &'static Device) -> Outcome {
 }
 
 /// Buffers in host memory: the library brings the workspace itself.
-fn host_buffers(device: &'static Device) -> Outcome {
-    device.has_clusters()?;
+fn host_buffers() {
     let keys = normal(11, 2 * 60_000);
     let env = Env::best_available();
     for k in [50, 9000] {
@@ -208,5 +194,4 @@ fn host_buffers(device: &'static Device) -> Outcome {
         max_indices(Segments::rows(&keys, 2, 60_000), k, &mut wanted).run(&Env::cpu()).expect("it is served");
         assert!(found == wanted, "k = {k}");
     }
-    Ok(())
 }

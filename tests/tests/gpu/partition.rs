@@ -125,12 +125,13 @@ fn wrong_bounds<K: TestKey>(gpu: &Gpu) {
     }
 }
 
-/// The grid is fastest, but a workspace with room for the items alone suffices for clusters.
+/// The engine prefers the grid, but a workspace with room for the items alone suffices for clusters.
 fn a_job_with_less_workspace(gpu: &Gpu) {
     const LEN: usize = 1 << 17;
     const ITEM_BYTES: usize = 8 * LEN / 2;
     let narrow = ClusterCaps { max_cluster_width: Some(1), ..ClusterCaps::NONE };
     let gpu = gpu.clone().with_max_multiprocessors(4).unwrap().with_cluster_caps(narrow).unwrap();
+    let gpu = gpu.with_variant(partition());
     let (env, stream) = (Env::gpu(gpu.clone()), gpu.stream());
     let shuffled = Vec::from_iter((0..LEN).map(|index| (index * 7919 % LEN) as u32));
     let mut keys = stream.clone_htod(&shuffled).unwrap();

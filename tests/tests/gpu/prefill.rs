@@ -26,7 +26,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::prefill_of_sorted_rows", |device| sorted_rows(device.runner.gpu()));
     tests.add("small::prefill_of_the_longest_row", |device| longest_row(device.runner.gpu()));
     tests.add("small::prefill_cuts_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
-    tests.add_skippable("small::prefill_in_a_graph", in_a_graph);
+    tests.add("small::prefill_in_a_graph", in_a_graph);
     tests.add_skippable("prefill::starts_above_4_gib", starts_above_4_gib);
 }
 
@@ -123,16 +123,16 @@ fn best_indices(keys: &[f32], k: usize) -> Vec<u32> {
     indices
 }
 
-/// The planner's own choice, under dependent launch: it reads what the call before it has written.
-fn in_a_graph(device: &'static Device) -> Outcome {
+/// It reads what the call before it has written, under dependent launch if the GPU has that.
+fn in_a_graph(device: &'static Device) {
     const ROWS: usize = 512;
     const LEN: usize = 260;
     const K: usize = 130;
-    device.has_clusters()?;
     let stream = device.stream();
     let gpu = device.runner.gpu().clone().with_dependent_launches();
     let copying = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
-    let selecting = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+    let selecting =
+        Env::gpu(forcing(&gpu, PrefillSize::T32)).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     let [mut keys, mut scores] = [(); 2].map(|()| stream.alloc_zeros::<f32>(ROWS * LEN).unwrap());
     let mut out = stream.alloc_zeros::<u32>(ROWS * K).unwrap();
 
@@ -154,7 +154,6 @@ fn in_a_graph(device: &'static Device) -> Outcome {
     for (row, found) in written.chunks(LEN).zip(found.chunks(K)) {
         assert_eq!(found, best_indices(row, K));
     }
-    Ok(())
 }
 
 /// Rows begin more than 2^32 bytes into the buffer: by their start, by their pitch, and by both.

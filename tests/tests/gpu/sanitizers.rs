@@ -5,7 +5,7 @@
 
 use super::device::Device;
 use super::eligible::run_case;
-use super::harness::{Outcome, Tests};
+use super::harness::Tests;
 use super::kernels::divided;
 use cluster_topk::Gpu;
 use cluster_topk::gpu::Forced;
@@ -27,7 +27,7 @@ pub(crate) const FOR_RACECHECK: &[&str] = &[
 ];
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("sanitized::long_rows_of_servers", long_rows_of_servers);
+    tests.add("sanitized::long_rows_of_servers", long_rows_of_servers);
 }
 
 /// The lengths of an indexer's rows.
@@ -41,40 +41,43 @@ enum Lengths {
 }
 
 /// The adapters' calls, with pages and under dependent launch, in the launches that an H200 has for them.
-fn long_rows_of_servers(device: &'static Device) -> Outcome {
+/// Other GPUs take narrower clusters, or leave these calls out.
+fn long_rows_of_servers(device: &'static Device) {
     use Lengths::{Full, Mixed, Uniform};
     use Order::{SortedByIndex, Unsorted};
 
-    device.has_clusters()?;
     let gpu = device.runner.gpu().clone().with_dependent_launches();
     let blocks = |size: BlockSize| gpu.clone().with_variant(Family::Serving(size));
     let dividing = |size: BlockSize| blocks(size).with_variant(divided(Family::Serving(size)));
-    let clusters = |size: BlockSize, width: u32| {
-        gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(Forced::Width(width))
-    };
-    let launched = [
-        indexer::<f32>(&clusters(T256, 16), [4, 40_000, 2048], Full, SortedByIndex),
-        indexer::<f32>(&dividing(T1024), [1, 1 << 20, 2048], Full, SortedByIndex),
-        indexer::<f32>(&clusters(T512, 16), [3, 1 << 18, 1024], Full, SortedByIndex),
-        indexer::<f32>(&clusters(T512, 8), [24, 1 << 16, 512], Mixed, Unsorted),
-        indexer::<bf16>(&clusters(T1024, 4), [16, 1 << 18, 512], Mixed, Unsorted),
-        indexer::<f32>(&blocks(T512), [140, 20_000, 1024], Uniform, SortedByIndex),
-        indexer::<f32>(&blocks(T256), [2, 4096, 256], Full, Unsorted),
-    ];
-    let expected = [
-        "serving_cluster_ascending_32_t256",
-        "serving_divided_ascending_32_t1024",
-        "serving_cluster_ascending_32_t512",
-        "serving_cluster_32_t512",
-        "serving_cluster_16_t1024",
-        "serving_ascending_32_t512",
-        "serving_32_t256",
-    ];
-    // A slice of a GPU may have no room for the widest clusters.
-    if device.multiprocessors() > 100 {
-        assert_eq!(launched, expected);
+    assert_eq!(
+        [
+            indexer::<f32>(&dividing(T1024), [1, 1 << 20, 2048], Full, SortedByIndex),
+            indexer::<f32>(&blocks(T512), [140, 20_000, 1024], Uniform, SortedByIndex),
+            indexer::<f32>(&blocks(T256), [2, 4096, 256], Full, Unsorted),
+        ],
+        ["serving_divided_ascending_32_t1024", "serving_ascending_32_t512", "serving_32_t256"]
+    );
+    if device.has_clusters().is_err() {
+        return;
     }
-    Ok(())
+    let clusters = |size: BlockSize, width: u32| {
+        let width = Forced::Width(width.min(device.widest_cluster()));
+        gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(width)
+    };
+    assert_eq!(
+        [
+            indexer::<f32>(&clusters(T256, 16), [4, 40_000, 2048], Full, SortedByIndex),
+            indexer::<f32>(&clusters(T512, 16), [3, 1 << 18, 1024], Full, SortedByIndex),
+            indexer::<f32>(&clusters(T512, 8), [24, 1 << 16, 512], Mixed, Unsorted),
+            indexer::<bf16>(&clusters(T1024, 4), [16, 1 << 18, 512], Mixed, Unsorted),
+        ],
+        [
+            "serving_cluster_ascending_32_t256",
+            "serving_cluster_ascending_32_t512",
+            "serving_cluster_32_t512",
+            "serving_cluster_16_t1024",
+        ]
+    );
 }
 
 /// Selects from normal keys, and returns the kernel.

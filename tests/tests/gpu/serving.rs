@@ -3,6 +3,7 @@
 use super::device::Device;
 use super::eligible::{run_anywhere, run_case};
 use super::harness::Tests;
+use super::kernels::forcing;
 use super::long_rows;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
@@ -33,9 +34,10 @@ fn fast_rows(device: &Device, seeds: core::ops::Range<u64>) {
         (Family::ServingCluster(T512), 24_000, 1),
         (Family::ServingCluster(T1024), 20_000, 2048),
     ]) {
+        let Some(gpu) = forcing(device.runner.gpu(), family) else { continue };
         for seed in seeds.clone().map(|seed| first + seed) {
             let mode = if seed % 4 == 3 { ServingMode::AfterLength } else { ServingMode::Usual };
-            let gpu = device.runner.gpu().clone().with_variant(family).with_variant(mode);
+            let gpu = gpu.clone().with_variant(mode);
             let shape = Shape { segments: 2, row, k };
             run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));
             if seed % 2 == 0 {
@@ -71,7 +73,8 @@ fn many_items_in_any_order(device: &Device) {
 
 /// No key is better than these, so a filter that drops their ties must let none pass.
 fn rows_of_the_best_bits<K: TestKey>(device: &Device) {
-    let gpu = device.runner.gpu().clone().with_max_multiprocessors(2).unwrap();
+    let gpu =
+        device.runner.gpu().clone().with_max_multiprocessors(2).unwrap().with_variant(Family::Serving(T512));
     for (direction, bits) in [(Direction::Smallest, u64::MAX), (Direction::Largest, (1 << (K::BITS - 1)) - 1)]
     {
         for (row, has_mask) in [(40_000, true), (70_000, false)] {

@@ -45,9 +45,11 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(untried_variants_that_are_gone_do_not_keep_a_class_open, "*=10");
     add!(ranks_share_a_file, "*=10");
     // The emulated driver has no times of its own, and a GPU takes none from a test.
-    tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
-        every_variant_is_right(&gpu());
-    });
+    for (suffix, capability) in [("", "90"), ("_without_clusters", "89")] {
+        let name = format!("tuning::every_variant_is_right{suffix}");
+        let settings = [("EMULATED_TIMES", "*=10"), ("EMULATED_CAPABILITY", capability)];
+        tests.add_on_emulated(&name, &settings, || every_variant_is_right(&gpu()));
+    }
     tests.add("tuning::on_a_gpu_every_variant_is_right", |device: &'static Device| {
         every_variant_is_right(device.runner.gpu());
     });
@@ -460,8 +462,10 @@ fn every_variant_is_right(gpu: &Gpu) {
     let request = max_indices(rows, K, &mut call.best).index_offsets(5).fill_with(u32::MAX);
     let indexer =
         request.tune_within(&env.require((NotGuaranteed, Unspecified, Unsorted)), Duration::MAX).unwrap();
+    // Most launches are those of clusters.
+    let fewest = if gpu.compute_capability().cluster_capable() { 11 } else { 4 };
     for report in [plain, indexer] {
-        assert!(report.trials().len() > 10, "{report}");
+        assert!(report.trials().len() >= fewest, "{report}");
         assert!(report.trials().iter().all(|trial| trial.microseconds().is_some()), "{report}");
     }
 }

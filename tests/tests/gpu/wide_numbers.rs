@@ -3,7 +3,7 @@
 
 use super::device::Device;
 use super::harness::Tests;
-use super::kernels::divided;
+use super::kernels::{divided, forcing};
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, PageTable};
 use cluster_topk_abi::plan::BlockSize::{T256, T512};
@@ -24,16 +24,18 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
-/// Each with how the name of its kernel begins.
-fn launches(device: &Device) -> [(Gpu, &'static str); 4] {
+/// Those that the GPU has, each with how the name of its kernel begins.
+fn launches(device: &Device) -> Vec<(Gpu, &'static str)> {
     let gpu = device.runner.gpu().clone().with_max_multiprocessors(4).unwrap();
-    let blocks = |size| gpu.clone().with_variant(Family::Serving(size));
-    [
-        (blocks(T256), "serving"),
-        (blocks(T512).with_variant(divided(Family::Serving(T512))), "serving"),
-        (gpu.clone().with_variant(Family::ServingCluster(T256)), "serving"),
-        (gpu.with_variant(Family::Prefill(PrefillSize::T64)), "prefill"),
-    ]
+    // Only the longer rows can be divided.
+    let dividing = gpu.clone().with_variant(divided(Family::Serving(T512)));
+    let all = [
+        (&gpu, Family::Serving(T256), "serving_ascending"),
+        (&dividing, Family::Serving(T512), "serving"),
+        (&gpu, Family::ServingCluster(T256), "serving_cluster"),
+        (&gpu, Family::Prefill(PrefillSize::T64), "prefill"),
+    ];
+    all.into_iter().filter_map(|(gpu, family, kernel)| Some((forcing(gpu, family)?, kernel))).collect()
 }
 
 fn lengths(gpu: &Gpu, kernel: &str, pitch: usize) {

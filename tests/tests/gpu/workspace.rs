@@ -4,6 +4,7 @@
 use super::device::Device;
 use super::errors::Buffers;
 use super::harness::{Outcome, Skip, Tests};
+use super::partition::grid;
 use cluster_topk::Plan;
 use cluster_topk::cudarc::driver::{CudaContext, DevicePtr};
 use cluster_topk::env::BackendOverride;
@@ -12,13 +13,19 @@ use cluster_topk::plan::Backend;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
 use cluster_topk::{BufferName, Error, Gpu};
+use cluster_topk_abi::plan::{BlockSize, Family};
 use cluster_topk_abi::policy::BlockMemory;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("errors::a_wrong_workspace", workspace);
+    tests.add("errors::a_wrong_workspace", workspace);
     tests.add_skippable("errors::the_workspace_that_a_plan_suggests", suggested);
+    // A GPU with few multiprocessors may have no faster launch to suggest.
+    for gpu in ["A100", "H200"] {
+        let name = format!("errors::the_workspace_that_a_plan_suggests_on_{gpu}");
+        tests.add_on_emulated(&name, &[("EMULATED_GPU", gpu)], || suggested(Device::get().unwrap()).unwrap());
+    }
     tests.add("workspace::many_sorted_items_of_short_segments", |device| {
         let gpu = device.runner.gpu();
         for gpu in [gpu.clone(), gpu.clone().treated_as(8, 0)] {
@@ -88,20 +95,18 @@ fn baseline_needs_none(device: &'static Device) {
 /// of the call.
 fn suggested(device: &'static Device) -> Outcome {
     const K: usize = 100_000;
-    device.has_clusters()?;
     let stream = device.stream();
     let env = Env::gpu(device.runner.gpu().clone());
     let env = env.require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     let keys = stream.alloc_zeros::<f32>(1 << 24).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(K).expect("the GPU has room");
     let plan = max_indices(&keys, K, &mut best).plan(&env).expect("it is served");
-    assert!(of_gpu(&plan).cluster.is_some(), "{plan}");
     let Some(bytes) = of_gpu(&plan).wanted_workspace else {
-        return Err(Skip("clusters use all multiprocessors of this device".into()));
+        return Err(Skip("no workspace makes the call faster on this device".into()));
     };
     let mut workspace = stream.alloc_zeros::<u8>(bytes as usize).expect("the GPU has room");
     let plan = max_indices(&keys, K, &mut best).workspace(&mut workspace).plan(&env).expect("it is served");
-    assert!(of_gpu(&plan).grid.is_some(), "{plan}");
+    assert_eq!(of_gpu(&plan).wanted_workspace, None, "{plan}");
     assert!(of_gpu(&plan).workspace_bytes <= bytes, "{bytes} bytes were suggested:\n{plan}");
     // The indices of so many items are sorted by a kernel of their own.
     assert!(of_gpu(&plan).further_kernels.iter().any(|kernel| kernel.starts_with("sort_")), "{plan}");
@@ -109,13 +114,13 @@ fn suggested(device: &'static Device) -> Outcome {
 }
 
 /// A workspace that is missing, too small, misaligned, another's, or somewhere else.
-fn workspace(device: &'static Device) -> Outcome {
-    device.has_clusters()?;
+fn workspace(device: &'static Device) {
     // More than any selecting kernel sorts by itself.
     const K: usize = 4096 + 64;
     let mut b = Buffers::new(device);
     b.keys_out = device.stream().clone_htod(&vec![7.0; K]).expect("the GPU has room");
-    let env = || Env::gpu(device.runner.gpu().clone());
+    // One block selects, so only the sort takes a workspace, and no slower launch does with less.
+    let env = || Env::gpu(grid(device.runner.gpu(), 1));
     let stream = device.stream();
     let long = stream.alloc_zeros::<f32>(20_000).expect("the GPU has room");
     let bytes = max_keys(&long, K, &mut b.keys_out).workspace_bytes(&env()).expect("it is served");
@@ -157,16 +162,16 @@ fn workspace(device: &'static Device) -> Outcome {
     assert_eq!(given, Err(Error::WrongDevice { buffer }));
     b.untouched();
 
-    // Where none is needed, none is looked at.
-    let unsorted = env().require((GpuToGpu, PreferSmallerIndex, Unsorted));
+    // Where none is needed, none is looked at. No block of the serving kernel needs any.
+    let blocks = Env::gpu(device.runner.gpu().clone().with_variant(Family::Serving(BlockSize::T256)));
+    let unsorted = blocks.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted));
     for keys in [&long, &b.keys] {
         let request = max_indices(keys, 4, &mut b.indices_out);
         assert_eq!(request.workspace_bytes(&unsorted), Ok(0));
         assert_eq!(request.workspace(&mut room).run(&unsorted), Ok(()));
     }
-    assert_eq!(max_indices(&long, 1, &mut b.indices_out).workspace_bytes(&env()), Ok(0));
-    assert_eq!(max_indices(&b.keys, 4, &mut b.indices_out).workspace_bytes(&env()), Ok(0));
-    Ok(())
+    assert_eq!(max_indices(&long, 1, &mut b.indices_out).workspace_bytes(&blocks), Ok(0));
+    assert_eq!(max_indices(&b.keys, 4, &mut b.indices_out).workspace_bytes(&blocks), Ok(0));
 }
 
 fn room_at<'a>(address: u64, bytes: usize) -> DeviceViewMut<'a, u8> {

@@ -20,7 +20,7 @@ const SHORT: usize = LENGTHS[0];
 const LONG: usize = LENGTHS[1];
 
 pub(super) fn add(tests: &mut Tests) {
-    tests.add("small::whole_rows_give_stored_results", |device| some_of_each_kind(device.runner.gpu()));
+    tests.add("small::whole_rows_give_stored_results", some_of_each_kind);
     tests.add("small::whole_rows_with_every_rule", |device| every_rule(device.runner.gpu()));
     tests.add("small::whole_rows_with_random_rules", |device| random_rules(device.runner.gpu()));
     tests.add("small::whole_rows_with_a_top_p_of_the_vocabulary", |device| {
@@ -82,11 +82,10 @@ fn engines(gpu: &Gpu) -> [Gpu; 3] {
 }
 
 /// Each kind of logits with two rules, and so each rule, on the engines in turn.
-fn some_of_each_kind(gpu: &Gpu) {
-    let engines = engines(gpu);
-    if emulated::is_used() {
-        assert_eq!(engines.each_ref().map(|engine| width_for_one_row(engine, SHORT)), [4, 3, 1]);
-    }
+fn some_of_each_kind(device: &Device) {
+    let engines = engines(device.runner.gpu());
+    let widths = [4, 3, 1].map(|width| device.widest_cluster().min(width));
+    assert_eq!(engines.each_ref().map(|engine| width_for_one_row(engine, SHORT)), widths);
     for (nth, kind) in Kind::ALL.into_iter().enumerate() {
         let batch = |rules| Batch { kind, length: SHORT, rules };
         let [one, other] = [[nth], [nth + 1]];
