@@ -87,8 +87,10 @@ impl CallFlags {
     pub const FLOAT_ROWS: Self = Self::FAST_ROWS.union(Self::PREFILL_ROWS);
 }
 
-/// What a launch is planned for.
+/// What a launch is planned for. Other crates get one from [`Demand::of`], since its flags depend on each
+/// other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct Demand {
     /// The width of a key.
     pub key_width: KeyWidth,

@@ -2,10 +2,11 @@
 //! --package cluster-topk-abi map_of_plans` writes the file. The test also checks the shared memory of each
 //! serving plan.
 
+use crate::inputs::{planner_of, ragged};
 use crate::serving_memory;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Demand, DeviceLimits, Form, Launch, Planner};
+use cluster_topk_abi::plan::{CallFlags, Demand, Form, Launch, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 use std::fmt::Write;
 
@@ -66,11 +67,6 @@ fn kinds_of_call(rows: Demand) -> [(&'static str, Demand, Demand); 11] {
     let Demand { key_width, num_segments, max_segment_size, max_k, .. } = rows;
     let of = |flags| Demand::of(key_width, [num_segments, max_segment_size, max_k], flags);
     let (floats, options) = (F::FLOAT_ROWS, F::FLOAT_ROWS | F::MAPS_INDICES);
-    let ragged = Demand {
-        mean_length: Some(max_segment_size),
-        max_segment_size: (num_segments * max_segment_size).min(1 << 30),
-        ..of(F::LENGTHS)
-    };
     [
         ("floats", of(floats), rows),
         ("sorted", of(F::SORTED), rows),
@@ -79,7 +75,7 @@ fn kinds_of_call(rows: Demand) -> [(&'static str, Demand, Demand); 11] {
         ("sorted lengths", of(floats | F::LENGTHS | F::SORTED), of(F::SORTED)),
         ("options", of(options), rows),
         ("options lengths", of(options | F::LENGTHS), of(floats | F::LENGTHS)),
-        ("ragged", ragged, rows),
+        ("ragged", ragged(of(F::LENGTHS)), rows),
         ("mask", of(F::MASK), of(options)),
         ("magnitudes", of(F::BY_MAGNITUDE), of(options)),
         ("ascending", of(floats | F::BY_INDEX), of(options)),
@@ -109,16 +105,7 @@ fn map_of_plans() {
          # with a mask, by magnitudes, or in ascending order. `around` means that other launches serve the options.\n",
     );
     for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
-        let capability = ComputeCapability::new(arch / 10, arch % 10);
-        // As the host finds them.
-        let table = capability.limits().unwrap();
-        let limits = DeviceLimits {
-            multiprocessors,
-            smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
-            max_cluster_width: table.max_cluster_width,
-            ..DeviceLimits::H200
-        };
-        let planner = Planner { capability, limits, ..Planner::H200 };
+        let planner = planner_of(ComputeCapability::new(arch / 10, arch % 10), multiprocessors);
         for key_width in KeyWidth::ALL {
             let [segments, lengths, ks] = match (arch, key_width) {
                 (90, KeyWidth::W16 | KeyWidth::W32) => MANY,

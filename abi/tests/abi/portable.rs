@@ -1,9 +1,12 @@
 //! The launch that every device with clusters takes: 8 blocks of at most 48 KiB, planned without a question
 //! to anyone.
 
+use crate::inputs::call;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
-use cluster_topk_abi::plan::{ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, WidthReason, plan_cluster};
+use cluster_topk_abi::plan::{
+    CallFlags, ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, WidthReason, plan_cluster,
+};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::{MAX_GRID_BLOCKS, MAX_SEGMENT_SIZE};
 use proptest::prelude::*;
@@ -44,26 +47,7 @@ fn the_longest_segments() {
     for key_width in KeyWidth::ALL {
         for loads in [Loads::Bulk, Loads::Plain] {
             let num_segments = MAX_GRID_BLOCKS / 8;
-            let demand = Demand {
-                key_width,
-                max_segment_size: MAX_SEGMENT_SIZE,
-                num_segments,
-                loads,
-                max_k: 1,
-                sorts: false,
-                mean_length: None,
-                lengths_vary: false,
-                has_options: false,
-                by_index: false,
-                has_absent_keys: false,
-                by_magnitude: false,
-                has_only_orders: false,
-                has_only_grid_options: false,
-                has_fast_rows: false,
-                has_prefill_rows: false,
-                around: cluster_topk_abi::plan::Around::Nothing,
-                is_known: true,
-            };
+            let demand = call(key_width, [num_segments, MAX_SEGMENT_SIZE, 1], loads, CallFlags::empty());
             let plan = plan(&POLICY, &demand).unwrap();
             assert_eq!((plan.shape.cluster_width, plan.reason, plan.waves), (8, WidthReason::Portable, None));
             // 2^31 keys but one, in chunks of 16 KiB, an eighth of them: all full, or short of a key or a
@@ -81,26 +65,7 @@ fn grids_have_an_end() {
     let limit = 268_435_455;
     for max_segment_size in [0, 1, MAX_SEGMENT_SIZE] {
         let plan = |num_segments| {
-            let demand = Demand {
-                key_width: KeyWidth::W16,
-                max_segment_size,
-                num_segments,
-                loads: Loads::Bulk,
-                max_k: 1,
-                sorts: false,
-                mean_length: None,
-                lengths_vary: false,
-                has_options: false,
-                by_index: false,
-                has_absent_keys: false,
-                by_magnitude: false,
-                has_only_orders: false,
-                has_only_grid_options: false,
-                has_fast_rows: false,
-                has_prefill_rows: false,
-                around: cluster_topk_abi::plan::Around::Nothing,
-                is_known: true,
-            };
+            let demand = Demand::rows(KeyWidth::W16, num_segments, max_segment_size, 1);
             plan(&POLICY, &demand).map(|plan| plan.shape.cluster_width)
         };
         for segments in [0, 1, limit - 1, limit] {
@@ -115,26 +80,7 @@ fn grids_have_an_end() {
 #[test]
 fn a_policy_whose_chunk_does_not_fit() {
     let policy = ClusterPolicy { chunk_bytes: 32 << 10, ..POLICY };
-    let demand = Demand {
-        key_width: KeyWidth::W32,
-        max_segment_size: 9,
-        num_segments: 1,
-        loads: Loads::Bulk,
-        max_k: 1,
-        sorts: false,
-        mean_length: None,
-        lengths_vary: false,
-        has_options: false,
-        by_index: false,
-        has_absent_keys: false,
-        by_magnitude: false,
-        has_only_orders: false,
-        has_only_grid_options: false,
-        has_fast_rows: false,
-        has_prefill_rows: false,
-        around: cluster_topk_abi::plan::Around::Nothing,
-        is_known: true,
-    };
+    let demand = Demand::rows(KeyWidth::W32, 1, 9, 1);
     let required = TileGeometry::of(&policy, KeyWidth::W32, 0).bytes_for_stages(1);
     assert_eq!(plan(&policy, &demand), Err(NoPlan::TooLittleSharedMemory { required, available: 49_152 }));
 }
@@ -150,7 +96,7 @@ proptest! {
     ) {
         let policy = ClusterPolicy { max_resident_chunks, min_chunks_per_block, ..POLICY };
         prop_assert_eq!(policy.validate(), Ok(()));
-        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_only_grid_options: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true }).unwrap();
+        let plan = plan(&policy, &call(key_width, [3, max_segment_size, 1], loads, CallFlags::empty())).unwrap();
         let bytes = TileGeometry::of(&policy, key_width, 0).bytes_for_stages(plan.stages.into());
         prop_assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes);
         prop_assert!(bytes <= BUDGET);

@@ -1,8 +1,9 @@
 //! The planner prices only some variants. Its choice must be the one that pricing all of them gives.
 
+use crate::inputs::{call, planner_of, ragged};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_PORTABLE_CLUSTER_WIDTH};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Choice, Demand, DeviceLimits, Loads, Planner, RowLengths, Variant};
+use cluster_topk_abi::plan::{CallFlags, Choice, Demand, Loads, Planner, RowLengths, Variant};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use proptest::prelude::*;
@@ -22,16 +23,9 @@ fn any_planner() -> impl Strategy<Value = Planner> {
         ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT },
     ];
     let policy = prop_oneof![5 => Just(ClusterPolicy::DEFAULT), 1 => select(policies)];
-    (select(gpus), policy).prop_map(|((major, minor, multiprocessors), policy)| {
-        let capability = ComputeCapability::new(major, minor);
-        let table = capability.limits().unwrap();
-        let limits = DeviceLimits {
-            multiprocessors,
-            smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
-            max_cluster_width: table.max_cluster_width,
-            ..DeviceLimits::H200
-        };
-        Planner { capability, limits, policy, ..Planner::H200 }
+    (select(gpus), policy).prop_map(|((major, minor, multiprocessors), policy)| Planner {
+        policy,
+        ..planner_of(ComputeCapability::new(major, minor), multiprocessors)
     })
 }
 
@@ -45,13 +39,9 @@ fn any_demand() -> impl Strategy<Value = Demand> {
     (shape, usual, options, is_strided, is_ragged).prop_map(
         |((width, segments, length, k), usual, options, is_strided, is_ragged)| {
             let flags = options.into_iter().map(|(_, flag)| flag).chain(usual).collect();
-            let mut demand = Demand::of(width, [segments, length, k], flags);
-            demand.loads = if is_strided { Loads::Plain } else { Loads::Bulk };
-            if is_ragged && demand.lengths_vary {
-                demand.mean_length = Some(length);
-                demand.max_segment_size = (segments * length).min(1 << 30);
-            }
-            demand
+            let loads = if is_strided { Loads::Plain } else { Loads::Bulk };
+            let rows = call(width, [segments, length, k], loads, flags);
+            if is_ragged && rows.lengths_vary { ragged(rows) } else { rows }
         },
     )
 }

@@ -1,5 +1,6 @@
 //! Models of devices.
 
+use crate::inputs::planner_of;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::DeviceLimits;
 
@@ -40,13 +41,7 @@ pub(crate) const DEVICES: [Device; 5] = [
 
 impl Device {
     pub(crate) fn limits(&self) -> DeviceLimits {
-        let table = self.cc.limits().unwrap();
-        DeviceLimits {
-            smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
-            max_cluster_width: table.max_cluster_width,
-            multiprocessors: self.key_groups.iter().sum::<u64>() as u32,
-            ..DeviceLimits::H200
-        }
+        planner_of(self.cc, self.key_groups.iter().sum::<u64>() as u32).limits
     }
 
     /// How many clusters run at once.

@@ -3,6 +3,7 @@
 mod brute_force;
 mod device;
 
+use crate::inputs::call;
 use brute_force::{Expected, MANY, brute_force, order_bytes, passes};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -17,6 +18,8 @@ use device::{DEVICES, Device};
 use proptest::prelude::*;
 
 const LONGEST: u64 = (1 << 31) - 1;
+const SORTED: CallFlags = CallFlags::SORTED;
+const ANY_ORDER: CallFlags = CallFlags::empty();
 
 fn plan(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> {
     let mut asked = Vec::new();
@@ -84,18 +87,15 @@ fn the_default_policy_on_every_device() {
             for &max_segment_size in sizes.iter().filter(|&&size| size < 1 << 24 || size % 4 == 3) {
                 for num_segments in [0, 1, 2, 8, 33, 64, 132, 133, 1000, 65_536, LONGEST / 16, LONGEST] {
                     for loads in [Loads::Bulk, Loads::Plain] {
-                        for (max_k, sorts) in
-                            [(1, false), (100, true), (2048, true), (2048, false), (1 << 20, false)]
-                        {
-                            let demand = Demand {
-                                key_width,
-                                max_segment_size,
-                                num_segments,
-                                loads,
-                                max_k,
-                                sorts,
-                                ..Demand::rows(key_width, 0, 0, 0)
-                            };
+                        for (max_k, flags) in [
+                            (1, ANY_ORDER),
+                            (100, SORTED),
+                            (2048, SORTED),
+                            (2048, ANY_ORDER),
+                            (1 << 20, ANY_ORDER),
+                        ] {
+                            let demand =
+                                call(key_width, [num_segments, max_segment_size, max_k], loads, flags);
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
                         }
                     }
@@ -162,7 +162,8 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, by_magnitude: false, has_only_orders: false, has_only_grid_options: false, has_fast_rows: false, has_prefill_rows: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true });
+        let flags = if sorts && max_k <= 128 { SORTED } else { ANY_ORDER };
+        agrees(&device, &policy, &call(key_width, [num_segments, max_segment_size, max_k], loads, flags));
     }
 }
 
@@ -172,51 +173,13 @@ proptest! {
 fn the_longest_segment_fits_but_a_shorter_one_does_not() {
     let policy = ClusterPolicy { threads_per_block: 32, pipeline_stages: 1, ..ClusterPolicy::DEFAULT };
     let policy = ClusterPolicy { min_chunks_per_block: 4, ..policy };
-    let demand = Demand {
-        key_width: KeyWidth::W32,
-        max_segment_size: 53_280,
-        num_segments: 67,
-        loads: Loads::Bulk,
-        max_k: 0,
-        sorts: false,
-        mean_length: None,
-        lengths_vary: false,
-        has_options: false,
-        by_index: false,
-        has_absent_keys: false,
-        by_magnitude: false,
-        has_only_orders: false,
-        has_only_grid_options: false,
-        has_fast_rows: false,
-        has_prefill_rows: false,
-        around: cluster_topk_abi::plan::Around::Nothing,
-        is_known: true,
-    };
+    let demand = Demand::rows(KeyWidth::W32, 67, 53_280, 0);
     agrees(&DEVICES[0], &policy, &demand);
 }
 
 /// Width, stages, waves and clusters per wave of `segments` segments of 32-bit keys.
 fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u32, u32, u64, u32) {
-    let demand = Demand {
-        key_width: KeyWidth::W32,
-        max_segment_size: size,
-        num_segments: segments,
-        loads: Loads::Bulk,
-        max_k: 64,
-        sorts: false,
-        mean_length: None,
-        lengths_vary: false,
-        has_options: false,
-        by_index: false,
-        has_absent_keys: false,
-        by_magnitude: false,
-        has_only_orders: false,
-        has_only_grid_options: false,
-        has_fast_rows: false,
-        has_prefill_rows: false,
-        around: cluster_topk_abi::plan::Around::Nothing,
-        is_known: true,
-    };
+    let demand = Demand::rows(KeyWidth::W32, segments, size, 64);
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
     let waves = plan.waves.unwrap();
     (plan.shape.cluster_width, plan.stages, waves.count, waves.clusters)
@@ -266,26 +229,7 @@ fn the_search_takes_the_least_time_of_all_widths() {
 
 #[test]
 fn grids_have_an_end() {
-    let demand = |num_segments| Demand {
-        key_width: KeyWidth::W8,
-        max_segment_size: LONGEST,
-        num_segments,
-        loads: Loads::Bulk,
-        max_k: 64,
-        sorts: false,
-        mean_length: None,
-        lengths_vary: false,
-        has_options: false,
-        by_index: false,
-        has_absent_keys: false,
-        by_magnitude: false,
-        has_only_orders: false,
-        has_only_grid_options: false,
-        has_fast_rows: false,
-        has_prefill_rows: false,
-        around: cluster_topk_abi::plan::Around::Nothing,
-        is_known: true,
-    };
+    let demand = |num_segments| Demand::rows(KeyWidth::W8, num_segments, LONGEST, 64);
     // A device that launches one width only.
     let plan = |num_segments, width| {
         let only = |shape: ClusterShape| u32::from(shape.cluster_width == width);
@@ -307,34 +251,16 @@ fn grids_have_an_end() {
 #[test]
 fn the_most_items_overflow_no_sum_of_a_sort() {
     let flags = CallFlags::SORTED | CallFlags::LENGTHS | CallFlags::FLOAT_ROWS | CallFlags::TRANSPOSES;
-    let demand = Demand::of(KeyWidth::W64, [127, (1 << 31) - 1, 1 << 31], flags);
-    let demand = Demand { mean_length: Some(26_395_597), ..demand };
+    let mut demand = Demand::of(KeyWidth::W64, [127, (1 << 31) - 1, 1 << 31], flags);
+    demand.mean_length = Some(26_395_597);
     let choose = |workspace| Planner::H200.choose(&demand, BackendOverride::Automatic, workspace).unwrap();
     assert_eq!(choose(0), choose(u64::MAX));
 }
 
 #[test]
 fn no_plan() {
-    let demand = Demand {
-        key_width: KeyWidth::W64,
-        max_segment_size: 9,
-        num_segments: 1,
-        loads: Loads::Plain,
-        max_k: 5,
-        sorts: false,
-        mean_length: None,
-        lengths_vary: false,
-        has_options: false,
-        by_index: false,
-        has_absent_keys: false,
-        by_magnitude: false,
-        has_only_orders: false,
-        has_only_grid_options: false,
-        has_fast_rows: false,
-        has_prefill_rows: false,
-        around: cluster_topk_abi::plan::Around::Nothing,
-        is_known: true,
-    };
+    let of_length = |length| call(KeyWidth::W64, [1, length, 5], Loads::Plain, ANY_ORDER);
+    let demand = of_length(9);
     let policy = ClusterPolicy::DEFAULT;
     let limits = DeviceLimits {
         smem_per_block_optin_bytes: 20_000,
@@ -350,7 +276,7 @@ fn no_plan() {
     let limits = DEVICES[0].limits();
     assert_eq!(plan_cluster(&policy, &demand, &limits, |_| 0), Err(NoPlan::NothingLaunchable));
     // A device that holds a segment at no width that it runs still takes the launch that it runs.
-    let long = Demand { max_segment_size: 1 << 20, ..demand };
+    let long = of_length(1 << 20);
     let narrow = |shape: ClusterShape| u32::from(shape.cluster_width == 2);
     let plan = plan_cluster(&policy, &long, &limits, narrow).unwrap();
     assert_eq!((plan.shape.cluster_width, plan.reason), (2, WidthReason::LeastTime));

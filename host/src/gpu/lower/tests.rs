@@ -8,7 +8,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
-use cluster_topk_abi::plan::{BlockSize, Demand, Family, Planner};
+use cluster_topk_abi::plan::{BlockSize, CallFlags, Demand, Family, Planner};
 
 /// Addresses far apart, aligned to 256 bytes.
 const fn region(nth: u64, len: usize) -> Region {
@@ -425,7 +425,8 @@ fn each_change_meets_its_obstacle_or_none() {
 fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
         let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::of(&call).unwrap()).is_none();
-        let demand = Demand { has_fast_rows, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
+        let flags = if has_fast_rows { CallFlags::FAST_ROWS } else { CallFlags::empty() };
+        let demand = Demand::of(KeyWidth::W32, [3, 64, 2], flags);
         let plan = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap().serving.unwrap();
         assert_eq!(abi::FastRows::of(&lowered(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
     }

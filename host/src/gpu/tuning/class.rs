@@ -184,10 +184,10 @@ impl fmt::Display for Size {
 mod tests {
     use super::*;
     use cluster_topk_abi::key_order::KeyWidth;
+    use cluster_topk_abi::plan::CallFlags;
 
     fn indexer(rows: u64, bound: u64, k: u64) -> Demand {
-        let known = Demand::rows(KeyWidth::W32, rows, bound, k);
-        Demand { lengths_vary: true, is_known: false, has_fast_rows: true, ..known }
+        Demand::of(KeyWidth::W32, [rows, bound, k], CallFlags::LENGTHS | CallFlags::FAST_ROWS)
     }
 
     fn ends(demand: &Demand) -> Vec<[u64; 3]> {
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn calls_on_different_paths_share_no_class() {
         let fast = indexer(64, 131_072, 2048);
-        let general = Demand { has_fast_rows: false, ..fast };
+        let general = Demand::of(KeyWidth::W32, [64, 131_072, 2048], CallFlags::LENGTHS);
         assert!(Class::of(&fast).contains(&fast) && Class::of(&general).contains(&general));
         assert!(!Class::of(&fast).contains(&general) && !Class::of(&general).contains(&fast));
     }

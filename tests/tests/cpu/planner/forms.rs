@@ -1,16 +1,15 @@
 //! Calls with options, and with lengths on the device.
 
-use super::{AMPERE, built, choice, competes};
+use super::{AMPERE, PLAIN, built, call, choice, competes, ragged};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Start;
-use cluster_topk_abi::plan::{Around, Choice, Demand, DeviceLimits, Planner};
+use cluster_topk_abi::plan::{Around, CallFlags, Choice, Demand, DeviceLimits, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride;
 
-const COMPACTION: Around = Around::Compaction { bytes: 1 << 20, collects: true, orders: false };
-
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
-fn calls() -> impl Iterator<Item = (Planner, Demand)> {
+fn calls() -> impl Iterator<Item = (Planner, KeyWidth, [u64; 3], CallFlags)> {
+    const SORTED: CallFlags = CallFlags::SORTED;
     let small =
         DeviceLimits { smem_per_block_optin_bytes: 99 << 10, multiprocessors: 84, ..DeviceLimits::H200 };
     let mut all = Vec::new();
@@ -22,10 +21,10 @@ fn calls() -> impl Iterator<Item = (Planner, Demand)> {
     ] {
         for segments in [1, 2, 4, 16, 31, 64, 100, 256, 1024, 65_536] {
             for len in [100, 1000, 2000, 5000, 16_384, 20_000, 65_536, 151_936, 1 << 18, 1 << 20, 1 << 24] {
-                for (k, sorts) in
-                    [(1, true), (50, false), (512, true), (2048, false), (2048, true), (4096, false)]
+                for (k, order) in
+                    [(1, SORTED), (50, PLAIN), (512, SORTED), (2048, PLAIN), (2048, SORTED), (4096, PLAIN)]
                 {
-                    let of = |width| (planner, Demand { sorts, ..Demand::rows(width, segments, len, k) });
+                    let of = |width| (planner, width, [segments, len, k], order);
                     all.extend([KeyWidth::W16, KeyWidth::W32].map(of));
                 }
             }
@@ -45,38 +44,34 @@ fn steps(Choice { launch, sort, .. }: &Choice) -> usize {
 
 #[test]
 fn the_selecting_kernel_serves_options() {
-    for (planner, demand) in calls().filter(|(_, demand)| !has_very_long_rows(demand)) {
-        for (lengths_vary, workspace) in [(false, u64::MAX), (false, 0), (true, u64::MAX), (true, 0)] {
-            let [plain, with] = [false, true].map(|has_options| {
-                let demand = Demand { has_options, lengths_vary, is_known: !lengths_vary, ..demand };
-                planner.choose(&demand, BackendOverride::Automatic, workspace).unwrap()
-            });
-            // A workspace is taken only where it is faster, and a launch that needs none is one.
-            let most = if with.workspace_bytes() == 0 { 1 } else { 2 };
-            assert!(with.demand.has_options && steps(&with) <= most, "{with:?}\n{plain:?}");
-            assert!(with.workspace_bytes() <= workspace && with.sort.is_none(), "{with:?}");
-            assert!(with.launch.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes, "{with:?}");
+    for (planner, width, shape, order) in calls() {
+        let options = [CallFlags::MAPS_INDICES, CallFlags::MASK];
+        let demands = options.into_iter().flat_map(|option| [option, option | CallFlags::LENGTHS]);
+        let demands = demands.map(|flags| call(width, shape, order | flags));
+        for demand in demands.filter(|demand| !has_very_long_rows(demand)) {
+            for workspace in [u64::MAX, 0] {
+                let with = planner.choose(&demand, BackendOverride::Automatic, workspace).unwrap();
+                // A workspace is taken only where it is faster, and a launch that needs none is one.
+                let most = if with.workspace_bytes() == 0 { 1 } else { 2 };
+                assert!(with.demand.has_options && steps(&with) <= most, "{with:?}");
+                assert!(with.workspace_bytes() <= workspace && with.sort.is_none(), "{with:?}");
+                assert!(
+                    with.launch.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes,
+                    "{with:?}"
+                );
+            }
         }
     }
 }
 
 #[test]
 fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
-    for (planner, demand) in calls() {
-        for has_options in [false, true] {
-            let ragged =
-                Demand { max_segment_size: 1 << 30, mean_length: Some(demand.max_segment_size), ..demand };
-            for demand in [demand, ragged].into_iter().filter(|demand| !has_very_long_rows(demand)) {
-                let Choice { launch, warps, .. } = choice(
-                    &planner,
-                    &Demand {
-                        has_options,
-                        has_fast_rows: true,
-                        lengths_vary: true,
-                        is_known: false,
-                        ..demand
-                    },
-                );
+    for (planner, width, shape @ [segments, len, k], order) in calls() {
+        for flags in [order, order | CallFlags::MAPS_INDICES] {
+            let rows = call(width, shape, flags | CallFlags::LENGTHS | CallFlags::FAST_ROWS);
+            let demands = [rows, ragged(width, [segments, 1 << 30, k], len, flags)];
+            for demand in demands.into_iter().filter(|demand| !has_very_long_rows(demand)) {
+                let Choice { launch, warps, .. } = choice(&planner, &demand);
                 for launch in warps.into_iter().chain([launch]) {
                     // A zeroed workspace spares the serving kernel its fill.
                     assert!(
@@ -86,7 +81,7 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
                     let kernel = built(launch.kernel);
                     assert_eq!(kernel.max_threads, launch.shape.threads, "{demand:?} {launch:?}");
                     assert!(
-                        kernel.is_serving || kernel.module.contains("_options") == has_options,
+                        kernel.is_serving || kernel.module.contains("_options") == demand.has_options,
                         "{demand:?} {launch:?}"
                     );
                 }
@@ -97,17 +92,12 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
 
 #[test]
 fn without_clusters_a_long_row_with_options_needs_no_workspace_but_names_the_fastest() {
-    for (width, k, sorts) in
-        [(KeyWidth::W16, 2048, false), (KeyWidth::W32, 2048, false), (KeyWidth::W32, 3000, true)]
+    for (width, k, order) in
+        [(KeyWidth::W16, 2048, PLAIN), (KeyWidth::W32, 2048, PLAIN), (KeyWidth::W32, 3000, CallFlags::SORTED)]
     {
-        for around in [Around::MapIndices, COMPACTION] {
-            let rows =
-                Demand { sorts, lengths_vary: true, is_known: false, ..Demand::rows(width, 1, 1 << 20, k) };
-            let of = |bytes| {
-                AMPERE
-                    .choose(&Demand { has_options: true, around, ..rows }, BackendOverride::Automatic, bytes)
-                    .unwrap()
-            };
+        for option in [CallFlags::MAPS_INDICES, CallFlags::FORCED_KEYS, CallFlags::MASK] {
+            let demand = call(width, [1, 1 << 20, k], order | option | CallFlags::LENGTHS);
+            let of = |bytes| AMPERE.choose(&demand, BackendOverride::Automatic, bytes).unwrap();
             let (with, without) = (of(u64::MAX), of(0));
             assert!(without.demand.has_options && without.workspace_bytes() == 0, "{without:?}");
             assert_eq!(without.wanted_workspace.unwrap_or(0), with.whole_workspace(), "{without:?}");
@@ -122,8 +112,8 @@ fn without_clusters_a_long_row_with_options_needs_no_workspace_but_names_the_fas
 #[test]
 fn a_long_sorted_list_needs_no_workspace_on_a_small_gpu() {
     let limits = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
-    let rows = Demand::rows(KeyWidth::W32, 256, 32_768, 4096);
-    let demand = Demand { sorts: true, lengths_vary: true, is_known: false, has_fast_rows: true, ..rows };
+    let flags = CallFlags::SORTED | CallFlags::LENGTHS | CallFlags::FLOAT_ROWS;
+    let demand = call(KeyWidth::W32, [256, 32_768, 4096], flags);
     for planner in [Planner { limits, ..Planner::H200 }, Planner { limits, ..AMPERE }] {
         let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
         assert_eq!(choice.workspace_bytes(), 0, "{choice:?}");
@@ -136,12 +126,7 @@ fn caps_and_a_forced_grid_need_no_workspace() {
         policy: ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT },
         ..Planner::H200
     };
-    let masked = Demand {
-        has_options: true,
-        has_absent_keys: true,
-        around: COMPACTION,
-        ..Demand::rows(KeyWidth::W32, 512, 1 << 17, 64)
-    };
+    let masked = call(KeyWidth::W32, [512, 1 << 17, 64], CallFlags::MASK);
     let four = Planner { limits: DeviceLimits { multiprocessors: 4, ..DeviceLimits::H200 }, ..AMPERE };
     for (planner, demand, backend) in [
         (portable, masked, BackendOverride::Automatic),
@@ -172,12 +157,8 @@ fn the_fast_path_competes_for_sorted_rows_and_skipped_keys() {
         [(Planner::H200, KeyWidth::W32), (Planner::H200, KeyWidth::W16), (AMPERE, KeyWidth::W32)]
     {
         for (rows, len, k) in shapes {
-            let plain = Demand { has_fast_rows: true, ..Demand::rows(key_width, rows, len, k) };
-            for demand in [
-                Demand { sorts: true, ..plain },
-                Demand { sorts: true, is_known: false, lengths_vary: true, ..plain },
-                Demand { has_options: true, has_absent_keys: true, around: COMPACTION, ..plain },
-            ] {
+            for flags in [CallFlags::SORTED, CallFlags::SORTED | CallFlags::LENGTHS, CallFlags::SKIPS] {
+                let demand = call(key_width, [rows, len, k], flags | CallFlags::FLOAT_ROWS);
                 let is_fast =
                     |rival: &Choice| rival.launch.serving.is_some_and(|plan| plan.start != Start::General);
                 assert!(competes(&planner, &demand, is_fast), "{demand:?}");

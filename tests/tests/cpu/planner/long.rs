@@ -1,15 +1,15 @@
 //! Longer segments.
 
-use super::{AMPERE, choice};
+use super::{AMPERE, PLAIN, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, NoPlan, Planner};
+use cluster_topk_abi::plan::{CallFlags, Demand, DeviceLimits, Family, Launch, NoPlan, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_abi::selector::BackendOverride::{Automatic, ForceBaseline, ForceCluster, ForceGrid};
 use std::collections::BTreeSet;
 
 fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
-    Demand { sorts, ..Demand::rows(KeyWidth::W32, segments, size, k) }
+    call(KeyWidth::W32, [segments, size, k], if sorts { CallFlags::SORTED } else { PLAIN })
 }
 
 /// The reason must be true of the launch: what is forced has had no rivals, and only a workspace that is too
@@ -91,7 +91,7 @@ fn many_long_segments_need_no_workspace() {
 #[test]
 fn rows_with_lengths_need_no_workspace() {
     for (width, k) in [(KeyWidth::W32, 8192), (KeyWidth::W8, 8), (KeyWidth::W64, 64)] {
-        let demand = Demand { is_known: false, lengths_vary: true, ..Demand::rows(width, 1, 1 << 22, k) };
+        let demand = call(width, [1, 1 << 22, k], CallFlags::LENGTHS);
         for planner in [AMPERE, Planner::H200] {
             let choice = planner.choose(&demand, Automatic, 0).unwrap();
             let wanted = super::choice(&planner, &demand).whole_workspace();

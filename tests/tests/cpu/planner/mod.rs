@@ -13,7 +13,8 @@ use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::Assignment;
 use cluster_topk_abi::plan::{
-    Around, Choice, Demand, DeviceLimits, Family, Form, KernelName, Launch, Planner, RowLengths, Variant,
+    Around, CallFlags, Choice, Demand, DeviceLimits, Family, Form, KernelName, Launch, Planner, RowLengths,
+    Variant,
 };
 use cluster_topk_abi::policy::{SortMemory, word_bytes};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
@@ -21,6 +22,28 @@ use cluster_topk_device::{KERNELS, Kernel};
 use std::collections::BTreeSet;
 
 const AMPERE: Planner = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
+
+const PLAIN: CallFlags = CallFlags::empty();
+/// The adapters' call for a server's indexer, apart from its order: floats with lengths and pages.
+const INDEXER: CallFlags =
+    CallFlags::FLOAT_ROWS.union(CallFlags::LENGTHS).union(CallFlags::MAPS_INDICES).union(CallFlags::INDEXER);
+
+/// A call as the library plans it, where a compaction takes a workspace. The shape is the segments, their
+/// length and `k`.
+fn call(key_width: KeyWidth, shape: [u64; 3], flags: CallFlags) -> Demand {
+    let mut demand = Demand::of(key_width, shape, flags);
+    if let Around::Compaction { bytes, .. } = &mut demand.around {
+        *bytes = 1 << 20;
+    }
+    demand
+}
+
+/// The same for ragged segments of a mean length.
+fn ragged(key_width: KeyWidth, shape: [u64; 3], mean_length: u64, flags: CallFlags) -> Demand {
+    let mut demand = call(key_width, shape, flags | CallFlags::LENGTHS);
+    demand.mean_length = Some(mean_length);
+    demand
+}
 
 #[track_caller]
 fn built(name: KernelName) -> &'static Kernel {
@@ -56,25 +79,17 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             KeyWidth::ALL.into_iter().flat_map(|width| sizes.iter().map(move |size| (width, size)))
         {
             for segments in [1, 3, 40, 133, 5000, 1 << 20] {
-                for (k, sorts, has_options) in [
-                    (1, true, false),
-                    (8, false, false),
-                    (200, false, false),
-                    (200, true, true),
-                    (4096, false, true),
-                    (2048, true, false),
-                    (100_000, false, false),
-                    (size, true, false),
+                for (k, flags) in [
+                    (1, CallFlags::SORTED),
+                    (8, PLAIN),
+                    (200, PLAIN),
+                    (200, CallFlags::SORTED | CallFlags::KTH),
+                    (4096, CallFlags::FLOAT_ROWS | CallFlags::MAPS_INDICES | CallFlags::BY_INDEX),
+                    (2048, CallFlags::SORTED),
+                    (100_000, PLAIN),
+                    (size, CallFlags::SORTED),
                 ] {
-                    let demand = Demand {
-                        sorts,
-                        has_options,
-                        has_only_grid_options: has_options && sorts,
-                        by_index: has_options && !sorts,
-                        has_fast_rows: has_options && !sorts,
-                        has_prefill_rows: has_options && !sorts,
-                        ..Demand::rows(width, segments, size, k)
-                    };
+                    let demand = call(width, [segments, size, k], flags);
                     let forced =
                         Family::ALL.iter().map(|&family| Planner { forced: Some(family), ..planner });
                     let choices = forced.chain([planner]).map(|planner| choice(&planner, &demand));
@@ -110,14 +125,8 @@ fn the_ascending_order_has_the_launches_of_any_order() {
         for segments in [1, 2, 8, 32, 64, 128, 256, 1024, 4096] {
             for size in (12..=20).map(|log| 1 << log) {
                 for k in [512, 1024, 2048] {
-                    let any = Demand {
-                        is_known: false,
-                        lengths_vary: true,
-                        has_options: true,
-                        has_fast_rows: true,
-                        ..Demand::rows(width, segments, size, k)
-                    };
-                    let [any, ascending] = [any, Demand { by_index: true, ..any }].map(|demand| {
+                    let [any, ascending] = [INDEXER, INDEXER | CallFlags::BY_INDEX].map(|flags| {
+                        let demand = call(width, [segments, size, k], flags);
                         let all = Planner::H200.variants(&demand, BackendOverride::Automatic);
                         let serving = all.map(|one| one.variant).filter(|one| one.family.is_serving());
                         (work(choice(&Planner::H200, &demand)), Vec::from_iter(serving))
@@ -208,20 +217,22 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
 /// Empty calls are planned like any other.
 #[test]
 fn calls_without_keys_or_items_have_a_plan() {
-    let compaction = |collects, orders| Around::Compaction { bytes: 64, collects, orders };
     for (planner, width) in
         [Planner::H200, AMPERE].into_iter().flat_map(|one| KeyWidth::ALL.map(|width| (one, width)))
     {
         for (segments, size, k) in
             [(0, 0, 0), (0, 100, 4), (1, 0, 4), (5000, 0, 4), (5000, 100, 0), (1, 1 << 24, 0)]
         {
-            for around in
-                [Around::Nothing, Around::MapIndices, compaction(true, false), compaction(false, true)]
-            {
-                let has_options = around != Around::Nothing;
-                let full = Demand { around, has_options, ..Demand::rows(width, segments, size, k) };
-                let ragged = Demand { is_known: false, lengths_vary: true, mean_length: Some(0), ..full };
-                for demand in [full, ragged, Demand { sorts: true, has_fast_rows: true, ..ragged }] {
+            for options in [PLAIN, CallFlags::MAPS_INDICES, CallFlags::MASK, CallFlags::BY_INDEX] {
+                let shape = [segments, size, k];
+                let sorted =
+                    if options == CallFlags::BY_INDEX { options } else { options | CallFlags::SORTED };
+                for demand in [
+                    call(width, shape, options),
+                    call(width, shape, sorted | CallFlags::LENGTHS | CallFlags::FLOAT_ROWS),
+                    ragged(width, shape, 0, options),
+                    ragged(width, shape, 0, sorted),
+                ] {
                     assert_eq!(choice(&planner, &demand).demand.items(), k.min(size) as u32);
                     assert!(
                         planner.variants(&demand, BackendOverride::Automatic).all(|one| one.time < 1 << 40)

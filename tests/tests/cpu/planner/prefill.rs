@@ -1,22 +1,12 @@
 //! Which calls the prefill kernel competes for.
 
-use super::{AMPERE, choice};
+use super::{AMPERE, INDEXER, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, Family, Planner};
-
-fn plain(rows: u64, length: u64, k: u64) -> Demand {
-    Demand { has_fast_rows: true, has_prefill_rows: true, ..Demand::rows(KeyWidth::W32, rows, length, k) }
-}
+use cluster_topk_abi::plan::{CallFlags, Demand, Family, Planner};
 
 /// The adapters' call.
-fn indexer(rows: u64, length: u64, k: u64) -> Demand {
-    Demand {
-        is_known: false,
-        lengths_vary: true,
-        has_options: true,
-        by_index: true,
-        ..plain(rows, length, k)
-    }
+fn indexer(key_width: KeyWidth, shape: [u64; 3]) -> Demand {
+    call(key_width, shape, INDEXER | CallFlags::BY_INDEX)
 }
 
 fn family(planner: &Planner, demand: &Demand) -> Family {
@@ -41,32 +31,33 @@ fn it_competes_for_prefills() {
     ] {
         for planner in [Planner::H200, AMPERE] {
             for key_width in [KeyWidth::W16, KeyWidth::W32] {
-                let demand = Demand { key_width, ..indexer(rows, length, k) };
+                let demand = indexer(key_width, [rows, length, k]);
                 assert!(competes(&planner, &demand), "{demand:?}");
             }
         }
     }
-    assert!(competes(&Planner::H200, &plain(28_000, 800, 170)));
+    assert!(competes(&Planner::H200, &call(KeyWidth::W32, [28_000, 800, 170], CallFlags::FLOAT_ROWS)));
 }
 
 #[test]
 fn decoding_and_small_shares_stay_on_the_serving_kernel() {
-    for demand in [indexer(511, 8192, 2048), indexer(4096, 32_768, 512), indexer(4096, 65_537, 4096)] {
+    for shape in [[511, 8192, 2048], [4096, 32_768, 512], [4096, 65_537, 4096]] {
+        let demand = indexer(KeyWidth::W32, shape);
         assert!(family(&Planner::H200, &demand).is_serving(), "{demand:?}");
     }
 }
 
 #[test]
 fn calls_that_it_cannot_serve_get_another_kernel_even_if_it_is_forced() {
-    let usual = plain(4096, 8192, 2048);
+    let (shape, floats) = ([4096, 8192, 2048], CallFlags::FLOAT_ROWS);
     for &forced in Family::ALL.iter().filter(|family| family.is_prefill()) {
         let planner = Planner { forced: Some(forced), ..Planner::H200 };
-        assert_eq!(family(&planner, &usual), forced);
+        assert_eq!(family(&planner, &call(KeyWidth::W32, shape, floats)), forced);
         for demand in [
-            Demand { has_prefill_rows: false, ..usual },
-            Demand { sorts: true, ..usual },
-            Demand { max_k: 4097, ..usual },
-            Demand { key_width: KeyWidth::W64, ..usual },
+            call(KeyWidth::W32, shape, CallFlags::FAST_ROWS),
+            call(KeyWidth::W32, shape, floats | CallFlags::SORTED),
+            call(KeyWidth::W32, [4096, 8192, 4097], floats),
+            call(KeyWidth::W64, shape, floats),
         ] {
             assert!(!family(&planner, &demand).is_prefill(), "{demand:?}");
         }

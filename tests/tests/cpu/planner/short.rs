@@ -1,13 +1,19 @@
 //! Segments that one block holds.
 
-use super::{AMPERE, choice};
-use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, LaunchShape, Loads, Planner};
+use super::{AMPERE, PLAIN, call, choice};
+use cluster_topk_abi::key_order::KeyWidth::{self, W8, W16, W32, W64};
+use cluster_topk_abi::plan::{CallFlags, Demand, DeviceLimits, Family, Launch, LaunchShape, Loads, Planner};
 use cluster_topk_abi::policy::WarpMemory;
 use cluster_topk_abi::selector::BackendOverride;
 
 fn demand(key_width: KeyWidth, segments: u64, size: u64, k: u64) -> Demand {
-    Demand { sorts: k.is_multiple_of(2), ..Demand::rows(key_width, segments, size, k) }
+    call(key_width, [segments, size, k], if k.is_multiple_of(2) { CallFlags::SORTED } else { PLAIN })
+}
+
+/// The same call for keys that are not adjacent.
+const fn strided(mut demand: Demand) -> Demand {
+    demand.loads = Loads::Plain;
+    demand
 }
 
 fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
@@ -22,17 +28,16 @@ fn kernel_of(family: Family, demand: &Demand) -> Option<&'static str> {
 
 #[test]
 fn the_network_serves_short_rows_in_any_order() {
-    let many = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 500_000, 256, 128) };
-    let with_order = Demand { has_options: true, has_only_orders: true, ..many };
+    let (many, sorted) = ([500_000, 256, 128], CallFlags::SORTED);
     for (demand, entry) in [
-        (many, Some("network_32")),
-        (Demand { max_segment_size: 4, max_k: 2, ..many }, Some("network_32")),
-        (Demand { num_segments: 1, key_width: KeyWidth::W16, ..many }, Some("network_16")),
-        (Demand { loads: Loads::Plain, key_width: KeyWidth::W8, ..many }, Some("network_8")),
-        (Demand { by_magnitude: true, ..with_order }, Some("network_32")),
-        (Demand { sorts: false, by_index: true, ..with_order }, Some("network_32")),
-        (Demand { key_width: KeyWidth::W64, ..many }, None),
-        (Demand { is_known: false, ..many }, None),
+        (call(W32, many, sorted), Some("network_32")),
+        (call(W32, [500_000, 4, 2], sorted), Some("network_32")),
+        (call(W16, [1, 256, 128], sorted), Some("network_16")),
+        (strided(call(W8, many, sorted)), Some("network_8")),
+        (call(W32, many, sorted | CallFlags::BY_MAGNITUDE), Some("network_32")),
+        (call(W32, many, CallFlags::BY_INDEX), Some("network_32")),
+        (call(W64, many, sorted), None),
+        (call(W32, many, sorted | CallFlags::DEFERRED), None),
     ] {
         assert_eq!(kernel_of(Family::Network, &demand), entry, "{demand:?}");
     }
@@ -40,35 +45,34 @@ fn the_network_serves_short_rows_in_any_order() {
 
 #[test]
 fn short_segments_with_small_k_can_share_warps() {
-    let many = Demand { is_known: false, ..demand(KeyWidth::W32, 8448, 256, 8) };
+    let sorted = CallFlags::DEFERRED | CallFlags::SORTED;
+    let many = |key_width, size, k| call(key_width, [8448, size, k], sorted);
     for (demand, entry) in [
-        (many, Some("subwarp_32x256")),
-        (Demand { max_segment_size: 129, ..many }, Some("subwarp_32x256")),
-        (Demand { max_segment_size: 128, ..many }, Some("subwarp_32x128")),
-        (Demand { max_segment_size: 8, max_k: 100, ..many }, Some("subwarp_32x64")),
-        (Demand { max_k: 6, ..many }, Some("subwarp_32x256")),
-        (Demand { max_segment_size: 128, max_k: 1, ..many }, Some("subwarp_32x128")),
-        (Demand { max_segment_size: 257, ..many }, None),
-        (Demand { key_width: KeyWidth::W64, ..many }, None),
-        (Demand { max_k: 9, ..many }, None),
-        (Demand { loads: Loads::Plain, ..many }, None),
+        (many(W32, 256, 8), Some("subwarp_32x256")),
+        (many(W32, 129, 8), Some("subwarp_32x256")),
+        (many(W32, 128, 8), Some("subwarp_32x128")),
+        (many(W32, 8, 100), Some("subwarp_32x64")),
+        (many(W32, 256, 6), Some("subwarp_32x256")),
+        (many(W32, 128, 1), Some("subwarp_32x128")),
+        (many(W32, 257, 8), None),
+        (many(W64, 256, 8), None),
+        (many(W32, 256, 9), None),
+        (strided(many(W32, 256, 8)), None),
     ] {
         assert_eq!(kernel_of(Family::Subwarp, &demand), entry, "{demand:?}");
     }
     let shape = LaunchShape { blocks: 529, threads: 128, shared_bytes: 1792, cluster_width: 1 };
-    assert_eq!(Family::Subwarp.launch(&AMPERE, &Demand { num_segments: 8449, ..many }).unwrap().shape, shape);
+    assert_eq!(Family::Subwarp.launch(&AMPERE, &call(W32, [8449, 256, 8], sorted)).unwrap().shape, shape);
 }
 
 #[test]
 fn a_warp_has_the_smallest_tile_that_holds_its_segment() {
-    for (key_width, size, entry) in [
-        (KeyWidth::W32, 256, "warp_32x8"),
-        (KeyWidth::W32, 257, "warp_32x16"),
-        (KeyWidth::W64, 256, "warp_64x8"),
-    ] {
+    for (key_width, size, entry) in
+        [(W32, 256, "warp_32x8"), (W32, 257, "warp_32x16"), (W64, 256, "warp_64x8")]
+    {
         assert_eq!(kernel_of(Family::Warp, &demand(key_width, 64, size, 8)), Some(entry));
     }
-    let launch = Family::Warp.launch(&AMPERE, &demand(KeyWidth::W32, 65_536, 1024, 16)).unwrap();
+    let launch = Family::Warp.launch(&AMPERE, &demand(W32, 65_536, 1024, 16)).unwrap();
     assert_eq!(launch.shape.blocks, 65_536 / WarpMemory::WARPS_PER_BLOCK);
 }
 
@@ -76,7 +80,7 @@ fn a_warp_has_the_smallest_tile_that_holds_its_segment() {
 #[test]
 fn blocks_have_the_memory_and_the_threads_that_they_need() {
     let of = |family: Family, segments, size, k| {
-        family.launch(&AMPERE, &demand(KeyWidth::W32, segments, size, k)).unwrap().shape
+        family.launch(&AMPERE, &demand(W32, segments, size, k)).unwrap().shape
     };
     let memory = WarpMemory::of(4, 2);
     let warps = WarpMemory::WARPS_PER_BLOCK;
@@ -95,17 +99,16 @@ fn others_sort_what_the_launched_block_has_no_room_for() {
         limits: DeviceLimits { smem_per_block_optin_bytes: 163 << 10, ..planner.limits },
         ..planner
     };
-    for (planner, width, segments) in [
-        (small(Planner::H200), KeyWidth::W32, 1),
-        (small(AMPERE), KeyWidth::W32, 1000),
-        (AMPERE, KeyWidth::W64, 1000),
-    ] {
-        let of = |k, sorts| choice(&planner, &Demand { sorts, ..demand(width, segments, 16_384, k) });
+    for (planner, width, segments) in
+        [(small(Planner::H200), W32, 1), (small(AMPERE), W32, 1000), (AMPERE, W64, 1000)]
+    {
+        let of = |k, flags| choice(&planner, &call(width, [segments, 16_384, k], flags));
         assert_eq!(
-            [of(1024, true), of(9000, true), of(9000, false)].map(|choice| choice.sort.is_some()),
+            [of(1024, CallFlags::SORTED), of(9000, CallFlags::SORTED), of(9000, PLAIN)]
+                .map(|choice| choice.sort.is_some()),
             [false, true, false],
             "{width:?}, {segments}"
         );
     }
-    assert_eq!(launch(&Planner::H200, &demand(KeyWidth::W32, 1, 16_385, 1)), None);
+    assert_eq!(launch(&Planner::H200, &demand(W32, 1, 16_385, 1)), None);
 }

@@ -1,8 +1,8 @@
 //! The launch that sorts.
 
-use super::built;
+use super::{PLAIN, built, call};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Planner, SortLaunch};
+use cluster_topk_abi::plan::{CallFlags, DeviceLimits, Family, Planner, SortLaunch};
 use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, GridPolicy};
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -10,7 +10,8 @@ const FEW: u64 = CLUSTER_SORTS_UP_TO + 64;
 
 fn on(multiprocessors: u32, width: KeyWidth, segments: u64, items: u64, sorts: bool) -> Option<SortLaunch> {
     let planner = Planner { limits: DeviceLimits { multiprocessors, ..DeviceLimits::H200 }, ..Planner::H200 };
-    let demand = Demand { sorts, ..Demand::rows(width, segments, i32::MAX as u64, items) };
+    let demand =
+        call(width, [segments, i32::MAX as u64, items], if sorts { CallFlags::SORTED } else { PLAIN });
     let sort = planner.choose(&demand, BackendOverride::ForceCluster, u64::MAX).unwrap().sort?;
     let kernel = built(sort.kernel);
     assert!(
@@ -88,7 +89,7 @@ fn a_block_can_select_by_sorting_all_keys() {
     {
         let limits = DeviceLimits { smem_per_block_optin_bytes: kibibytes << 10, ..DeviceLimits::H200 };
         let planner = Planner { limits, forced: Some(Family::Sort), ..Planner::H200 };
-        let demand = Demand { sorts: true, ..Demand::rows(KeyWidth::W32, 10_000, len, k) };
+        let demand = call(KeyWidth::W32, [10_000, len, k], CallFlags::SORTED);
         let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
         assert_eq!(choice.launch.kernel.entry == "sort_block_32_segment", fits, "{k} of {len}");
         assert!(choice.launch.shape.shared_bytes <= kibibytes << 10 && choice.whole_workspace() == 0);
