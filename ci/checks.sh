@@ -109,6 +109,18 @@ test_workspace() {
     return "$status"
 }
 
+# README's GPU tests as compute capabilities 8.0, 8.9 and 12.0, with the long tests that complete their list of kernels. A launch that fills
+# a GPU is emulated thread by thread, so each has few multiprocessors.
+as_other_gpus() {
+    local gpu tests=(cargo test --quiet --locked --workspace --test gpu -- --emulated)
+    for gpu in A100 L4 RTX-5090; do
+        printf '\n$ the tests as %s\n' "$gpu"
+        export EMULATED_GPU=$gpu EMULATED_MULTIPROCESSORS=8
+        "${tests[@]}"
+        "${tests[@]}" --ignored _in_every_kernel small::rows_by_length
+    done
+}
+
 examples() {
     local example out
     build_tests

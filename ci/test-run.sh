@@ -116,7 +116,8 @@ run 0 "a module has changed"
 chose "gpu any::name" "emulated any"
 ran "device code compiled anew"
 ran Python
-due_count 3
+ran "README's tests as other GPUs"
+due_count 4
 
 touch python/new
 run 0 "the Python package has a new file"
@@ -135,6 +136,7 @@ for folder in host/src/gpu/{launch,lower,driver} host/src/sampling emulate/drive
     touch $folder/new
     run 0 "$folder has a new file"
     chose "gpu any::name"
+    ran "README's tests as other GPUs"
 done
 
 touch host/src/new
