@@ -54,6 +54,10 @@ fn around_the_lengths_at_which_the_prefix_changes() {
 fn a_long_segment() {
     const LENGTH: usize = (1 << 18) + 4321;
     for threads in [1, 3] {
-        check(&CpuRunner::with_threads(threads), LENGTH, &[(LENGTH - 1, Pair::Larger, WITH_INDICES)]);
+        check(
+            &CpuRunner::with_threads(threads),
+            LENGTH,
+            &[(LENGTH - 1, Pair::Larger, WITH_INDICES), (LENGTH, Pair::Smaller, WITH_INDICES)],
+        );
     }
 }

@@ -4,7 +4,7 @@ use super::path::Path;
 use crate::cpu::batch::{Method, tournament};
 use crate::cpu::io::eligible::Eligibility;
 use crate::cpu::io::output::Pitches;
-use crate::cpu::runtime::scratch::KEPT_BYTES;
+use crate::cpu::runtime::scratch::{Indexed, KEPT_BYTES};
 use crate::cpu::segment::{candidate, delegates, sample, select, sort, streamed};
 use crate::error::Error;
 use crate::key::{Key, Ranked};
@@ -40,8 +40,7 @@ impl Needs {
         let packed =
             |count: usize| count.min(size) as u64 * size_of::<<K::Ordered as Ranked>::Packed>() as u64;
         let sorted = candidate::most_sorted(k.min(size)).min(size);
-        let copy =
-            if sort::uses_radix_sort::<<K::Ordered as Ranked>::Packed>(sorted) { packed(sorted) } else { 0 };
+        let copy = if sort::uses_radix_sort::<Indexed<K::Ordered>>(sorted) { packed(sorted) } else { 0 };
         let (fixed, growing) = match strategy {
             // No selection has the second.
             CpuStrategy::Nothing | CpuStrategy::Histograms => (0, 0),

@@ -103,9 +103,13 @@ pub(crate) fn for_each_chunk<T: Send>(
     });
 }
 
-/// Gives each thread a part of the items, all above those of the next part, and lets it `sort` them.
-pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T], sort: impl Fn(&mut [T]) + Send + Sync) {
-    let threads = Lent::installed().map_or_else(rayon::current_num_threads, |lent| lent.threads);
+/// If there is a `sort_part`, it sorts the part that each thread gets. Otherwise the threads compare.
+pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T], sort_part: Option<fn(&mut [T])>) {
+    let threads = match (Lent::installed(), sort_part) {
+        (Some(lent), _) => lent.threads,
+        (None, Some(_)) => rayon::current_num_threads(),
+        (None, None) => return items.par_sort_unstable_by(|a, b| b.cmp(a)),
+    };
     // The first levels of a quicksort, a loop for each, until every thread has a part.
     let part = items.len().div_ceil(threads.next_power_of_two()).max(1);
     for level in (0..threads.next_power_of_two().ilog2()).rev() {
@@ -116,5 +120,6 @@ pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T], sort: impl Fn(&mut
             }
         });
     }
-    for_each_chunk(items, part, |_, part| sort(part));
+    let sort_part = sort_part.unwrap_or(|part| part.sort_unstable_by(|a, b| b.cmp(a)));
+    for_each_chunk(items, part, |_, part| sort_part(part));
 }

@@ -28,6 +28,6 @@ pub(crate) fn for_each_chunk<T>(items: &mut [T], len: usize, work: impl Fn(usize
     items.chunks_mut(len).enumerate().for_each(|(i, chunk)| work(i, chunk));
 }
 
-pub(crate) fn sort_descending<T>(items: &mut [T], sort: impl Fn(&mut [T])) {
-    sort(items);
+pub(crate) fn sort_descending<T: Ord>(items: &mut [T], _sort_part: Option<fn(&mut [T])>) {
+    items.sort_unstable_by(|a, b| b.cmp(a));
 }

@@ -10,8 +10,8 @@ use crate::cpu::runtime::workers::Workers;
 
 /// This many wide ranks or more are sorted by several threads. Narrow ones were faster on one than on two.
 const PARALLEL_SORT: usize = 1 << 16;
-/// More wide ranks than these are halved first. Their copy would leave the cache, and take fresh pages.
-const MOST_WIDE_RANKS: usize = 3 << 16;
+/// One thread halves so many first. Their copy would leave the cache, and take fresh pages.
+const HALVED_SORT: usize = 3 << 16;
 
 /// Whether this many items of type `W` may get the radix sort. That allocates a copy of them.
 pub(crate) const fn uses_radix_sort<W>(items: usize) -> bool {
@@ -21,33 +21,46 @@ pub(crate) const fn uses_radix_sort<W>(items: usize) -> bool {
 
 /// Sorts the best item to the front.
 pub(crate) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
+    let is_wide = const { size_of::<R>() > size_of::<u32>() };
+    let long = if workers == Workers::Pool { PARALLEL_SORT } else { HALVED_SORT };
     if !uses_radix_sort::<W>(items.len()) {
-        return by_comparison(items);
-    }
-    if is_descending(items) {
-        return;
-    }
-    if items.is_sorted() {
+        by_comparison(items);
+    } else if is_descending(items) {
+        // Nothing is left to do, as after an earlier sort.
+    } else if is_wide && items.len() >= long {
+        sort_long(items, workers);
+    } else if items.is_sorted() {
         items.reverse();
-    } else if const { size_of::<R>() <= size_of::<u32>() } {
-        by_prefix(items, |item| item.rank() ^ R::ONES);
-    } else if workers == Workers::Pool && items.len() >= PARALLEL_SORT {
-        parallel::sort_descending(items, |part| sort_descending(part, Workers::One));
-    } else {
+    } else if is_wide {
         sort_wide(items);
+    } else {
+        by_prefix(items, |item| item.rank() ^ R::ONES);
+    }
+}
+
+/// Splits wide ranks into parts, unless that would spoil an order which they have.
+fn sort_long<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
+    let sort_part: fn(&mut [W]) = |part| sort_descending(part, Workers::One);
+    let sample = sample_of(items);
+    let ties = Vec::from_iter(ties_in(sample, |item| item.rank()));
+    let splits = ties.is_empty() && !sample.is_sorted() && !is_descending(&sample);
+    if workers == Workers::Pool {
+        parallel::sort_descending(items, splits.then_some(sort_part));
+    } else if splits {
+        let (better, _, worse) = items.select_nth_unstable_by(items.len() / 2, |a, b| b.cmp(a));
+        [better, worse].into_iter().for_each(sort_part);
+    } else {
+        // A stable sort is quick for few distinct ranks, and leaves nothing to do if their items are in
+        // order.
+        if ties.len() >= 8 && !ties.contains(&false) {
+            items.sort_by_key(|item| item.rank() ^ R::ONES);
+        }
+        by_comparison(items);
     }
 }
 
 /// The prefix is the top of a rank's distance from the best one, scaled to the range of the ranks.
 fn sort_wide<R: Pooled, W: Candidate<R>>(items: &mut [W]) {
-    if items.len() > MOST_WIDE_RANKS {
-        // Halving would put equal ranks out of order.
-        if sample_has_tie(items, |item| item.rank(), |_, _| true) {
-            return by_comparison(items);
-        }
-        let (better, _, worse) = items.select_nth_unstable_by(items.len() / 2, |a, b| b.cmp(a));
-        return [better, worse].into_iter().for_each(|half| sort_descending(half, Workers::One));
-    }
     let ranks = items.iter().map(|item| item.rank().to_u64());
     let (worst, best) = ranks.fold((u64::MAX, 0), |(worst, best), rank| (worst.min(rank), best.max(rank)));
     // Each byte takes a pass. These tell most items apart, even if 11 go to the exponent of a float.
@@ -55,16 +68,19 @@ fn sort_wide<R: Pooled, W: Candidate<R>>(items: &mut [W]) {
     let shift = (u64::BITS - (best - worst).leading_zeros()).saturating_sub(bits);
     let prefix = move |item: &W| ((best - item.rank().to_u64()) >> shift) as u32;
     // Ties that are out of order, as in a narrow cluster beside an outlier, would have to be compared anyway.
-    // Equal items count, too, since comparisons sort those quickly.
-    if sample_has_tie(items, prefix, |a, b| a <= b) { by_comparison(items) } else { by_prefix(items, prefix) }
+    let pays = ties_in(sample_of(items), prefix).all(|is_in_order| is_in_order);
+    if pays { by_prefix(items, prefix) } else { by_comparison(items) }
 }
 
-/// Whether two of a few items have the same `key`, and `counts` holds for the earlier and the later one.
-fn sample_has_tie<W, K: Eq>(items: &[W], key: impl Fn(&W) -> K, counts: impl Fn(&W, &W) -> bool) -> bool {
+fn sample_of<W: Copy>(items: &[W]) -> [W; 16] {
     // The second term keeps a period of the keys from hiding ties.
-    let sample: [&W; 16] = core::array::from_fn(|i| &items[i * (items.len() / 16) + i % 8]);
-    let keys = sample.map(key);
-    (0..sample.len()).any(|b| (0..b).any(|a| keys[a] == keys[b] && counts(sample[a], sample[b])))
+    core::array::from_fn(|i| items[i * (items.len() / 16) + i % 8])
+}
+
+/// For each two items with the same `key`, whether the earlier one is the better.
+fn ties_in<W: Ord, K: Eq>(sample: [W; 16], key: impl Fn(&W) -> K) -> impl Iterator<Item = bool> {
+    let (keys, pairs) = (sample.each_ref().map(key), (0..16).flat_map(|b| (0..b).map(move |a| (a, b))));
+    pairs.filter(move |&(a, b)| keys[a] == keys[b]).map(move |(a, b)| sample[a] > sample[b])
 }
 
 fn by_prefix<W: Ord, P: Ord + radsort::Key>(items: &mut [W], prefix: impl Fn(&W) -> P + Copy) {
