@@ -102,13 +102,9 @@ pub(crate) fn is_used() -> bool {
     env::var_os(MARK).is_some()
 }
 
-/// Whether the environment describes a GPU for the emulated driver. Tests with settings of their own would
-/// inherit it, and then run on a GPU that they are not written for.
-pub(crate) fn is_gpu_chosen() -> bool {
-    ["EMULATED_GPU", "EMULATED_CAPABILITY", "EMULATED_MULTIPROCESSORS", "EMULATED_CLUSTER_WIDTH"]
-        .iter()
-        .any(|variable| env::var_os(variable).is_some())
-}
+/// The variables that describe a GPU for the emulated driver.
+pub(crate) const GPU_VARIABLES: [&str; 4] =
+    ["EMULATED_GPU", "EMULATED_CAPABILITY", "EMULATED_MULTIPROCESSORS", "EMULATED_CLUSTER_WIDTH"];
 
 /// Whether this process should hand over to one that uses the emulated driver.
 pub(crate) fn is_wanted(forced: bool) -> bool {

@@ -5,6 +5,7 @@ use super::emulated;
 use libtest_mimic::{Completion, Failed, Trial};
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
+use std::process::Command;
 use std::sync::Once;
 
 /// What a test may answer.
@@ -48,7 +49,7 @@ impl Tests {
         let is_long = emulated::is_used() && runs && emulated::is_long(&name);
         let trial = Trial::ignorable_test(name, move || match Device::get() {
             _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
-            _ if runs_tests_apart() => run_apart(&own, &[]),
+            _ if runs_tests_apart() => run_apart(&own, &mut emulated::command()?),
             _ if !is_main_thread() => Err(Failed::from("tests that share a process must run in turn")),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
             Err(reason) => Ok(Completion::ignored_with(reason)),
@@ -73,10 +74,13 @@ impl Tests {
                 Ok(quietly(test).map(|()| Completion::Completed)?)
             } else if emulated_driver::library().is_none() {
                 Ok(Completion::ignored_with("it needs the emulated driver"))
-            } else if emulated::is_gpu_chosen() {
-                Ok(Completion::ignored_with("it emulates a GPU of its own choice"))
             } else {
-                run_apart(&own, &settings)
+                // It is written for the GPU of its settings, whichever one the environment describes.
+                let mut command = emulated::command()?;
+                for variable in emulated::GPU_VARIABLES {
+                    command.env_remove(variable);
+                }
+                run_apart(&own, command.envs(settings.iter().copied()))
             }
         });
         self.trials.push(trial.with_ignored_flag(emulated::is_long(name)));
@@ -112,12 +116,8 @@ fn is_main_thread() -> bool {
 
 /// Runs a test in a process of its own. The emulated driver keeps one core busy, and so several tests run
 /// side by side.
-fn run_apart(name: &str, settings: &[(&str, &str)]) -> Result<Completion, Failed> {
-    let output = emulated::command()?
-        .args(["--include-ignored", "--exact", name])
-        .envs(settings.iter().copied())
-        .env(APART, "1")
-        .output()?;
+fn run_apart(name: &str, command: &mut Command) -> Result<Completion, Failed> {
+    let output = command.args(["--include-ignored", "--exact", name]).env(APART, "1").output()?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     match text.lines().find_map(|line| line.split_once("ignored (")) {
         _ if !output.status.success() => Err(text.into()),

@@ -174,9 +174,9 @@ impl Extent {
     }
 }
 
-/// Refuses an offset that the host knows, if it is certain that a key which may be selected has no place in
-/// the page table, or gets an index that the output cannot hold. `known_size` is 0 where only the device
-/// knows the lengths.
+/// Refuses an offset that the host knows, if a key which may be selected has no place in the page table, or
+/// gets an index that the output cannot hold. `known_size` is 0 where only the device knows the lengths. The
+/// first key of a segment then counts, though all segments may be empty.
 fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -> Result<(), Error> {
     let Some(Number { source: NumberSource::Immediate(offset), .. }) = call.index_offset else {
         return Ok(());

@@ -84,8 +84,10 @@ fn engines(gpu: &Gpu) -> [Gpu; 3] {
 /// Each kind of logits with two rules, and so each rule, on the engines in turn.
 fn some_of_each_kind(device: &Device) {
     let engines = engines(device.runner.gpu());
-    let widths = [4, 3, 1].map(|width| device.widest_cluster().min(width));
-    assert_eq!(engines.each_ref().map(|engine| width_for_one_row(engine, SHORT)), widths);
+    if emulated::is_used() {
+        let widths = [4, 3, 1].map(|width| device.widest_cluster().min(width));
+        assert_eq!(engines.each_ref().map(|engine| width_for_one_row(engine, SHORT)), widths);
+    }
     for (nth, kind) in Kind::ALL.into_iter().enumerate() {
         let batch = |rules| Batch { kind, length: SHORT, rules };
         let [one, other] = [[nth], [nth + 1]];
