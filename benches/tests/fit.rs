@@ -139,8 +139,7 @@ fn one_run_lets_the_older_rows_of_every_model_expire() {
 fn no_launch_that_a_run_times_comes_near_the_limit_of_a_hang() {
     let run = run_of(6, 1000, Costs::H200);
     for case in run.iter().filter(|case| !case.measured.is_empty()) {
-        let slowest = case.measured.iter().map(|&(_, time)| time).fold(0.0, f64::max);
-        assert!(slowest < 300_000.0, "{slowest} µs: {case:?}");
+        assert!(case.measured.iter().all(|&(_, microseconds)| microseconds < 300_000.0), "{case:?}");
         assert!(case.chosen(Costs::H200).is_some_and(|chosen| case.time_of(chosen).is_some()), "{case:?}");
     }
     assert!(run.iter().any(|case| !case.hopeless().is_empty()));

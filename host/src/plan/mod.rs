@@ -139,7 +139,7 @@ impl fmt::Display for Plan {
         if self.max_length_assumed {
             writeln!(
                 f,
-                "lengths   not known to the host: a segment may hold all keys; `max_length` gives a tighter bound"
+                "lengths   not known to the host: a segment may hold all keys; `max_length` gives a smaller maximum"
             )?;
         }
         writeln!(f, "contract  {}", self.contract)?;

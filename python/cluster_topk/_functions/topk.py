@@ -102,7 +102,7 @@ def topk(
         input: Another name of `x`.
         axis: Another name of `dim`; give only one. Unlike in NumPy, None does not flatten `x`.
         lengths: Integers of shape `rows`: only so many elements at the front of each row count. A length above its
-            bound is a ValueError on the CPU. A GPU clamps it, since a check would wait for the stream.
+            maximum is a ValueError on the CPU. A GPU clamps it, since a check would wait for the stream.
         starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
             mask count from there.
         next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
@@ -112,7 +112,7 @@ def topk(
             lengths, and indices count from the start of each.
         begins: With `ends`, cuts an `x` of one dimension into the rows `x[begins[i]:ends[i]]`, which may overlap.
         ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted as `starts` are.
-        max_length: An upper bound on the lengths that `lengths`, `offsets` or `ends` give. A GPU chooses its kernel
+        max_length: The greatest length that `lengths`, `offsets` or `ends` may give. A GPU chooses its kernel
             by it, so make it tight.
         ks: Integers of shape `rows`: how many items each row gives, at most `k`. One that is negative or above `k` is a
             ValueError on the CPU, and counts as 0 or `k` on a GPU.

@@ -305,7 +305,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--form", choices=FORMS, action="append", help=f"only this form (default: all but the last). {forms}")
     order_help = f"of an indexer's indices (default: CLUSTER_TOPK_ORDER, or {DEFAULT_ORDER})"
     add("--order", choices=ORDERS, default=named_order() or DEFAULT_ORDER, help=order_help)
-    add("--exact", action="store_true", help="only calls whose bound is LENGTH, with the rows of --batches or one")
+    add("--exact", action="store_true", help="only the maximum length LENGTH, with the rows of --batches or one")
     add("--shape", **repeated, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
     add("--unsorted", action="store_true", help="these calls have sorted=False")
     add("--dtype", default="float32", choices=["float16", "bfloat16", "float32", "float64"], help="default: float32")

@@ -57,7 +57,11 @@ fn a_long_segment() {
         check(
             &CpuRunner::with_threads(threads),
             LENGTH,
-            &[(LENGTH - 1, Pair::Larger, WITH_INDICES), (LENGTH, Pair::Smaller, WITH_INDICES)],
+            &[
+                (LENGTH - 1, Pair::Larger, WITH_INDICES),
+                (LENGTH, Pair::Smaller, WITH_INDICES),
+                (LENGTH, Pair::Smaller, Written::Keys),
+            ],
         );
     }
 }
