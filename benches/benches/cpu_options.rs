@@ -51,7 +51,7 @@ fn times((rows, length, k): (usize, usize, usize)) -> Vec<(String, Duration)> {
             }};
         }
         time!("none", segments);
-        time!("`nan_order`", segments, nan_order(NanOrder::Largest));
+        time!("`nan_order`", segments, nan_order(NanOrder::BySignAndPayload));
         for (percent, mask) in &masks {
             time!(format!("a mask that allows {percent} %"), segments, mask(Mask::rows(mask, words)));
         }

@@ -28,7 +28,7 @@ fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), 
 }
 
 pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor, Error> {
-    let mut tokens = vec![0; batch.ks.len()];
+    let mut tokens = vec![0; batch.shape.elem_count()];
     let mask = batch.mask.map(|mask| mask.mask());
     let rows = batch.call.segments(&logits[batch.call.start..]);
     batch

@@ -116,7 +116,7 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
     logits: &CudaSlice<K>,
 ) -> Result<Tensor, Error> {
     let env = Env::gpu(engines.of(device)?);
-    let (ours, theirs, rows) = (env.engine().stream(), &device.cuda_stream(), batch.ks.len());
+    let (ours, theirs, rows) = (env.engine().stream(), &device.cuda_stream(), batch.shape.elem_count());
     let ks = ours.clone_htod(&batch.ks).w()?;
     let [seeds, positions] = batch.integers.each_ref().map(|each| ours.clone_htod(each).w());
     let [temperatures, min_ps, top_ps] = batch.floats.each_ref().map(|each| ours.clone_htod(each).w());

@@ -33,18 +33,8 @@ pub enum Error {
         /// The type of the elements.
         dtype: DType,
     },
-    /// A [`Sampler`](crate::Sampler) has a `k` of 0, which servers take for "off".
-    #[error(
-        "the sampler of row {row} has a k of 0, which leaves no token: for all tokens write `k: {length}`"
-    )]
-    NoCandidates {
-        /// The first such row.
-        row: usize,
-        /// The size of the last dimension.
-        length: usize,
-    },
-    /// There is not one [`Sampler`](crate::Sampler) for each row of logits.
-    #[error("there are {samplers} samplers for {rows} rows of logits: give one for each row")]
+    /// There is neither one [`Sampler`](crate::Sampler) for each row of logits, nor a single one.
+    #[error("there are {samplers} samplers for {rows} rows of logits: give one for each row, or one for all")]
     Samplers {
         /// The number of samplers.
         samplers: usize,

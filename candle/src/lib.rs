@@ -13,8 +13,8 @@
 //! # Ok::<(), candle_core::Error>(())
 //! ```
 //!
-//! Keys are `u8 u32 i16 i32 i64 f16 bf16 f32 f64`, ordered as [`Key`](cluster_topk::Key) says: floats by the
-//! IEEE total order, so that a positive NaN is above +inf and a negative one below −inf.
+//! Keys are `u8 u32 i16 i32 i64 f16 bf16 f32 f64`, ordered as [`Key`](cluster_topk::Key) says: NaNs are the
+//! largest.
 //!
 //! # CUDA tensors
 //!

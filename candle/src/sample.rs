@@ -3,15 +3,16 @@
 use crate::rows::Call;
 use crate::{Error, TopK, cpu};
 use candle_core::{CpuStorage, D, DType, Shape, Storage, Tensor};
+use cluster_topk::args::{Argument, Deferred, Number};
 use cluster_topk::memory::{Input, Memory, Output};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, Sampling, sample};
+use cluster_topk::sampling::{Draw, IntoParameter, Parameter, Sampling, sample};
 use cluster_topk::{Direction, Logit, Mask, MaskBits};
 
-/// How the token of one row is drawn. [`cluster_topk::sampling`] has the rules.
+/// How the token of one row is drawn, or those of a whole batch. [`cluster_topk::sampling`] has the rules.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
-    /// The number of candidates, from 1 to the length of the row.
+    /// The number of candidates. A 0, or more than the row has, turns top-k off.
     pub k: usize,
     /// What the logits are divided by; 0 is greedy.
     pub temperature: f32,
@@ -19,8 +20,7 @@ pub struct Sampler {
     pub min_p: f32,
     /// The share of the remaining probability that survives.
     pub top_p: f32,
-    /// The seed of the row's sequence. If all rows of a call have the same seed and the same position, row
-    /// `r` draws with `seed + (r << 32)`, wrapping, so that each has its own random number.
+    /// The seed of the row's sequence. That of a single sampler for several rows is [the batch's](Draw).
     pub seed: u64,
     /// The position of the token in its sequence. The random number depends only on this and the seed.
     pub position: u64,
@@ -35,8 +35,8 @@ impl Sampler {
 }
 
 impl TopK {
-    /// Draws a token for each row of `logits`, by the sampler of that row, among the tokens that `mask`
-    /// allows.
+    /// Draws a token for each row of `logits`, among the tokens that `mask` allows. There is one sampler for
+    /// each row, whose token then depends on no other row, or a single one for all.
     ///
     /// For `f32`, `f16` or `bf16` logits of shape (…, n) the tokens are `u32` of shape (…), on the same
     /// device. A row without an allowed token gives `u32::MAX`. The tokens are the same on every device
@@ -63,7 +63,7 @@ impl TopK {
     ) -> Result<Tensor, Error> {
         let batch = &Batch::new(self, logits, samplers, mask)?;
         let dtype = logits.dtype();
-        if samplers.is_empty() {
+        if batch.shape.elem_count() == 0 {
             return Ok(Tensor::zeros(batch.shape.clone(), DType::U32, logits.device())?);
         }
         match &*logits.storage_and_layout().0 {
@@ -86,7 +86,7 @@ impl TopK {
     }
 }
 
-/// The samplers of all rows, with an array for each parameter.
+/// The samplers of a call, with an array for each parameter.
 pub(crate) struct Batch<'m> {
     pub(crate) call: Call,
     /// The shape of the tokens.
@@ -100,18 +100,6 @@ pub(crate) struct Batch<'m> {
     pub(crate) mask: Option<&'m MaskBits>,
 }
 
-/// The seed that each row draws with.
-fn seeds(samplers: &[Sampler]) -> Vec<u64> {
-    let is_shared =
-        samplers.array_windows().all(|[one, next]| (one.seed, one.position) == (next.seed, next.position));
-    let step = if is_shared { 1 << 32 } else { 0 };
-    samplers
-        .iter()
-        .zip(0u64..)
-        .map(|(sampler, row)| sampler.seed.wrapping_add(row.wrapping_mul(step)))
-        .collect()
-}
-
 impl<'m> Batch<'m> {
     fn new(
         top: &TopK,
@@ -122,19 +110,17 @@ impl<'m> Batch<'m> {
         fn each<T>(samplers: &[Sampler], field: fn(&Sampler) -> T) -> Vec<T> {
             samplers.iter().map(field).collect()
         }
-        let max_k = samplers.iter().map(|sampler| sampler.k).max().unwrap_or(0);
-        let call = Call::new(top.contract, Direction::Largest, logits, max_k)?;
+        let call = Call::new(top.contract, Direction::Largest, logits, 0)?;
         let shape = Shape::from(&logits.dims()[..logits.rank() - 1]);
         let rows = shape.elem_count();
-        if samplers.len() != rows {
+        if samplers.len() != rows && samplers.len() != 1 {
             return Err(Error::Samplers { samplers: samplers.len(), rows });
         }
         let length = logits.dim(D::Minus1)?;
-        if let Some(row) = samplers.iter().position(|sampler| sampler.k == 0 && length > 0) {
-            return Err(Error::NoCandidates { row, length });
-        }
+        let candidates = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
+        let max_k = samplers.iter().map(candidates).max().unwrap_or(0);
         let ks = each(samplers, |row| row.k as u64);
-        let integers = [seeds(samplers), each(samplers, |row| row.position)];
+        let integers = [each(samplers, |row| row.seed), each(samplers, |row| row.position)];
         let floats = [
             each(samplers, |row| row.temperature),
             each(samplers, |row| row.min_p),
@@ -142,11 +128,27 @@ impl<'m> Batch<'m> {
         ];
 
         // A GPU would clamp wrong parameters. The CPU engine refuses them, also for rows without logits.
-        let (draw, mut tokens) = (Draw { seed: 0, position: 0 }, vec![0; rows]);
+        let (draw, mut tokens) = (Draw { seed: 0, position: 0 }, vec![0; samplers.len()]);
         let [temperatures, min_ps, top_ps] = floats.each_ref().map(DeferredSequence::new);
-        let empty = sample(Segments::rows(&[0f32; 0], rows, 0), 0, draw, &mut tokens);
+        let empty = sample(Segments::rows(&[0f32; 0], samplers.len(), 0), 0, draw, &mut tokens);
         empty.temperature(temperatures).min_p(min_ps).top_p(top_ps).run(&Env::cpu())?;
         Ok(Self { call, shape, max_k, ks, integers, floats, mask })
+    }
+
+    /// Whether one sampler serves all rows.
+    fn is_single(&self) -> bool {
+        self.ks.len() == 1
+    }
+
+    fn parameter<'i, T: Number, M: Memory>(
+        &self,
+        numbers: impl Input<'i, Elem = T, Memory = M>,
+    ) -> Parameter<'i, T, M> {
+        if self.is_single() {
+            Deferred::new(numbers).into_parameter()
+        } else {
+            DeferredSequence::new(numbers).into_parameter()
+        }
     }
 
     /// The call, for copies of the arrays in the memory of the logits.
@@ -160,9 +162,13 @@ impl<'m> Batch<'m> {
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Sampling<'i, 'o, K, M> {
         let ([seed, position], [temperature, min_p, top_p]) =
-            (integers.map(DeferredSequence::new), floats.map(DeferredSequence::new));
-        let sampling =
-            sample(logits, DeferredSequence::new(ks).bounds(0..=self.max_k), Draw { seed, position }, tokens);
+            (integers.map(|each| self.parameter(each)), floats.map(|each| self.parameter(each)));
+        let k = if self.is_single() {
+            self.max_k.lower()
+        } else {
+            DeferredSequence::new(ks).bounds(0..=self.max_k).lower()
+        };
+        let sampling = sample(logits, k, Draw { seed, position }, tokens);
         let sampling = sampling.temperature(temperature).min_p(min_p).top_p(top_p);
         match mask {
             Some(mask) => sampling.mask(mask),

@@ -95,11 +95,11 @@ fn rows_are_read_where_they_are() -> Result<()> {
 }
 
 #[test]
-fn nans_are_ordered_by_their_sign() -> Result<()> {
+fn nans_of_either_sign_are_largest() -> Result<()> {
     let (nan, inf) = (f32::NAN.copysign(1.0), f32::INFINITY);
     let keys = [1.0, -nan, inf, 0.0, nan, -inf, -0.0];
     let best = |keys: &Tensor| TopK::new().largest(keys, 7)?.1.to_vec1::<u32>();
-    let expected = [4, 2, 0, 3, 6, 5, 1];
+    let expected = [1, 4, 2, 0, 3, 6, 5];
     assert_eq!(best(&Tensor::new(&keys, &Device::Cpu)?)?, expected);
     assert_eq!(best(&Tensor::new(&keys.map(f64::from), &Device::Cpu)?)?, expected);
     assert_eq!(best(&Tensor::new(&keys.map(f16::from_f32), &Device::Cpu)?)?, expected);

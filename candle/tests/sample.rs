@@ -29,18 +29,33 @@ fn each_row_has_its_own_sampler_and_mask() -> Result<()> {
 }
 
 #[test]
-fn rows_that_share_seed_and_position_get_their_own_random_numbers() -> Result<()> {
+fn a_single_sampler_is_the_batchs_and_one_for_each_row_is_the_rows() -> Result<()> {
     let (top, logits) = (TopK::new(), Tensor::zeros((4, 1000), DType::F32, &Device::Cpu)?);
     let alone = |seed| top.sample(&logits.i(0)?, &[Sampler::new(1000, seed)], None)?.to_scalar::<u32>();
     for seed in [7, u64::MAX - (1 << 32)] {
-        let tokens = top.sample(&logits, &[Sampler::new(1000, seed); 4], None)?.to_vec1::<u32>()?;
+        let tokens = top.sample(&logits, &[Sampler::new(1000, seed)], None)?.to_vec1::<u32>()?;
         let expected = (0..4).map(|row| alone(seed.wrapping_add(row << 32))).collect::<Result<Vec<_>>>()?;
         assert_eq!(tokens, expected);
         assert_ne!(tokens, [tokens[0]; 4]);
     }
-    let seeds = [7, 7, 8, 7];
-    let tokens = top.sample(&logits, &seeds.map(|seed| Sampler::new(1000, seed)), None)?.to_vec1::<u32>()?;
-    assert_eq!(tokens, seeds.into_iter().map(alone).collect::<Result<Vec<_>>>()?);
+    for seeds in [[7, 7, 8, 7], [7; 4]] {
+        let tokens =
+            top.sample(&logits, &seeds.map(|seed| Sampler::new(1000, seed)), None)?.to_vec1::<u32>()?;
+        assert_eq!(tokens, seeds.into_iter().map(alone).collect::<Result<Vec<_>>>()?);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_k_of_zero_or_beyond_the_row_turns_top_k_off() -> Result<()> {
+    let (top, logits) = (TopK::new(), Tensor::zeros((2, 1000), DType::F32, &Device::Cpu)?);
+    let tokens = |samplers: &[Sampler]| top.sample(&logits, samplers, None)?.to_vec1::<u32>();
+    let beside_a_small_k = |k| tokens(&[Sampler::new(k, 7), Sampler::new(2, 7)]);
+    assert!(beside_a_small_k(1000)?[0] >= 2);
+    for k in [0, 1001, usize::MAX] {
+        assert_eq!(beside_a_small_k(k)?, beside_a_small_k(1000)?);
+        assert_eq!(tokens(&[Sampler::new(k, 7)])?, tokens(&[Sampler::new(1000, 7)])?);
+    }
     Ok(())
 }
 
@@ -49,9 +64,6 @@ fn wrong_arguments_are_refused() -> Result<()> {
     let (top, logits, sampler) = (TopK::new(), Tensor::new(&[1f32, 2.0], &Device::Cpu)?, Sampler::new(1, 0));
     assert_eq!(top.sample(&logits, &[sampler], None)?.to_scalar::<u32>()?, 1);
     assert!(matches!(top.sample(&logits, &[], None), Err(Error::Samplers { samplers: 0, rows: 1 })));
-    assert!(matches!(top.sample(&logits, &[Sampler::new(3, 0)], None), Err(Error::KTooLarge { .. })));
-    let no_candidates = top.sample(&logits, &[Sampler::new(0, 0)], None);
-    assert!(matches!(no_candidates, Err(Error::NoCandidates { row: 0, length: 2 })));
     assert!(matches!(top.sample(&logits, &[Sampler { top_p: 2.0, ..sampler }], None), Err(Error::TopK(_))));
     assert!(matches!(top.sample(&logits.to_dtype(DType::F64)?, &[sampler], None), Err(Error::DType { .. })));
     Ok(())

@@ -14,7 +14,7 @@
 
 mod data;
 
-use cluster_topk::{Direction::Smallest, NanOrder, prelude::*};
+use cluster_topk::{Direction::Smallest, prelude::*};
 use data::squared_distance;
 use std::error::Error;
 
@@ -39,8 +39,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut indices = vec![0u32; queries.len() * NEIGHBOURS];
     let rows = Segments::rows(&distances, queries.len(), known.len());
     let request = select(Smallest, rows, NEIGHBOURS).keys_and_indices(&mut nearest, &mut indices);
-    // These distances are integers. Among floats, a NaN could otherwise be the best hit.
-    let request = request.nan_order(NanOrder::Last);
     println!("{}\n", request.plan(&env)?);
     request.run(&env)?;
 

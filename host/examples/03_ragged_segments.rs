@@ -16,17 +16,16 @@ fn main() -> Result<(), cluster_topk::Error> {
     let scores = [0.2f32, 0.9, 0.4, /*  */ 0.7, /* */ /* */ 0.1, 0.8, 0.3, 0.6, 0.5];
     let offsets = [0u32, 3, 4, 4, 9];
 
-    // Exactly min(k, length) items are written per segment; the rest of a short row is left as it was.
+    // min(k, length) items are written per segment. Without a fill the rest of a short row is left as it was.
     let mut indices = [-9i32; 4 * 2];
-    select(Largest, Segments::ragged(&scores, &offsets), 2).indices(&mut indices).run(&env)?;
+    select(Largest, Segments::ragged(&scores, &offsets), 2).indices(&mut indices).without_fill().run(&env)?;
     println!("left alone   {indices:?}");
     assert_eq!(indices, [1, 2, 0, -9, -9, -9, 1, 3]);
 
-    // Or the unused slots are filled with a key and an index of the caller's choice.
+    // By default it gets the worst key and an index with all bits set. `fill_with` names others.
     let mut best = [0.0; 4 * 2];
     select(Largest, Segments::ragged(&scores, &offsets), 2)
         .keys_and_indices(&mut best, &mut indices)
-        .fill_with(f32::NEG_INFINITY, -1)
         .run(&env)?;
     println!("filled       {indices:?} {best:?}");
     assert_eq!(indices, [1, 2, 0, -1, -1, -1, 1, 3]);

@@ -50,7 +50,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         let env = Env::cpu();
         let mut nearest = vec![0u32; queries.len() * NEIGHBOURS];
         let rows = Segments::rows(&distances, queries.len(), shard.len());
-        // Sharded calls have no `nan_order`. With distances that are floats, first replace each NaN by +∞.
         let request = select(Smallest, rows, NEIGHBOURS).indices(&mut nearest);
         let sharded = Sharded::agree(rank, &request, &env)?;
         sharded.run(request, &env)?;

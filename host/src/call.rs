@@ -1,6 +1,10 @@
 //! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and
 //! what an engine gets.
 
+mod fill;
+
+pub(crate) use fill::{Fill, Filling};
+
 use crate::args::{IntView, LIMIT, Lowered, Source};
 use crate::error::BufferName;
 use crate::key::{Direction, Key, KeyType, NanOrder};
@@ -33,9 +37,9 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) pitch: Option<usize>,
     /// The same for the keys, if it is not that of the other output.
     pub(crate) keys_pitch: Option<usize>,
-    pub(crate) fill: Option<Fill<K>>,
+    pub(crate) filling: Filling<K>,
     /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without
-    /// `fill` this is an error.
+    /// a fill this is an error.
     pub(crate) fills_to_pitch: bool,
     pub(crate) workspace: Option<M::ViewMut<'o, u8>>,
 }
@@ -63,7 +67,7 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
             index_map: IndexMap::NONE,
             pitch: None,
             keys_pitch: None,
-            fill: None,
+            filling: Filling::None,
             fills_to_pitch: false,
             workspace: None,
         }
@@ -107,7 +111,8 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     #[inline(always)]
     pub(crate) fn held_as<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
-        let cast = |Fill { key, value, index }| Fill { key: bytemuck::cast(key), value, index };
+        // The worst key depends on the type.
+        let filling = Filling::from(self.fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
         Call {
             keys: bytemuck::cast_slice(self.keys),
             form: self.form,
@@ -127,7 +132,7 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             index_map: self.index_map,
             pitch: self.pitch,
             keys_pitch: self.keys_pitch,
-            fill: self.fill.map(cast),
+            filling,
             fills_to_pitch: self.fills_to_pitch,
             workspace: self.workspace,
         }
@@ -181,16 +186,14 @@ impl<M: Memory> Eligible<'_, M> {
         mask: None,
         first: 0,
         last: 0,
-        nans: NanOrder::BySignAndPayload,
+        nans: NanOrder::Largest,
         skips_negative_infinity: false,
         by_magnitude: false,
     };
 
-    /// Whether all keys of type `key` are eligible in their usual order.
-    pub(crate) fn is_all(&self, key: KeyType) -> bool {
-        let usual = self.nans == NanOrder::BySignAndPayload || key.nans_of_a_sign() == 0;
-        let has_all = self.mask.is_none() && self.first == 0 && self.last == 0;
-        has_all && usual && self.skipped_bits(key).is_none() && self.magnitude(key).is_none()
+    /// All keys, with that order of NaNs.
+    pub(crate) const fn with_nans(nans: NanOrder) -> Self {
+        Self { nans, ..Self::ALL }
     }
 
     /// What becomes of keys of type `key` before they compare, if anything does.
@@ -239,14 +242,6 @@ impl<M: Memory> IndexMap<'_, M> {
 pub(crate) struct Pages<'i, M: Memory> {
     pub(crate) table: PageTable<'i, M>,
     pub(crate) page_size: usize,
-}
-
-/// What the rest of a short output row is filled with. Zero for what the call does not write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Fill<K> {
-    pub(crate) key: K,
-    pub(crate) value: [u8; 16],
-    pub(crate) index: i64,
 }
 
 /// How the key buffer is cut into segments.

@@ -122,8 +122,8 @@ pub enum Error {
     /// The element stride is 0.
     #[error("the element stride is 0: it must be at least 1")]
     ZeroStride,
-    /// Several rows have deferred lengths and no [`pitch`](crate::Segments::pitch), and the size of the key
-    /// buffer suggests another pitch than the upper bound of the lengths.
+    /// Several rows have deferred lengths and no [`pitch`](crate::Segments::pitch), and the key buffer has
+    /// not exactly rows × the upper bound of the lengths elements.
     #[error(
         "the key buffer has {elements} elements, but {rows} rows of up to {bound} keys: state the distance between \
          the rows with `.pitch(…)`"
@@ -150,14 +150,15 @@ pub enum Error {
         /// The length of the segment, or its stated maximum.
         keys: usize,
     },
-    /// Several rows would draw with one random number, since they share both seed and position.
+    /// An [`Accumulator`](crate::merging::Accumulator) got chunks with ids and without. The columns that
+    /// stand for the ids of some could be the ids of others.
     #[error(
-        "all {rows} rows would draw with the same random number: give each its own seed, as in \
-         `Draw {{ seed: DeferredSequence::new(&seeds), position }}`"
+        "this chunk has {}: all chunks must have ids, or none",
+        if *.has_ids { "ids, but the earlier ones had none" } else { "no ids, but the earlier ones had" }
     )]
-    SharedDraw {
-        /// The number of rows.
-        rows: usize,
+    MixedIds {
+        /// Whether the refused chunk has ids.
+        has_ids: bool,
     },
     /// The groups of a [`GroupedRouter`](crate::routing::GroupedRouter) would differ in size.
     #[error("{experts} experts do not make {groups} groups of one size")]
@@ -380,8 +381,8 @@ pub enum Error {
         /// The driver's error name.
         code: String,
     },
-    /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was called, and `fill_with` was not.
-    #[error("`fill_to_pitch` has nothing to fill the rows with: call `fill_with`, too")]
+    /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was called beside `without_fill`.
+    #[error("`fill_to_pitch` has nothing to fill the rows with: leave `without_fill` out")]
     FillMissing,
     /// The CPU engine cannot allocate the scratch memory that the call may need. Nothing is written.
     #[error(

@@ -10,10 +10,9 @@ mod sealed {
 
 /// A type that items are selected by: `u8 i8 u16 i16 u32 i32 u64 i64 f16 bf16 f32 f64`.
 ///
-/// Integers compare numerically. Floats compare by the IEEE 754 total order, with one exception: −0.0 and
-/// +0.0 are equal, a tie. So −NaN < −inf < … < −0.0 = +0.0 < … < +inf < +NaN, and NaNs of one sign are
-/// ordered by their payloads. (torch and NumPy put every NaN on top; here the sign decides.) Selected keys
-/// are returned bit for bit.
+/// Integers compare numerically. So do floats, of which −0.0 and +0.0 tie. NaNs are the largest keys, as in
+/// torch and NumPy, unless [`nan_order`](crate::Request::nan_order) says otherwise. Selected keys are
+/// returned bit for bit.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a key type",
     label = "items cannot be selected by this type",
@@ -32,17 +31,19 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     #[doc(hidden)]
     fn ordered(self) -> Self::Ordered;
 
-    /// Compares two keys as the library does.
+    /// Compares two keys as the library does by default.
     ///
     /// ```
     /// use cluster_topk::Key;
     /// use std::cmp::Ordering::{Equal, Less};
     /// assert_eq!((-0.0f32).key_cmp(0.0), Equal);
-    /// assert_eq!((-f32::NAN).key_cmp(f32::NEG_INFINITY), Less);
+    /// assert_eq!(f32::INFINITY.key_cmp(-f32::NAN), Less);
     /// assert_eq!(f32::INFINITY.key_cmp(f32::NAN), Less);
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
-        self.ordered().cmp(&other.ordered())
+        let shift = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
+        let place = |key: Self| key.ordered().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
+        place(self).cmp(&place(other))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::segments::{Segments, WholeBuffer};
 /// let ragged: Ragged<i32> = rows.iter().collect();
 /// let mut best = [0; 3];
 /// max_keys(ragged.segments(), 1, &mut best).run(&Env::cpu())?;
-/// assert_eq!(best, [4, 0, 5]); // nothing is written for an empty segment
+/// assert_eq!(best, [4, i32::MIN, 5]); // an empty segment is padded
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]

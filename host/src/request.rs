@@ -1,7 +1,7 @@
 //! One request, from the entry point to the engine.
 
 use crate::args::Argument;
-use crate::call::{Call, Fill, Spec};
+use crate::call::{Call, Fill, Filling, Spec};
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
 use crate::key::Key;
@@ -222,10 +222,36 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     }
 }
 
+impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
+    /// Leaves each output row as it is behind its last item, as CUB does.
+    ///
+    /// By default a row with fewer items than its `k` is filled up to that. The keys get the worst number of
+    /// their type, such as +∞ for the smallest floats, or 0 for the largest magnitudes. Indices and values
+    /// get all bits set: −1, or the largest unsigned number. [`fill_with`](Request::fill_with) names
+    /// others.
+    ///
+    /// The default fill needs no longer outputs than the items do. If the pitch, or the last row of an
+    /// output, has no room for `k` elements, the fill of all rows ends where that room does.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let (mut best, mut place) = ([0.0f32; 2], [0i32; 2]);
+    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut place).without_fill().run(&Env::cpu())?;
+    /// assert_eq!((best, place), ([0.1, 0.0], [0, 0]));
+    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut place).run(&Env::cpu())?;
+    /// assert_eq!((best, place), ([0.1, f32::INFINITY], [0, -1]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn without_fill(mut self) -> Self {
+        self.call.filling = Filling::None;
+        self
+    }
+}
+
 impl<K: Key, M: Memory, S> Request<'_, '_, K, M, S, Keys> {
     /// Fills each output row behind its last item, up to the `k` of the segment, with `key`.
     pub fn fill_with(mut self, key: K) -> Self {
-        self.call.fill = Some(Fill { key, value: [0; 16], index: 0 });
+        self.call.filling = Filling::With(Fill::of(key));
         self
     }
 }
@@ -235,7 +261,7 @@ impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
     pub fn fill_with(mut self, key: K, value: V) -> Self {
         let mut bytes = [0; 16];
         bytes[..payload_width::<V>()].copy_from_slice(bytemuck::bytes_of(&value));
-        self.call.fill = Some(Fill { key, value: bytes, index: 0 });
+        self.call.filling = Filling::With(Fill { value: bytes, ..Fill::of(key) });
         self
     }
 }
@@ -243,7 +269,7 @@ impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
     /// Fills each output row behind its last item, up to the `k` of the segment, with `index`.
     pub fn fill_with(mut self, index: I) -> Self {
-        self.call.fill = Some(Fill { key: K::zeroed(), value: [0; 16], index: index.widen() });
+        self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(K::zeroed()) });
         self
     }
 }
@@ -251,7 +277,7 @@ impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, KeysAndIndices<I>> {
     /// Fills each output row behind its last item, up to the `k` of the segment, with `key` and `index`.
     pub fn fill_with(mut self, key: K, index: I) -> Self {
-        self.call.fill = Some(Fill { key, value: [0; 16], index: index.widen() });
+        self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(key) });
         self
     }
 }
@@ -263,7 +289,7 @@ impl<K: Key, M: Memory, S, O> core::fmt::Debug for Request<'_, '_, K, M, S, O> {
             .field("key_type", &K::TYPE)
             .field("k", &self.call.k.source)
             .field("output_pitch", &self.call.pitch)
-            .field("fill", &self.call.fill)
+            .field("fill", &self.call.filling)
             .finish_non_exhaustive()
     }
 }

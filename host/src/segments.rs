@@ -104,15 +104,13 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// [`static_max_length`](Self::static_max_length) gives a tighter bound, and a faster plan.
     ///
     /// ```
-    /// use cluster_topk::{NanOrder, prelude::*};
+    /// use cluster_topk::prelude::*;
     /// // The distances of three lists of candidates, one behind the other.
     /// let (distances, offsets) = ([0.5f32, 0.1, 0.3, 0.7, 0.2], [0u32, 3, 3, 5]);
     /// let mut nearest = [0u32; 6];
     /// let lists = Segments::ragged(&distances, &offsets).max_length(3); // no list is longer
     /// min_indices(lists, 2, &mut nearest)
     ///     .index_offsets(DeferredSequence::new(&offsets)) // indices in `distances`, not in the list
-    ///     .nan_order(NanOrder::Last) // or a NaN could be the best hit
-    ///     .fill_with(u32::MAX) // for lists of fewer than two
     ///     .run(&Env::cpu())?;
     /// assert_eq!(nearest, [1, 2, u32::MAX, u32::MAX, 4, 3]);
     /// # Ok::<(), cluster_topk::Error>(())
@@ -148,7 +146,7 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// let (begins, ends) = ([4u32, 0, 2], [8u32, 5, 2]);
     /// let (mut best, mut place) = ([0; 6], [0u32; 6]);
     /// max_keys_and_indices(Segments::windows(&scores, &begins, &ends), 2, &mut best, &mut place).run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([9, 6, 5, 4, 0, 0], [1, 3, 4, 2, 0, 0]));
+    /// assert_eq!((best, place), ([9, 6, 5, 4, i32::MIN, i32::MIN], [1, 3, 4, 2, u32::MAX, u32::MAX]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     #[must_use]
@@ -229,9 +227,8 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// `size` may be one number for all rows or one per row; see [`args`](crate::args) for its forms. The
     /// pitch is the upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
     ///
-    /// Several rows of deferred length must state their pitch if `keys` is longer than `count` × that bound,
-    /// or the call is [`Error::PitchMissing`](crate::Error::PitchMissing). So must those in a shorter buffer,
-    /// if it does not reach the last row, or if the bound is the largest value of the lengths' type.
+    /// Several rows of deferred length must state their pitch unless `keys` has exactly `count` × that bound
+    /// elements, or the call is [`Error::PitchMissing`](crate::Error::PitchMissing).
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
         let layout = Layout::Form(Form::Rows {

@@ -4,7 +4,7 @@ use bytemuck::cast_slice;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::{
-    Env, FORCED_LEVEL, Key, Mask, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs,
+    Env, FORCED_LEVEL, Key, Mask, NanOrder, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs,
 };
 use fearless_simd::Level;
 use half::f16;
@@ -78,28 +78,36 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
             FORCED_LEVEL.set(Some(level));
             let case = format!("{k} of {}, {:?}, {tie_break}, {level:?}", rows[0].len(), K::TYPE);
             let (mut indexed, mut pairs, (mut alone, _)) = (outputs(), outputs(), outputs());
+            // The keys have a NaN of each sign.
+            macro_rules! run {
+                ($request:expr) => {
+                    $request
+                        .nan_order(NanOrder::BySignAndPayload)
+                        .without_fill()
+                        .run(&env)
+                        .expect("it is served")
+                };
+            }
             // The two forms of segments have different types.
             macro_rules! select {
                 ($segments:expr) => {
-                    max_keys_and_indices($segments, k, &mut indexed.0, &mut indexed.1)
-                        .run(&env)
-                        .and(min_pairs($segments, &values, k, &mut pairs.0, &mut pairs.1).run(&env))
-                        .and(max_keys($segments, k, &mut alone).run(&env))
-                        .expect("they are served")
+                    run!(max_keys_and_indices($segments, k, &mut indexed.0, &mut indexed.1));
+                    run!(min_pairs($segments, &values, k, &mut pairs.0, &mut pairs.1));
+                    run!(max_keys($segments, k, &mut alone));
                 };
             }
             let ((_, mut strided), (_, mut masked)) = (outputs(), outputs());
             if is_uniform {
                 select!(Segments::rows(&keys, count, len));
                 let segments = Segments::rows(&columns, count, len).pitch(1).element_stride(count);
-                max_indices(segments, k, &mut strided).run(&env).expect("it is served");
+                run!(max_indices(segments, k, &mut strided));
             } else {
                 select!(Segments::ragged(&keys, &offsets));
                 let segments = Segments::ragged(&doubled, &offsets).element_stride(2);
-                max_indices(segments, k, &mut strided).run(&env).expect("it is served");
+                run!(max_indices(segments, k, &mut strided));
             }
             let request = max_indices(Segments::ragged(&doubled, &doubled_offsets), k, &mut masked);
-            request.mask(Mask::shared(&even)).run(&env).expect("it is served");
+            run!(request.mask(Mask::shared(&even)));
             masked.iter_mut().filter(|index| **index != u32::MAX).for_each(|index| *index /= 2);
             assert_eq!((&strided, &masked), (&largest.1, &largest.1), "{case}");
             assert_eq!((&indexed.1, &pairs.1), (&largest.1, &smallest.1), "{case}");

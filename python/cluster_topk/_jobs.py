@@ -3,12 +3,10 @@
 from typing import Any, NamedTuple
 
 from . import _native
-from ._arguments.direction import expect_defaults, remember
 from ._arguments.scalars import expect_one_k
 from ._frameworks import Framework, looked_up
 from ._helpers.locks import lock_of
-from ._helpers.signatures import _shown_with_defaults
-from ._options import UNSAID, Nans
+from ._options import Nans
 from ._torch.probes import is_compiling
 
 
@@ -82,20 +80,12 @@ def _expect_like(best: Any, x: Any) -> None:
         raise ValueError(f"x is on {x.device}: it must be on {best.device}, as the earlier chunks")
 
 
-def _expect_ids(had_ids: bool | None, ids: Any) -> None:
-    """The columns that stand for the ids of some chunks could be the ids of others."""
-    if had_ids is not None and had_ids != (ids is not None):
-        given, earlier = ("is missing", "ids") if had_ids else ("is given", "none")
-        raise ValueError(f"ids {given}, but the earlier chunks had {earlier}: all chunks must have ids, or none")
-
-
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
 
     Of equal values those that were added first win; ids decide nothing.
 
-    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults. If chunks are results of calls that
-    had one of them, pass it here, too: leaving it out is a ValueError.
+    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults.
 
     Calls of `add` from several threads take turns; on a GPU they must use one stream. One that is interrupted has added
     all of its chunk, or nothing. A pickle, a copy and a fork get the state between two calls.
@@ -110,20 +100,12 @@ class Accumulator:
         best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
     """
 
-    # For pickles that lack them.
-    _is_nans_unsaid = False
+    # For pickles that lack it.
     _has_ids: bool | None = None
 
-    @_shown_with_defaults(largest=True, nans="largest", by_magnitude=False)
-    def __init__(self, k: int, *, largest: bool = UNSAID, nans: Nans = UNSAID, by_magnitude: bool = UNSAID) -> None:
+    def __init__(self, k: int, *, largest: bool = True, nans: Nans = "largest", by_magnitude: bool = False) -> None:
         self.best: Merged | None = None
-        self._is_largest_unsaid = largest is UNSAID
-        self._is_magnitude_unsaid = by_magnitude is UNSAID
-        self._is_nans_unsaid = nans is UNSAID
-        nans = "largest" if nans is UNSAID else nans
-        self._largest = True if largest is UNSAID else largest
-        self._by_magnitude = False if by_magnitude is UNSAID else by_magnitude
-        self._arguments = {"k": k, "largest": self._largest, "nans": nans, "by_magnitude": self._by_magnitude}
+        self._arguments = {"k": k, "largest": largest, "nans": nans, "by_magnitude": by_magnitude}
         self._columns_so_far = 0
 
     def __getstate__(self) -> dict[str, Any]:
@@ -131,8 +113,7 @@ class Accumulator:
             state = {name: value for name, value in vars(self).items() if name != "_lock"}
             # The caller reads the state later, when another `add` may be overwriting these arrays.
             if self.best is not None:
-                state["best"] = best = Merged(*map(_copied, self.best))
-                remember(best.values, self._largest, self._by_magnitude, str(self._arguments["nans"]))
+                state["best"] = Merged(*map(_copied, self.best))
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
@@ -143,6 +124,7 @@ class Accumulator:
             ids: Integers in the shape of `x`, or `(length,)` for all rows. By default an id is the column that
                 the key would have with all chunks side by side. The id -1, or 2**32 - 1 in uint32, marks an empty
                 place, whose value is ignored. Either all chunks have ids, or none has.
+                A refused chunk changes nothing.
             mask: As for `topk`.
         """
         if is_compiling():
@@ -154,23 +136,11 @@ class Accumulator:
         if framework.way(x, None) != "direct":
             framework.expect_readable("x", x)
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
-        unsaid = {
-            "largest": self._is_largest_unsaid,
-            "by_magnitude": self._is_magnitude_unsaid,
-            "nans": self._is_nans_unsaid,
-        }
-        expect_defaults("x", [x], tuple(keyword for keyword, is_unsaid in unsaid.items() if is_unsaid))
         arguments = {"ids": _with_signed_padding(framework, ids), "mask": mask, **self._arguments}
         with lock_of(self):
             if self.best is not None:
                 _expect_like(self.best[0], x)
-            else:
-                self._has_ids = None
-            if x.shape and x.shape[-1]:
-                _expect_ids(self._has_ids, ids)
-                self._has_ids = ids is not None
             # The native module also counts the chunk. Here, a KeyboardInterrupt could come between the two steps.
             self.best = best = Merged(*_native.accumulate(framework, x, arguments, self))
             framework.mark_written(best)
-            remember(best.values, self._largest, self._by_magnitude, arguments["nans"])
         return best

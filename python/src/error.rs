@@ -25,6 +25,7 @@ pub(crate) fn raised_for(error: &Error, rows: RowNames<'_>) -> PyErr {
         | Error::BadBounds { .. }
         | Error::BadParameter { .. }
         | Error::UnequalGroups { .. }
+        | Error::MixedIds { .. }
         | Error::PitchTooSmall { .. }
         | Error::TooManySegments { .. }
         | Error::Unaligned { .. }

@@ -238,11 +238,6 @@ impl<'py> Framework<'py> {
         self.call(intern!(self.py(), "mask_words"), (&self.first, mask, shape, dim, has_row_map, options))
     }
 
-    /// A seed for each of the `rows`, from one that they share.
-    pub(crate) fn seeds_of_rows(&self, seed: &Object<'py>, rows: &[usize]) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "seeds_of_rows"), (&self.first, seed, PyTuple::new(self.py(), rows)?))
-    }
-
     /// The array that is `given` for a result of booleans, or a new one.
     pub(crate) fn booleans(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
         match given {

@@ -6,7 +6,7 @@ use crate::array::{Array, Dims};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{self, with_type};
 use crate::framework::{Framework, Held};
-use cluster_topk::args::{Argument as _, DeferredSequence, Lowered};
+use cluster_topk::args::{Argument as _, DeferredSequence, LIMIT, Lowered};
 use cluster_topk::{KeyType, Mask, PageTable};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -63,16 +63,16 @@ pub(crate) struct Masked<'s, 'py> {
 }
 
 impl Masked<'_, '_> {
-    /// The words that a row needs, unless the rows are ragged.
-    fn words_of_a_row(self) -> PyResult<Option<usize>> {
-        for name in ["offsets", "begins"] {
+    /// Whether rows begin elsewhere than the keys do. Their words may then have any width, which bounds them.
+    fn have_begins(self) -> PyResult<bool> {
+        for name in ["starts", "offsets", "begins"] {
             if let Some(options) = self.options
-                && options.get_item(name)?.is_some_and(|cuts| !cuts.is_none())
+                && options.get_item(name)?.is_some_and(|begins| !begins.is_none())
             {
-                return Ok(None);
+                return Ok(true);
             }
         }
-        Ok(Some(self.shape.get(self.dim).map_or(1, |length| length.div_ceil(32))))
+        Ok(false)
     }
 }
 
@@ -104,6 +104,11 @@ impl Table {
 
     pub(crate) const fn width(self) -> usize {
         self.width
+    }
+
+    /// For how many keys a row of a mask has bits.
+    pub(crate) fn masked_keys(self) -> usize {
+        self.width.saturating_mul(32).min(LIMIT as usize)
     }
 
     /// An endless table with at least so many `elements` in a row.
@@ -277,11 +282,12 @@ impl<'f, 'py> Inputs<'f, 'py> {
         Ok(Table { elements: self.contiguous(words)?, width, pitch: (!is_shared).then_some(width), row_map })
     }
 
-    /// A mask that needs no step in Python: the words of evenly spaced rows.
+    /// A mask that needs no step in Python: words of a width that its rows take.
     fn usual_words(&self, mask: &Argument<'py>, keys: Masked<'_, 'py>) -> PyResult<Option<Array<'py>>> {
         let Ok(words) = self.framework.import(mask.name, mask.value.clone(), WORDS) else { return Ok(None) };
-        let needed = keys.words_of_a_row()?;
-        Ok((needed.is_some() && words.shape.last() == needed.as_ref()).then_some(words))
+        let Some(&width) = words.shape.last() else { return Ok(None) };
+        let needed = keys.shape.get(keys.dim).map_or(1, |length| length.div_ceil(32));
+        Ok((width == needed || keys.have_begins()?).then_some(words))
     }
 
     /// The mask that `Overlapping` of `_arguments/masks.py` describes. A row of it begins at every word.

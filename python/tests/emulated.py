@@ -312,8 +312,8 @@ def where(*operands):
     return computed(np.where, *operands)
 
 
-def arange(start, stop, step, dtype):
-    return computed(lambda: np.arange(start, stop, step, dtype=dtype))
+def arange(count, dtype):
+    return computed(lambda: np.arange(count, dtype=dtype))
 
 
 def take(x, places):

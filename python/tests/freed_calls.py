@@ -54,13 +54,14 @@ def calls(device: str) -> list[tuple[Callable[..., Any], dict[str, Any]]]:
         (ct.filter_logits, {**filters, "min_tokens_to_keep": 2, "keep_ties": True}),
         (ct.route, {"logits": x, "k": 2, "activation": "sigmoid", "bias": flat, "padding": flags[:, 0]}),
         (ct.route, {"logits": x, "k": 2, "activation": "softmax", "out": (indices.int(), values.clone())}),
-        (ct.merge, {"values": x, "ids": ids, "k": 2, "id_offsets": each}),
+        (ct.merge, {"values": x, "ids": ids, "k": 2, "largest": True, "id_offsets": each}),
         (
             ct.merge,
-            {"values": [flat, flat[:1], flat[:1]], "ids": [ids[0]] + 2 * [ids[0, :1]], "k": 2, "id_offsets": offsets},
+            {"values": [flat, flat[:1], flat[:1]], "ids": [ids[0]] + 2 * [ids[0, :1]], "k": 2, "id_offsets": offsets}
+            | {"largest": True},
         ),
-        (ct.merge, {"values": [x, values], "ids": [ids, indices], "k": 2}),
-        (ct.merge, {"values": [x[0], x[1, :2]], "ids": ids.clamp(max=1).where(ids < 10, -1), "k": 2}),
+        (ct.merge, {"values": [x, values], "ids": [ids, indices], "k": 2, "largest": True}),
+        (ct.merge, {"values": [x[0], x[1, :2]], "ids": ids.clamp(max=1).where(ids < 10, -1), "k": 2, "largest": True}),
         (accumulate, {"x": x, "ids": ids, "mask": flags}),
         (accumulate, {"x": x, "ids": ids.to(torch.uint32)}),
         (ct.sparsify, {"x": x, "k": 2, "ks": each, "mask": flags, "out": x.clone()}),

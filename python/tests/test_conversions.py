@@ -67,9 +67,9 @@ def test_a_list_of_results_is_merged(kind, cut, index):
     parts = [topk(kind.put(part), min(5, part.shape[1]), index_dtype=kind.dtype(index)) for part in parts]
     offsets = {"id_offsets": kind.put([0, cut], "int32")}
     for merged in (
-        merge(parts, 5, **offsets),
-        merge(parts, k=5, **offsets),
-        merge(*zip(*parts, strict=True), 5, **offsets),
+        merge(parts, 5, largest=True, **offsets),
+        merge(parts, k=5, largest=True, **offsets),
+        merge(*zip(*parts, strict=True), 5, largest=True, **offsets),
     ):
         assert_same(kind, merged, expected(x, 5))
 
@@ -82,17 +82,18 @@ def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
     x, flags = kind.put([[1, 2, 3], [6, 5, 4]], "float32"), [[1, 1, 1], [0, 1, 1]]
     for call in (
         lambda: topk(x[0], 2, mask=mask(flags[0])),
-        lambda: topk(x[0], 2, mask=mask(flags[0]), offsets=[0, 3]),
         lambda: topk(x, 2, mask=mask(flags)),
         lambda: topk(x, 2, 0, mask=mask(flags)),
         lambda: topk(x, 2, mask=mask(flags[1])),
         lambda: topk(x, 2, mask=mask(flags[1:]), mask_rows=[0, 0]),
-        lambda: topk(x, 2, mask=mask(flags), starts=[0, 0], lengths=[3, 3]),
         lambda: sample(x, seed=0, position=0, mask=mask(flags)),
         lambda: Accumulator(2).add(x, mask=mask(flags)),
     ):
         with pytest.raises(TypeError, match="bool"):
             call()
+    for row, rows in [(0, {"offsets": [0, 3]}), (slice(None), {"starts": [0, 0], "lengths": [3, 3]})]:
+        with pytest.raises(ValueError if form == "int32" else TypeError, match="bool"):
+            topk(x[row], 2, mask=mask(flags[row]), **rows)
 
 
 def test_words_that_only_resemble_such_a_mask(kind):

@@ -58,9 +58,9 @@ def test_a_merge_of_many_parts_in_a_graph(kind):
     with cupy.cuda.Stream(non_blocking=True) as stream:
         x, offsets = keys((2, 90)), kind.put(range(0, 90, 10))
         parts = [topk(kind.put(x[:, at : at + 10]), 5) for at in range(0, 90, 10)]
-        merge(parts, 5, id_offsets=offsets)
+        merge(parts, 5, id_offsets=offsets, largest=True)
         stream.begin_capture()
-        merged = merge(parts, 5, id_offsets=offsets)
+        merged = merge(parts, 5, id_offsets=offsets, largest=True)
         stream.end_capture().launch(stream)
         assert_same(kind, merged, expected(x, 5))
 

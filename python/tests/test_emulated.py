@@ -163,9 +163,13 @@ CAPTURED = {
     "filter": lambda x, allowed: filter_logits(FLOATS, 5, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
     "masked filter": lambda x, allowed: filter_logits(FLOATS, 1, mask=allowed, min_tokens_to_keep=3),
     "starts": lambda x, allowed: topk(x, 2, starts=KS, lengths=KS, mask=allowed).indices,
-    "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
-    "merge of many": lambda x, allowed: merge([topk(x[:, at:], 2) for at in range(9)], 5).indices,
-    "merge in pieces": lambda x, allowed: merge([topk(x, k) for k in (40, 1, 1)], 5, id_offsets=OFFSETS).indices,
+    "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5, largest=True, id_offsets=0).indices,
+    "merge of many": lambda x, allowed: (
+        merge([topk(x[:, at:], 2) for at in range(9)], 5, largest=True, id_offsets=0).indices
+    ),
+    "merge in pieces": lambda x, allowed: (
+        merge([topk(x, k) for k in (40, 1, 1)], 5, id_offsets=OFFSETS, largest=True).indices
+    ),
     "accumulator with ids": lambda x, allowed: Accumulator(5).add(x, ids=IDS, mask=allowed).indices,
     "masked sparsify": lambda x, allowed: sparsify(x, 5, None, mask=allowed),
     "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,
@@ -261,7 +265,10 @@ print(pack_mask(allowed).get().tolist(), token_mask(tokens, 5, allowed=True).get
 
 
 def test_a_capture_does_not_wait_for_the_lengths_beside_words(kind):
-    x, given = kind.put([1, 3, 2] * 2, "float32"), {"mask": kind.put([5], "int32"), "offsets": kind.put([0, 3, 6])}
+    x, given = (
+        kind.put([1, 3, 2] * 2, "float32"),
+        {"mask": kind.put([[5], [5]], "int32"), "offsets": kind.put([0, 3, 6])},
+    )
     topk(x, 1, **given)
     with emulated.graph() as replay:
         indices = topk(x, 1, **given).indices
@@ -305,7 +312,10 @@ def test_conversions_and_masks_are_made_on_the_device_of_their_arrays(kind):
         x, allowed, tokens = kind.put([[1, 3, 2]], "float32"), kind.put([True, False, True]), kind.put([1])
         bias = kind.put([9, 0, 0], "float64")
     results = pack_mask(allowed), token_mask(tokens, 3, allowed=False), topk(x, 1, mask=allowed, lengths=[3]).indices
-    results += route(x, 1, activation="sigmoid", bias=bias).experts, merge([topk(x, 1), topk(x, 2)], 1).indices
+    results += (
+        route(x, 1, activation="sigmoid", bias=bias).experts,
+        merge([topk(x, 1), topk(x, 2)], 1, largest=True, id_offsets=0).indices,
+    )
     assert kind.lists(results) == [[5], [5], [[2]], [[0]], [[1]]]
     assert {result.device.id for result in results} == {1}
 

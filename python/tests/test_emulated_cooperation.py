@@ -50,7 +50,7 @@ def test_every_function_obeys_the_share_on_every_stream(a100: dict[str, str]) ->
         "sparsify": lambda: sparsify(x, K, by_magnitude=True),
         "topk_packed": lambda: topk_packed(x[0], K, offsets=offsets, size=K),
         "Accumulator": lambda: Accumulator(K).add(x),
-        "merge": lambda: merge([x, x], [ids, ids], K),
+        "merge": lambda: merge([x, x], [ids, ids], K, largest=True),
     }
     seen = {name: [] for name in calls}
     for share in (None, 0.5, 0.1, 0.01, 0, 1):

@@ -76,8 +76,8 @@ def test_the_memory_is_freed_behind_the_last_launch_without_a_further_call(kind)
     assert any(values_in_pool() for _ in range(10_000))
 
 
-@pytest.mark.parametrize(("words", "error"), [(400, TypeError), (40, ValueError)])
-def test_a_capture_refuses_more_words_than_any_ragged_row_could_have(kind, words, error):
+@pytest.mark.parametrize("words", [400, 40, 13])
+def test_a_capture_refuses_one_row_of_words_for_ragged_rows(kind, words):
     x, offsets, mask = kind.put(keys((400,))), kind.put(np.array([0, 9, 400])), kind.put(np.ones(words, "int32"))
-    with emulated.graph(), pytest.raises(error, match="words of 32 keys"):
+    with emulated.graph(), pytest.raises(ValueError, match="mask holds words"):
         topk(x, 1, offsets=offsets, mask=mask)

@@ -84,11 +84,10 @@ def test_out(kind, logits, out, dtype, options):
     np.testing.assert_array_equal(kind.get(whole), expected)
 
 
-@pytest.mark.only("emulated", "torch-cuda", "cupy")
-def test_a_0_that_only_the_gpu_knows_leaves_no_token_but_those_to_keep(kind):
-    for least, expected in [(None, [[], []]), (0, [[], []]), (1, [[1], [0]]), (2, [[1, 4], [0, 3]])]:
+def test_a_0_in_ks_turns_top_k_off_whatever_must_be_kept(kind):
+    for least in (None, 0, 1, 2):
         filtered = filter_logits(kind.put(LOGITS), min_tokens_to_keep=least, ks=kind.put([0, 0]))
-        np.testing.assert_array_equal(kind.get(filtered), kept(*expected), strict=True)
+        np.testing.assert_array_equal(kind.get(filtered), LOGITS, strict=True)
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
@@ -101,7 +100,7 @@ def test_shapes(kind):
 
 
 WRONG = [
-    ({"k": 2**31}, ValueError, "k is 2147483648: it must be at most 2147483647"),
+    ({"k": 2**64}, OverflowError, "k is too large"),
     ({"min_tokens_to_keep": -1}, ValueError, "min_tokens_to_keep is -1"),
     ({"min_tokens_to_keep": True}, TypeError, "min_tokens_to_keep is of <class 'bool'>"),
     ({"mask": np.ones((3, 1), "int32")}, ValueError, r"mask has the shape \[3, 1\]"),

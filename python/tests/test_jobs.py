@@ -37,7 +37,7 @@ def test_each_parameter_shapes_the_probabilities(kind, options, expected):
 def test_a_token_depends_on_seed_and_position_alone(kind):
     logits, numbers = np.zeros((6, 50), "float16"), np.arange(-3, 3)
     for each, other in (("seed", "position"), ("position", "seed")):
-        tokens = kind.get(sample(kind.put(logits), 50, **{each: kind.put(numbers), other: 9}).tokens).tolist()
+        tokens = kind.get(sample(kind.put(logits), 50, **{each: kind.put(numbers), other: [9] * 6}).tokens).tolist()
         assert tokens == [sample(logits[0], 50, **{each: int(number), other: 9}).tokens for number in numbers]
         assert len(set(tokens)) > 3
 
@@ -163,8 +163,8 @@ def test_parts_and_chunks_give_what_one_sort_does(kind, largest):
 
 def test_empty_places_and_nans(kind):
     x, ids = kind.put([[1, np.nan], [9, 2]]), kind.put([[5, 6], [-1, 7]])
-    assert kind.get(merge(x, ids, 4).indices).tolist() == [6, 7, 5, -1]
-    assert kind.get(merge(x, ids, 4, nans="last").indices).tolist() == [7, 5, 6, -1]
+    assert kind.get(merge(x, ids, 4, largest=True).indices).tolist() == [6, 7, 5, -1]
+    assert kind.get(merge(x, ids, 4, nans="last", largest=True).indices).tolist() == [7, 5, 6, -1]
     assert kind.get(Accumulator(2).add(x, mask=kind.put([2], "int32")).indices).tolist() == [[1, -1], [1, -1]]
     assert kind.get(sample(kind.put(LOGITS[:0]), 2, seed=0, position=0).tokens).shape == (0,)
 
@@ -185,7 +185,6 @@ def wrong_calls(kind, logits):
     """Each with its error and its message."""
     draw = {"seed": 0, "position": 0}
     return [
-        (lambda: sample(logits, 2**31, **draw), ValueError, "k is 2147483648"),
         (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),
         (lambda: sample(logits, log_probabilities=True, **draw), ValueError, "log_probabilities is 'True'"),
         (lambda: route(logits, 1, activation="softmax", select_by_logits=1), TypeError, "select_by_logits is of"),
@@ -205,13 +204,21 @@ def wrong_calls(kind, logits):
             OverflowError,
             "groups is too large",
         ),
-        (lambda: merge([[1], [2]], [[1], [2]], 1), TypeError, r"values\[0\] is of <class 'list'>"),
-        (lambda: merge([], 1), ValueError, "values is an empty list"),
-        (lambda: merge([topk(logits, 1)]), TypeError, "k is missing"),
-        (lambda: merge([topk(logits, 1)], kind.put([1]), 1), TypeError, "leave ids out"),
-        (lambda: merge([topk(logits, 1), topk(logits[0], 1)], 1), ValueError, "values has a part of the shape"),
-        (lambda: merge([topk(logits, 1), topk(kind.put([1]), 1)], 1), TypeError, "values has parts of"),
-        (lambda: merge([logits, 1], [logits, 1], 1), TypeError, "values holds a <class 'int'>"),
+        (lambda: merge([[1], [2]], [[1], [2]], 1, largest=True), TypeError, r"values\[0\] is of <class 'list'>"),
+        (lambda: merge([], 1, largest=True), ValueError, "values is an empty list"),
+        (lambda: merge([topk(logits, 1)], largest=True), TypeError, "k is missing"),
+        (lambda: merge([topk(logits, 1)], kind.put([1]), 1, largest=True), TypeError, "leave ids out"),
+        (
+            lambda: merge([topk(logits, 1), topk(logits[0], 1)], 1, largest=True, id_offsets=0),
+            ValueError,
+            "values has a part of the shape",
+        ),
+        (
+            lambda: merge([topk(logits, 1), topk(kind.put([1]), 1)], 1, largest=True, id_offsets=0),
+            TypeError,
+            "values has parts of",
+        ),
+        (lambda: merge([logits, 1], [logits, 1], 1, largest=True), TypeError, "values holds a <class 'int'>"),
         (lambda: pack_mask([True]), TypeError, "allowed is of <class 'list'>"),
         (lambda: token_mask([1], 2, allowed=True), TypeError, "tokens is of <class 'list'>"),
         (lambda: token_mask(kind.put([1]), 2.0, allowed=True), TypeError, "length is of <class 'float'>"),
@@ -220,17 +227,16 @@ def wrong_calls(kind, logits):
         (lambda: route(logits, 2, activation="relu"), ValueError, "activation is 'relu'"),
         (lambda: route(logits, 1, activation="sigmoid", groups=3, best_groups=1), ValueError, "do not make 3 groups"),
         (lambda: route(logits, 2**60, activation="sigmoid"), ValueError, "k is"),
-        (lambda: merge(kind.put([1]), kind.put([1]), 1), ValueError, "must have the shape"),
-        (lambda: merge(logits, kind.put([1]), 1), ValueError, "ids has the shape"),
+        (lambda: merge(kind.put([1]), kind.put([1]), 1, largest=True), ValueError, "must have the shape"),
+        (lambda: merge(logits, kind.put([1]), 1, largest=True), ValueError, "ids has the shape"),
         (lambda: sample(logits, 2, seed=None, position=0), TypeError, "seed is of <class 'NoneType'>"),
         (lambda: sample(logits, 2, seed=1.0, position=0), TypeError, "seed is of <class 'float'>"),
-        (lambda: sample(logits, 2**63, **draw), ValueError, "k is 9223372036854775808"),
         (lambda: route(logits, 1, activation=None), ValueError, "activation is 'None'"),
         (lambda: route(logits, 1, activation="sigmoid", group_score=2), ValueError, "group_score is '2'"),
         (lambda: route(logits, 1, activation="sigmoid", weight_sum="1"), TypeError, "weight_sum is of <class 'str'>"),
         (lambda: route(logits, 1, activation="sigmoid", weight_factor=[1]), TypeError, "weight_factor is of <class"),
-        (lambda: merge(logits, None, 1), TypeError, "ids is missing"),
-        (lambda: merge(logits, kind.put([[1] * 4] * 2), 1, nans=None), ValueError, "nans is 'None'"),
+        (lambda: merge(logits, None, 1, largest=True), TypeError, "ids is missing"),
+        (lambda: merge(logits, kind.put([[1] * 4] * 2), 1, nans=None, largest=True), ValueError, "nans is 'None'"),
     ]
 
 
@@ -263,7 +269,8 @@ def test_a_graph_draws_for_the_position_of_its_launch(kind):
 @pytest.mark.parametrize("name", ["seed", "position"])
 def test_a_list_takes_the_numbers_that_stand_alone(kind, name):
     def tokens(logits, number):
-        return kind.get(sample(logits, **{"seed": 1, "position": 2, name: number}).tokens).tolist()
+        seeds = kind.put(np.ones(logits.shape[:-1], "int64"))
+        return kind.get(sample(logits, **{"seed": seeds, "position": 2, name: number}).tokens).tolist()
 
     x, numbers = kind.put(np.zeros((3, 500), "float32")), [2**63 + 5, -7, np.uint64(2**64 - 1)]
     alone = [tokens(x[0], number) for number in numbers]

@@ -37,7 +37,6 @@ BAD = {
     "top_p": (sample, X, {"top_p": [95, 95], "seed": 0, "position": 0}),
     "min_p": (filter_logits, X, {"min_p": [0.5, 1.5]}),
     "temperature": (filter_logits, X, {"temperature": [1, -1]}),
-    "a ks of 0": (filter_logits, X, {"ks": [0, 1]}),
 }
 
 

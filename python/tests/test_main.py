@@ -350,7 +350,7 @@ with e.graph():
             c.topk(x, k, **options)
         c.select(x, k, skip_negative_infinity=True, tie_counts=True)
         c.sample(x, k, seed=0, position=0, log_probabilities="vocabulary")
-        c.merge([c.Accumulator(k).add(x)] * 2, k)
+        c.merge([c.Accumulator(k).add(x)] * 2, k, largest=True, id_offsets=0)
     c.topk(x, 1, 0)
     c.route(x[:, :64], 4, activation="softmax")
     try:

@@ -110,9 +110,9 @@ calls = [
     lambda: route(zeros(1, 2**30), 1, activation="softmax"),
     lambda: Accumulator(1).add(long),
     lambda: Accumulator(2**31).add(zeros(4, 8)),
-    lambda: merge(zeros(1, 4, 8), ids, 2**31),
-    lambda: merge(zeros(2, 2**30), zeros(2, 2**30, dtype="int64"), 1),
-    lambda: merge([zeros(2**30)] * 2, [zeros(2**30, dtype="int64")] * 2, 1),
+    lambda: merge(zeros(1, 4, 8), ids, 2**31, largest=True),
+    lambda: merge(zeros(2, 2**30), zeros(2, 2**30, dtype="int64"), 1, largest=True),
+    lambda: merge([zeros(2**30)] * 2, [zeros(2**30, dtype="int64")] * 2, 1, largest=True),
     lambda: topk(zeros(2**20), 1, offsets=offsets, mask=zeros(2**20, dtype="bool")),
     lambda: topk_packed(zeros(2**20), 1, offsets=offsets, mask=zeros(2**20, dtype="bool")),
     lambda: topk(long, 1, offsets=[0, 2**31]),
@@ -120,9 +120,9 @@ calls = [
     lambda: topk_packed(long, 1, offsets=[0, 2**31]),
     lambda: topk(zeros(2**30), 1, offsets=[5, 2], mask=zeros(2**30, dtype="bool")),
     lambda: topk(zeros(2**20), 4096, offsets=offsets, mask=zeros(2**20, dtype="bool")),
-    lambda: merge([zeros(2**28)] * 2, [zeros(2**28, dtype="int64")] * 2, 2**31),
-    lambda: merge(zeros(2, 2**30), [zeros(2**30, dtype="int64")] * 2, 1),
-    lambda: merge([zeros(2**31, 1)] * 2, [zeros(2**31, 1, dtype="int64")] * 2, 1),
+    lambda: merge([zeros(2**28)] * 2, [zeros(2**28, dtype="int64")] * 2, 2**31, largest=True),
+    lambda: merge(zeros(2, 2**30), [zeros(2**30, dtype="int64")] * 2, 1, largest=True),
+    lambda: merge([zeros(2**31, 1)] * 2, [zeros(2**31, 1, dtype="int64")] * 2, 1, largest=True),
 ]
 topk(zeros(8), 1)
 now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()

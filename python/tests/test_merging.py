@@ -14,7 +14,7 @@ import pytest
 from oracle import assert_same, expected, keys
 from process import run
 
-from cluster_topk import Accumulator, merge, select, topk, topk_packed
+from cluster_topk import Accumulator, merge, topk, topk_packed
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
@@ -38,16 +38,16 @@ def test_the_padding_of_uint32_is_an_empty_place_of_a_chunk(kind):
 def test_surplus_ids_may_be_empty_places(kind, index, empty):
     values, ids = [kind.put([-5.0, -4.0]), kind.put([-3.0])], [[0, 1], [2, empty]]
     for given in (kind.put(ids, index), [kind.put(part, index) for part in ids], [[0, 1], [2, -1]]):
-        assert kind.lists(merge(values, given, 2)) == [[-3, -4], [2, 1]]
+        assert kind.lists(merge(values, given, 2, largest=True)) == [[-3, -4], [2, 1]]
     without_rows = [kind.put(np.zeros((0, length))) for length in (2, 1)]
-    assert merge(without_rows, kind.put(np.zeros((2, 0, 2)), index), 2).values.shape == (0, 2)
+    assert merge(without_rows, kind.put(np.zeros((2, 0, 2)), index), 2, largest=True).values.shape == (0, 2)
 
 
 @pytest.mark.parametrize("others", [0, 8])
 def test_values_without_ids_are_empty_places(kind, others):
     values = [kind.put([-5.0, -4.0, -6.0]), kind.put([-3.0, 9.0]), *[kind.put([9.0])] * others]
     ids = [kind.put([0, 1, 3]), kind.put([2]), *[kind.put([], "int64")] * others]
-    assert kind.lists(merge(values, ids, 2)) == [[-3, -4], [2, 1]]
+    assert kind.lists(merge(values, ids, 2, largest=True)) == [[-3, -4], [2, 1]]
 
 
 def test_surplus_ids_name_no_items(kind):
@@ -63,7 +63,7 @@ def test_surplus_ids_name_no_items(kind):
         (even, ids[:1], "ids has 1 parts"),
     ]:
         with pytest.raises(ValueError, match=message):
-            merge(values, given, 1)
+            merge(values, given, 1, largest=True)
 
 
 @pytest.mark.only("emulated")
@@ -71,9 +71,9 @@ def test_surplus_ids_name_no_items(kind):
 def test_a_graph_ignores_surplus_ids(kind, surplus):
     values = [kind.put([-5.0, -4.0]), kind.put([-3.0])]
     for ids in (kind.put([[0, 1], [2, surplus]]), [kind.put([0, 1]), kind.put([2, surplus])]):
-        merge(values, kind.put([[0, 1], [2, -1]]), 4)  # loads the kernels
+        merge(values, kind.put([[0, 1], [2, -1]]), 4, largest=True)  # loads the kernels
         with kind.xp.graph() as replay:
-            merged = merge(values, ids, 4)
+            merged = merge(values, ids, 4, largest=True)
         replay()
         assert kind.lists(merged) == [[-3, -4, -5, -np.inf], [2, 1, 0, -1]]
 
@@ -81,36 +81,20 @@ def test_a_graph_ignores_surplus_ids(kind, surplus):
 def test_magnitudes(kind):
     chunks = kind.put([1.0, -9.0]), kind.put([2.0, 3.0])
     parts = [topk(chunk, 1, by_magnitude=True) for chunk in chunks]
-    merged = merge(parts, 3, by_magnitude=True, id_offsets=[0, 2])
+    merged = merge(parts, 3, by_magnitude=True, id_offsets=[0, 2], largest=True)
     assert kind.lists(merged) == [[-9, 3, 0], [1, 3, -1]]
     accumulator = Accumulator(1, by_magnitude=True)
     assert [kind.lists(accumulator.add(chunk)) for chunk in chunks] == [[[-9], [1]]] * 2
-    assert kind.get(merge(parts, 1, by_magnitude=False).values).tolist() == [3]
-    for part in (parts[0], select(chunks[0], 1, by_magnitude=True), merged, accumulator.best):
-        with pytest.raises(ValueError, match="results of by_magnitude=True"):
-            merge([part], 1)
-        with pytest.raises(ValueError, match="results of by_magnitude=True"):
-            Accumulator(1).add(part.values)
-    # Written again, the same arrays hold the largest.
-    merge([topk(chunks[0], 1, out=parts[0])], 1)
+    assert kind.get(merge(parts, 1, largest=True, id_offsets=0).values).tolist() == [3]
 
 
 @pytest.mark.parametrize("nans", ["last", "smallest", "by_sign_and_payload"])
 def test_another_order_of_nans(kind, nans):
     x = kind.put([1.0, -np.nan])
     part = topk(x, 2, nans=nans)
-    merged, accumulated = merge([part], 2, nans=nans), Accumulator(2, nans=nans).add(x)
+    merged, accumulated = merge([part], 2, nans=nans, largest=True), Accumulator(2, nans=nans).add(x)
     assert kind.lists([merged.indices, accumulated.indices]) == [[0, 1]] * 2
-    assert kind.get(merge([part], 1, nans="largest").indices).tolist() == [1]
-    for each in (part, select(x, 2, nans=nans), topk_packed(x, 2, offsets=[0, 2], nans=nans), merged, accumulated):
-        with pytest.raises(ValueError, match="results of another order of NaNs"):
-            merge([each], 1)
-        with pytest.raises(ValueError, match="results of another order of NaNs"):
-            Accumulator(1).add(each.values)
-    # These are in the default order.
-    merge([topk(x, 2, out=part)], 1)
-    merge([topk(x, 2, largest=False, nans="last")], 1, largest=False)
-    merge([topk(kind.put([1, 2]), 2, nans=nans)], 1)
+    assert kind.get(merge([part], 1, nans="largest", largest=True).indices).tolist() == [1]
 
 
 def test_threads_take_turns_at_an_accumulator(kind):
@@ -172,15 +156,6 @@ def test_a_used_accumulator_can_be_copied(kind):
 
 
 @pytest.mark.only("numpy", "torch")
-def test_a_copy_is_known_to_hold_the_smallest(kind):
-    accumulator = Accumulator(2, largest=False)
-    accumulator.add(kind.put(np.arange(5.0)))
-    copied = copy.copy(accumulator)
-    with pytest.raises(ValueError, match="largest=False"):
-        merge([copied.best], 1)
-
-
-@pytest.mark.only("numpy", "torch")
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
 def test_a_copy_has_the_state_between_two_calls(kind, duplicate):
     # A key is its own column, so each chunk replaces all items, and values equal ids.
@@ -236,9 +211,9 @@ os._exit(0)
 def test_ties_go_to_the_earlier_part(kind):
     x = kind.put([0, 0, 0, 7])
     assert kind.get(topk(x, 3).indices).tolist() == [3, 0, 1]
-    consecutive = merge([topk(x[:2], 2), topk(x[2:], 2)], 3, id_offsets=[0, 2])
+    consecutive = merge([topk(x[:2], 2), topk(x[2:], 2)], 3, id_offsets=[0, 2], largest=True)
     assert kind.get(consecutive.indices).tolist() == [3, 0, 1]
-    interleaved = merge(kind.put([[0, 0], [0, 7]]), kind.put([[0, 2], [1, 3]]), 3)
+    interleaved = merge(kind.put([[0, 0], [0, 7]]), kind.put([[0, 2], [1, 3]]), 3, largest=True)
     assert kind.get(interleaved.indices).tolist() == [3, 0, 2]
 
 
@@ -248,31 +223,34 @@ def test_the_reference_says_who_wins_a_tie():
     assert "those that were added first win" in Accumulator.__doc__
 
 
-def test_packed_values_are_recognised(kind):
-    x, ids = kind.put([1.0, -9.0]), [kind.put([0])]
-    for given in [x, x.clone().requires_grad_()] if kind.is_torch else [x]:
-        values = topk_packed(given, 1, offsets=[0, 2], by_magnitude=True).values
-        with pytest.raises(ValueError, match="results of by_magnitude=True"):
-            merge([values.detach_() if kind.is_torch else values], ids, 1)
-
-
-def test_the_largest_of_the_smallest_packed_values_must_be_asked_for(kind):
-    nearest = topk_packed(kind.put([1.0, -9.0, 5.0]), 2, offsets=[0, 3], largest=False)
-    with pytest.raises(ValueError, match="results of largest=False"):
-        merge([nearest.values], [nearest.indices], 1)
-    assert kind.lists(merge([nearest.values], [nearest.indices], 1, largest=True)) == [[1], [0]]
+def test_a_merge_is_told_its_direction_and_the_first_ids(kind):
+    parts = [topk(kind.put(shard), 2, largest=False) for shard in ([0.1, 0.5, 0.9], [0.2, 0.6, 0.8])]
+    stacked = [kind.put(kind.lists(each)) for each in zip(*parts, strict=True)]
+    for arguments in ([parts], [parts[:1]], stacked):
+        with pytest.raises(TypeError, match="largest"):
+            merge(*arguments, 2, id_offsets=0)
+    with pytest.raises(TypeError, match=r"id_offsets is missing.* 0 if the ids are global"):
+        merge(parts, 2, largest=False)
+    with pytest.raises(ValueError, match="id_offsets is 3: it must have a number for each part"):
+        merge(parts, 2, largest=False, id_offsets=3)
+    assert kind.lists(merge(parts, 2, largest=False, id_offsets=[0, 3])) == [[0.1, 0.2], [0, 3]]
+    assert kind.lists(merge(parts, 2, largest=False, id_offsets=0)) == [[0.1, 0.2], [0, 0]]
+    assert kind.lists(merge(*stacked, 2, largest=False)) == [[0.1, 0.2], [0, 0]]
+    assert kind.lists(merge(parts[:1], 1, largest=True)) == [[0.5], [1]]
+    # An accumulator takes any array for keys.
+    assert kind.lists(Accumulator(1).add(parts[0].values)) == [[0.5], [1]]
 
 
 def test_packed_results_of_one_row_are_parts(kind):
     parts = [topk_packed(kind.put(x), 2, offsets=[0, len(x)]) for x in ([3.0, 1.0, 4.0], [5.0])]
-    assert kind.lists(merge(parts, 2, id_offsets=[0, 3])) == [[5, 4], [3, 2]]
+    assert kind.lists(merge(parts, 2, id_offsets=[0, 3], largest=True)) == [[5, 4], [3, 2]]
 
 
 def test_packed_results_are_refused(kind):
     packed = topk_packed(kind.put([3.0, 1.0, 4.0]), 1, offsets=[0, 1, 3])
     for values in ([packed, packed], packed):
         with pytest.raises(TypeError, match="packed results"):
-            merge(values, 1)
+            merge(values, 1, largest=True)
 
 
 @pytest.mark.parametrize("index", ["int64", "int32"])
@@ -283,9 +261,9 @@ def test_parts_of_very_different_lengths(kind, index, as_array):
     values = [kind.put(x[..., first : first + length]) for first, length in zip(firsts, lengths, strict=True)]
     ids = [kind.put(np.broadcast_to(np.arange(length), (2, 3, length)), index) for length in lengths]
     offsets = kind.put(firsts) if as_array else firsts.tolist()
-    assert_same(kind, merge(values, ids, 70, id_offsets=offsets), expected(x, 70))
+    assert_same(kind, merge(values, ids, 70, id_offsets=offsets, largest=True), expected(x, 70))
     with pytest.raises(ValueError, match=r"id_offsets has the shape \[7\]: it must be \[8\]"):
-        merge(values, ids, 1, id_offsets=offsets[:7])
+        merge(values, ids, 1, id_offsets=offsets[:7], largest=True)
 
 
 @pytest.mark.only("numpy")
@@ -294,7 +272,7 @@ def test_memory_is_in_proportion_to_the_keys():
     ids = [np.zeros(part.shape, "int64") for part in values]
     tracemalloc.start()
     try:
-        merge(values, ids, 10)
+        merge(values, ids, 10, largest=True)
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

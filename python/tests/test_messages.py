@@ -47,7 +47,7 @@ CALLS: dict[Call, dict[str, Any]] = {
     sample: {"logits": X, "k": 2, "seed": EACH, "position": EACH, "top_p": np.float32([0.5, 1]), "ks": EACH},
     filter_logits: {"logits": X, "k": 2, "temperature": np.float32([1, 2])},
     route: {"logits": X, "k": 2, "activation": "identity", "bias": X[0], "padding": EACH > 1},
-    merge: {"values": X, "ids": IDS, "k": 2, "id_offsets": EACH},
+    merge: {"values": X, "ids": IDS, "k": 2, "largest": True, "id_offsets": EACH},
     accumulate: {"x": X, "k": 2, "ids": IDS},
     sparsify: {"x": X, "k": 2, "ks": EACH},
     topk_packed: {"x": X[0], "k": 2, "offsets": np.array([0, 1, 4]), "ks": EACH},
@@ -100,7 +100,7 @@ def test_a_list(kind: Kind, function: Call, name: str) -> None:
 def test_a_part_that_is_a_list(kind: Kind) -> None:
     values, ids = [kind.put(X[0]), X[1].tolist()], kind.put(IDS)
     with pytest.raises(TypeError, match=r"values holds a <class 'list'>: all its parts must be of <[^>]*>$"):
-        merge(values, ids, 1)
+        merge(values, ids, 1, largest=True)
 
 
 @pytest.mark.only("torch", "torch-cuda")
@@ -206,7 +206,6 @@ def test_a_trace_has_the_same_words(kind: Kind) -> None:
         lambda x: topk(x, -1),
         lambda x: topk(x, 1, 2),
         lambda x: sparsify(x, 5),
-        lambda x: sample(x, -1, **DRAW),
     ]:
         texts = set()
         for device in ("cpu", "meta"):
@@ -224,10 +223,10 @@ def test_a_missing_argument(kind: Kind) -> None:
             ("k", lambda: plan(x)),
             ("x", lambda: topk(k=1)),
             ("logits", lambda: route(None, 1, activation="identity")),
-            ("k", lambda: merge(x, ids)),
-            ("k", lambda: merge([(x, ids)])),
-            ("ids", lambda: merge([x, x], 1)),
-            ("ids", lambda: merge(x, k=1)),
+            ("k", lambda: merge(x, ids, largest=True)),
+            ("k", lambda: merge([(x, ids)], largest=True)),
+            ("ids", lambda: merge([x, x], 1, largest=True, id_offsets=0)),
+            ("ids", lambda: merge(x, k=1, largest=True)),
         ]:
             with way, pytest.raises(TypeError, match=f"^{name} is missing"):
                 call()
@@ -247,8 +246,10 @@ def test_a_k_for_each_row(kind: Kind, function: Call) -> None:
 @pytest.mark.parametrize("k", [-1, 0])
 def test_a_top_k_that_servers_take_for_off(kind: Kind, function: Call, k: int) -> None:
     for way in ways(kind, function):
-        with way, pytest.raises(ValueError, match=rf"^k is {k}: it must be positive\. None turns top-k off"):
-            called(kind, function, k=k)
+        with way:
+            results = [called(kind, function, k=each) for each in (k, None)]
+        found, wanted = (kind.get(each.tokens if function is sample else each).tolist() for each in results)
+        assert found == wanted
 
 
 GRID = np.array([[1, 1, 1], [1, 9, 1]])
@@ -283,7 +284,7 @@ PAGES = {"page_table": np.ones((2, 3, 1), int), "page_size": 4}
         (lambda: route(X, 5, activation="identity"), "k is 5: it must be at most 4, since"),
         (lambda: route(X, 1, activation="identity", groups=5, best_groups=1), "groups is 5"),
         (lambda: route(X, 1, activation="identity", groups=2, best_groups=3), "best_groups is 3"),
-        (lambda: merge(X, IDS, 1, id_offsets=[2**63 - 1, 0]), "an id with its offset is"),
+        (lambda: merge(X, IDS, 1, id_offsets=[2**63 - 1, 0], largest=True), "an id with its offset is"),
         (lambda: topk(np.broadcast_to(X[0], (2**31, 4)), 0), "2147483648 rows are too many"),
     ],
 )

@@ -18,7 +18,6 @@ from cluster_topk import (
     topk,
     topk_packed,
 )
-from cluster_topk._arguments import direction
 from cluster_topk._frameworks import looked_up
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -67,30 +66,6 @@ def test_booleans_of_ragged_rows_in_a_graph(kind, max_length):
     assert values.get().tolist() == [[1], [3]]
 
 
-def test_the_smallest_are_not_merged_as_the_largest(kind):
-    x = kind.put([[5, 3, 9], [7, 1, 8]], "float32")
-    near, known = topk(x, 2, largest=False), len(direction.RECORDS)
-    others = select(x, 2, largest=False), merge([near], 2, largest=False), Accumulator(2, largest=False).add(x)
-    for part in (near, *others):
-        for arguments in ([[topk(x, 2), part]], [[part[0]], [part[1]]], part[:2]):
-            with pytest.raises(ValueError, match="results of largest=False"):
-                merge(*arguments, 1)
-    del others, part, arguments
-    assert len(direction.RECORDS) <= known
-    merged = [merge([near], 1, largest=largest).values for largest in (False, True)]
-    assert kind.lists(merged) == [[[3], [1]], [[5], [7]]]
-    with pytest.raises(ValueError, match="results of largest=False"):
-        Accumulator(1).add(near.values)
-    assert kind.get(Accumulator(1, largest=True).add(near.values).values).tolist() == [[5], [7]]
-    # CuPy does not tell whether an array has been written.
-    if direction._state(near.values) is not None:
-        scores, ids = topk(x, 2, largest=False)
-        scores *= -1
-        assert kind.get(merge([(scores, ids)], 1).values).tolist() == [[-3], [-1]]
-    # Written again, the same arrays hold the largest.
-    assert kind.get(merge([topk(x, 2, out=near)], 1).values).tolist() == [[9], [8]]
-
-
 SQUARE = {"dim": 0, "mask": [True, False]}
 # For 0..80 in two rows: the call, and its error.
 REFUSED = {
@@ -117,19 +92,15 @@ REFUSED = {
     "ks": (lambda x: topk(x, 1, ks=[True, False]), TypeError, "ks is a list .* it holds a <class 'bool'>"),
     "lengths": (lambda x: topk(x, 1, lengths=[True, 3]), TypeError, "lengths is a list .*bool"),
     "ks of sample": (lambda x: sample(x, 1, ks=[True, False], **DRAW), TypeError, "ks is a list .*bool"),
-    "id_offsets": (lambda x: merge([topk(x, 1)], 1, id_offsets=[True]), TypeError, "id_offsets is a list .*bool"),
+    "id_offsets": (
+        lambda x: merge([topk(x, 1)], 1, id_offsets=[True], largest=True),
+        TypeError,
+        "id_offsets is a list .*bool",
+    ),
     "bias": (lambda x: route(x[0, :2], 1, activation="identity", bias=[False, True]), TypeError, "bias is .*bool"),
     "temperature": (lambda x: sample(x, temperature=True, **DRAW), TypeError, "temperature .* not a bool"),
     "fill_value": (lambda x: select(x, 50, fill_value=False), TypeError, "fill_value .* not a bool"),
     "weight_sum": (lambda x: route(x, 1, activation="softmax", weight_sum=True), TypeError, "not a bool"),
-    "k of 0": (lambda x: sample(x, 0, **DRAW), ValueError, "k is 0.* None"),
-    "k of 0 in a filter": (lambda x: filter_logits(x, 0, min_tokens_to_keep=2, keep_ties=True), ValueError, "None"),
-    "ks of 0": (lambda x: sample(x, ks=[1, 0], **DRAW), ValueError, r"ks\[1\] is 0.* -1 .* None"),
-    "ks of 0 in a filter": (
-        lambda x: filter_logits(x, ks=[1, 0], min_tokens_to_keep=2, keep_ties=True),
-        ValueError,
-        r"ks\[1\] is 0",
-    ),
 }
 
 
@@ -142,13 +113,6 @@ def test_a_guess_is_refused(kind, name):
     call, error, message = REFUSED[name]
     with pytest.raises(error, match=message):
         call(two_rows(kind))
-
-
-@pytest.mark.only("numpy", "torch")
-def test_a_zero_among_ks_on_the_cpu(kind):
-    for function, draw in [(sample, DRAW), (filter_logits, {})]:
-        with pytest.raises(ValueError, match=r"ks\[1\] is 0"):
-            function(two_rows(kind), ks=kind.put([3, 0], "uint8"), **draw)
 
 
 def test_no_form_of_a_bool_is_a_number(kind):
@@ -202,16 +166,57 @@ def test_a_list_of_arrays_of_booleans_is_their_stack(kind):
         topk(kind.put(x), 3, mask=[kind.put([1, 1], "int32")] * 2)
 
 
-def test_words_of_ragged_rows_are_those_of_the_longest(kind):
-    x, cuts = kind.put(np.arange(80), "float32"), [0, 30, 50, 80]
-    one, three = kind.put([3], "int32"), kind.put([3, 0, 0], "int32")
+def test_words_never_select_other_keys_than_their_booleans(kind):
+    x, allowed = kind.put(np.arange(8), "float32"), kind.put(np.arange(8) < 6)
+    square, below_diagonal = kind.put(np.arange(4).reshape(2, 2), "float32"), kind.put(np.tri(2, dtype=bool))
+    for function, given, mask, options, values in [
+        (topk, x[None], allowed, {"starts": [4], "lengths": [4]}, [[5, 4]]),
+        (topk, x[None], allowed[None], {"starts": [4], "ends": [8]}, [[5, 4]]),
+        (topk, x, allowed, {"offsets": [0, 4, 8]}, [[3, 2], [5, 4]]),
+        (select, x, allowed, {"begins": [4], "ends": [8]}, [[5, 4]]),
+        (topk_packed, x, allowed, {"offsets": [0, 4, 8]}, [3, 2, 5, 4]),
+        (topk, square, below_diagonal, {"dim": 0}, [[2, 3], [0, -np.inf]]),
+    ]:
+        assert kind.get(function(given, 2, mask=mask, **options).values).tolist() == values
+        with pytest.raises(ValueError, match=r"mask holds words.* pass booleans"):
+            function(given, 2, mask=pack_mask(mask), **options)
+    for function in (sparsify, plan):
+        with pytest.raises(ValueError, match="mask holds words"):
+            function(square, 1, 0, mask=pack_mask(below_diagonal))
+
+
+@pytest.mark.parametrize("width", [1, 3])
+def test_the_words_of_rows_that_begin_anywhere_have_any_width(kind, width):
+    x, cuts = kind.put(np.arange(80), "float32"), kind.put([0, 30, 50, 80])
+    words = kind.put([[3] + [0] * (width - 1)] * 3, "int32")
     for function in (topk, topk_packed):
-        assert kind.get(function(x, 1, offsets=cuts, mask=one).values).ravel().tolist() == [1, 31, 51]
-        assert kind.get(function(x, 1, offsets=kind.put(cuts), mask=one).values).ravel().tolist() == [1, 31, 51]
-        assert kind.get(function(x, 1, offsets=cuts, max_length=70, mask=three).values).ravel().tolist() == [1, 31, 51]
-        for options in ({"offsets": cuts}, {"offsets": kind.put(cuts)}, {"offsets": cuts, "max_length": 30}):
-            with pytest.raises(ValueError, match="rows of 30 keys must have 1 each"):
-                function(x, 1, mask=three, **options)
+        assert kind.get(function(x, 1, offsets=cuts, mask=words).values).ravel().tolist() == [1, 31, 51]
+    assert kind.get(topk(x, 1, offsets=cuts, mask=words[0], mask_rows=[0, -1, 0]).values).tolist() == [[1], [49], [51]]
+    assert kind.get(topk(x[None], 1, starts=[30], lengths=[9], mask=words, mask_rows=[2]).values).tolist() == [[31]]
+
+
+def test_the_width_of_words_bounds_a_row(kind):
+    x, cuts, words = kind.put(np.arange(80), "float32"), kind.put([0, 80]), kind.put([[-1]], "int32")
+    for function, options in [(topk, {"always_last": 1}), (topk, {"mask_rows": [-1]}), (topk_packed, {})]:
+        if kind.device == "cuda":
+            assert kind.get(function(x, 1, offsets=cuts, mask=words, **options).values).ravel().tolist() == [31]
+        else:
+            with pytest.raises(ValueError, match="mask is too short"):
+                function(x, 1, offsets=cuts, mask=words, **options)
+
+
+@pytest.mark.only("emulated")
+def test_words_of_ragged_rows_in_a_graph(kind):
+    x, options = (
+        kind.put(np.arange(80), "float32"),
+        {"offsets": kind.put([0, 30, 50]), "mask": kind.put([[3], [4]], "int32")},
+    )
+    topk(x, 1, **options)
+    with kind.xp.graph() as replay:
+        values = topk(x, 1, **options).values
+    options["offsets"].set([10, 20, 80])
+    replay()
+    assert values.get().tolist() == [[11], [22]]
 
 
 @pytest.mark.parametrize("row_map", [None, [2, 0, 2]], ids=str)
@@ -235,6 +240,9 @@ def test_a_slice_of_wider_words_is_read_in_place(kind, row_map, monkeypatch):
 @pytest.mark.parametrize("first_has_ids", [False, True])
 def test_all_chunks_have_ids_or_none(kind, first_has_ids):
     x, ids, best = kind.put([5, 9]), kind.put([2, 3]), Accumulator(2)
+    best.add(x[:0])
+    with pytest.raises(ValueError, match="mask"):
+        best.add(x, ids=None if first_has_ids else ids, mask=[True] * 3)
     before = kind.lists(best.add(x, ids=ids if first_has_ids else None))
     with pytest.raises(ValueError, match="all chunks must have ids, or none"):
         best.add(x, ids=None if first_has_ids else ids)
@@ -273,7 +281,7 @@ def test_an_unsigned_end_does_not_wrap_around(kind, end):
         assert kind.get(topk(x, 1, **rows).indices).tolist() == [[1]]
         assert kind.get(topk(x, 1, **rows, mask=kind.put([True, False, True])).indices).tolist() == [[2]]
         return
-    for mask in (None, [True] * 3, kind.put([7], "int32")):
+    for mask in (None, [True] * 3, kind.put([[7]], "int32")):
         with pytest.raises(ValueError, match=f"row 0 begins at 0 and ends at {end}"):
             topk(x, 1, **rows, mask=mask)
     with pytest.raises(ValueError, match="ends"):
@@ -303,13 +311,9 @@ def test_every_form_of_a_number_acts_alike(kind, form):
     if form != "array":  # that is one on the device of the logits
         assert kind.get(filter_logits(x, top_p=number(0))).tolist() == [9, -np.inf, -np.inf]
     assert kind.get(token_mask(kind.put([1]), number(3), allowed=True)).tolist() == [2]
-    for call, message in [
-        (lambda: sample(x, number(0), **DRAW), "k is 0"),
-        (lambda: filter_logits(x, number(0)), "k is 0"),
-        (lambda: route(x, 1, activation="identity", groups=number(3), group_score="best"), "best_groups"),
-    ]:
-        with pytest.raises(ValueError, match=message):
-            call()
+    assert kind.get(filter_logits(x, number(0))).tolist() == [9, 2, 2]
+    with pytest.raises(ValueError, match="best_groups"):
+        route(x, 1, activation="identity", groups=number(3), group_score="best")
 
 
 @pytest.mark.parametrize("flag", [True, False, [True]], ids=str)

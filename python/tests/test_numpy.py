@@ -111,7 +111,8 @@ from cluster_topk import Accumulator, merge, prepare, sample, sparsify, topk
 prepare("float32", "cpu")
 x = np.arange(1 << 19, dtype="float32")
 print(topk(x, 1).indices, topk(x.reshape(512, -1), 1).indices[-1], sparsify(x, 1).argmax())
-print(sample(x, 1, seed=0, position=0).tokens, merge([topk(x, 2)], 1).indices, Accumulator(1).add(x).indices)
+merged = merge([topk(x, 2)], 1, largest=True)
+print(sample(x, 1, seed=0, position=0).tokens, merged.indices, Accumulator(1).add(x).indices)
 """
     # More stack than there is address space.
     assert run(program, RUST_MIN_STACK=str(2**60)) == "[524287] [1023] 524287\n524287 [524287] [524287]\n"
@@ -131,7 +132,7 @@ topk(x[:9], 1)
 size = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
 resource.setrlimit(resource.RLIMIT_AS, (size + (24 << 20),) * 2)
 print(topk(x, 1).indices, topk(x, 1, mask=mask).indices)
-for call in (lambda: topk(x, x.size, out=out), lambda: merge(x[None], out[1][None], 1)):
+for call in (lambda: topk(x, x.size, out=out), lambda: merge(x[None], out[1][None], 1, largest=True)):
     try:
         call()
     except MemoryError as error:

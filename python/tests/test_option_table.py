@@ -34,7 +34,7 @@ def calls(kind):
         "topk": lambda x, **options: topk(x, 2, **options),
         "sparsify": lambda x, **options: [sparsify(x, 2, **options)],
         "topk_packed": packed,
-        "merge": lambda x, **options: merge([x], ids, 2, **options),
+        "merge": lambda x, **options: merge([x], ids, 2, **{"largest": True} | options),
         "Accumulator": accumulated,
         "sample": lambda x, **options: sample(x, 2, seed=0, position=0, survivors=True, **options),
         "filter_logits": lambda x, **options: [filter_logits(x, 2, **options)],

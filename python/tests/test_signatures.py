@@ -15,7 +15,7 @@ REQUIRED = {
     "topk": "x k",
     "select": "x k",
     "plan": "x k",
-    "merge": "values ids k",
+    "merge": "values ids k largest",
     "sample": "logits seed position",
     "filter_logits": "logits",
     "route": "logits k activation",
@@ -35,7 +35,7 @@ CHOICES = {
     sample: (lambda **word: sample(KEYS, seed=0, position=0, **word), "log_probabilities top_p_among"),
     filter_logits: (lambda **word: filter_logits(KEYS, **word), "top_p_among"),
     route: (lambda **word: route(KEYS, 2, **{"activation": "identity", **word}), "activation group_score"),
-    merge: (lambda **word: merge([topk(KEYS, 2)], 2, **word), "nans"),
+    merge: (lambda **word: merge([topk(KEYS, 2)], 2, largest=True, **word), "nans"),
     Accumulator.__init__: (lambda **word: Accumulator(2, **word).add(KEYS), "nans"),
     sparsify: (lambda **word: sparsify(KEYS, 2, **word), "nans tie_break"),
     topk_packed: (lambda **word: topk_packed(KEYS[0], 2, offsets=[0, 4], **word), "nans tie_break order"),
@@ -67,7 +67,8 @@ def test_a_default_that_is_shown_does_what_leaving_it_out_does(kind):
     for function, arguments in {topk: (x, 2), sparsify: (x, 2), merge: lists, Accumulator: (2,)}.items():
         optional = list(signature(function).parameters.values())[len(arguments) :]
         shown = {each.name: each.default for each in optional if each.default is not Parameter.empty}
-        np.testing.assert_equal(results(function, arguments, shown), results(function, arguments, {}))
+        required = {"largest": True} if function is merge else {}
+        np.testing.assert_equal(results(function, arguments, shown | required), results(function, arguments, required))
 
 
 def words_of(annotation):
@@ -93,7 +94,7 @@ def test_a_literal_has_the_words_that_the_call_takes(owner, name):
 def other_forms(x):
     """The calls that leave out a parameter that is shown as required."""
     best = topk(input=x, k=2)
-    return best.indices, merge([best], 1).indices, merge([best], k=1).indices
+    return best.indices, merge([best], 1, largest=True).indices, merge([best], k=1, largest=True).indices
 
 
 @pytest.mark.only("numpy", "torch")
@@ -112,4 +113,4 @@ def test_the_compiler_traces_those_ways(kind):
     assert kind.lists(compiled(other_forms)(x)) == kind.lists(other_forms(x))
     best = compiled(topk)(input=x, k=2)
     assert kind.lists(best) == [[[9, 4], [8, 7]], [[1, 3], [0, 3]]]
-    assert kind.lists(compiled(merge)([best], 1)) == [[[9], [8]], [[1], [0]]]
+    assert kind.lists(compiled(merge)([best], 1, largest=True)) == [[[9], [8]], [[1], [0]]]

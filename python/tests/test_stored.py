@@ -18,6 +18,7 @@ STORED = Path(__file__).with_name("stored")
 PICKLE = STORED / "e91814b1.pickle"
 # Its `Accumulator` knows that its chunks have had no ids.
 WITH_KIND_OF_IDS = STORED / "ceb85b11.pickle"
+RELEASED = STORED / "11c6332e.pickle"
 RESULTS = {
     "TopK": [[[3]], [[1]]],
     "Selected": [[[3]], [[1]], None, None, None, None, [1]],
@@ -48,7 +49,7 @@ def test_pickled_results(name):
 
 
 @pytest.mark.only("numpy")
-@pytest.mark.parametrize("file", [PICKLE, WITH_KIND_OF_IDS], ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", [PICKLE, WITH_KIND_OF_IDS, RELEASED], ids=lambda file: file.stem)
 def test_a_pickled_accumulator_goes_on(kind, file):
     accumulator = pickle.loads(file.read_bytes())["Accumulator"]
     assert kind.lists(accumulator.add(np.float32([[0]]))) == [[[0, 1]], [[3, 0]]]
@@ -57,8 +58,9 @@ def test_a_pickled_accumulator_goes_on(kind, file):
 
 
 @pytest.mark.only("numpy")
-def test_a_pickled_accumulator_still_refuses_ids():
-    accumulator = pickle.loads(WITH_KIND_OF_IDS.read_bytes())["Accumulator"]
+@pytest.mark.parametrize("file", [WITH_KIND_OF_IDS, RELEASED], ids=lambda file: file.stem)
+def test_a_pickled_accumulator_still_refuses_ids(file):
+    accumulator = pickle.loads(file.read_bytes())["Accumulator"]
     with pytest.raises(ValueError, match="ids"):
         accumulator.add(np.float32([[0]]), ids=[7])
 
@@ -152,3 +154,12 @@ def test_an_exported_program(kind):
     }
     assert {f"cluster_topk.{name}.default" for name in found} <= {str(node.target) for node in program.graph.nodes}
     assert torch.func.jacfwd(lambda x: program.module()(x)["topk"])(x).flatten().tolist() == [1, 0, 0]
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_with_calls_that_the_functions_refuse(kind):
+    import cluster_topk.ops  # noqa: F401
+
+    program = kind.xp.export.load(fixture_for(kind.xp, "11c6332e-refused"))
+    found = {name: result.tolist() for name, result in program.module()(kind.put([[5, 4, 1]], "float32")).items()}
+    assert found == {"merge": [[0, 2]], "starts": [[1]], "ragged": [[1]], "packed": [1], "square": [[1, 1, 1]]}

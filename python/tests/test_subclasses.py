@@ -36,13 +36,13 @@ CALLS: dict[str, Callable[[Callable[[Any], Any]], Any]] = {
     "the whole array": lambda of: [sparsify(of(X), 1, dim=None, mask=of(X < 9))],
     "the whole array by a row": lambda of: [sparsify(of(X), 1, dim=None, mask=of(X[:1] < 9))],
     "flags along columns": lambda of: [sparsify(of(X), 1, 0, flags=True, out=of(X > 0))],
-    "equal parts": lambda of: merge([of(X), of(X + 1)], [of(IDS), of(IDS + 8)], 3),
-    "uneven parts": lambda of: merge([of(X), of(X[:, :1])], [of(IDS), of(IDS[:, :1])], 3),
+    "equal parts": lambda of: merge([of(X), of(X + 1)], [of(IDS), of(IDS + 8)], 3, largest=True),
+    "uneven parts": lambda of: merge([of(X), of(X[:, :1])], [of(IDS), of(IDS[:, :1])], 3, largest=True),
     "parts in pieces": lambda of: merge(
-        [of(X), *[of(X[:, :1])] * 3], [of(IDS), *[of(IDS[:, :1])] * 3], 5, id_offsets=of(IDS[0] * 10)
+        [of(X), *[of(X[:, :1])] * 3], [of(IDS), *[of(IDS[:, :1])] * 3], 5, id_offsets=of(IDS[0] * 10), largest=True
     ),
-    "one array of ids": lambda of: merge([of(X[0]), of(X[1, :2])], of(np.where(IDS < 6, IDS, -1)), 3),
-    "one array of values": lambda of: merge(of(np.stack([X, X])), [of(IDS), of(IDS + 8)], 3),
+    "one array of ids": lambda of: merge([of(X[0]), of(X[1, :2])], of(np.where(IDS < 6, IDS, -1)), 3, largest=True),
+    "one array of values": lambda of: merge(of(np.stack([X, X])), [of(IDS), of(IDS + 8)], 3, largest=True),
     "chunks": lambda of: Accumulator(2).add(of(X), ids=of(IDS.astype("uint32")), mask=of(X < 9)),
     "sample": lambda of: sample(
         of(X), 9, seed=of(EACH), position=0, top_p=of(EACH / 2), mask=of(X < 9), survivors=True
@@ -68,6 +68,9 @@ def test_as_for_plain_arrays(name: str, subclass: str) -> None:
 def test_matrices() -> None:
     m = np.matrix([[9.0, 8], [3, 7]])
     assert sparsify(m, 1, dim=None, mask=m < 9).tolist() == [[0, 8], [0, 0]]
-    assert [each.tolist() for each in merge([m, m], [np.eye(2, dtype=int)] * 2, 1)] == [[[9], [7]], [[1], [1]]]
+    assert [each.tolist() for each in merge([m, m], [np.eye(2, dtype=int)] * 2, 1, largest=True)] == [
+        [[9], [7]],
+        [[1], [1]],
+    ]
     assert sparsify(m, 1, 0, out=m) is m
     assert m.tolist() == [[9, 8], [0, 0]]

@@ -83,49 +83,32 @@ def test_good_lists_break_no_graph(kind, is_dynamic):
     assert_equal(compiled(calls, fullgraph=True, dynamic=is_dynamic)(x), calls(x))
 
 
-SELECTED_BY = {
-    "largest=False": {"largest": False},
-    "by_magnitude=True": {"by_magnitude": True},
-    "another order of NaNs": {"nans": "smallest"},
-}
-
-
-@pytest.mark.parametrize("text", SELECTED_BY)
-def test_no_mode_merges_results_of_another_order(kind, text):
-    x, keywords = distinct(kind, 3, 40), SELECTED_BY[text]
-
-    def selected(x):
-        return topk(x, 2, **keywords)
-
-    def merged(part):
-        return merge([part], 1)
-
-    for call in [
-        torch.inference_mode()(lambda: merged(selected(x))),
-        lambda: compiled(lambda x: merged(selected(x)))(x),
-        lambda: compiled(merged)(selected(x)),
-        lambda: merged(whole_graph(selected)(x)),
-        lambda: torch.vmap(lambda x: merged(selected(x)))(x),
-        lambda: torch.vmap(lambda *part: merged(part))(*selected(x)),
-    ]:
-        with pytest.raises(ValueError, match=f"results of {text}"):
-            call()
-    with pytest.raises(Exception, match=f"results of {text}|Observed exception|Unsupported"):
-        whole_graph(lambda x: merged(selected(x)))(x)
-
-    def rightly(x):
-        negated = selected(x)
-        negated.values.neg_()
-        return *merge([selected(x)], 1, **keywords), *merged(topk(x, 2)), *merged(negated)
-
-    assert_equal(whole_graph(rightly)(x), rightly(x))
-
-
-@pytest.mark.only("torch")
-def test_inductor_does_not_merge_the_smallest_as_the_largest(kind):
+def test_compiled_code_is_told_how_to_merge(kind):
     x = distinct(kind, 3, 40)
-    with pytest.raises(ValueError, match="results of largest=False"):
-        compiled(lambda x: merge([topk(x, 2, largest=False)], 1), backend="inductor")(x)
+
+    def negated(x):
+        parts = [topk(x[:, :20], 2, largest=False), topk(x[:, 20:], 2, largest=False)]
+        return merge([(-values, indices) for values, indices in parts], 2, largest=True, id_offsets=[0, 20])
+
+    assert_equal(whole_graph(negated)(x), (-x).topk(2))
+    assert_equal(whole_graph(lambda x: merge([topk(x, 1)] * 2, 1, largest=True, id_offsets=0))(x), x.topk(1))
+    with pytest.raises(TypeError, match="id_offsets is missing"):
+        compiled(lambda x: merge([topk(x, 1)] * 2, 1, largest=True))(x)
+
+
+def test_compiled_code_refuses_words_that_could_be_read_both_ways(kind):
+    x, words = distinct(kind, 8), kind.put([0x3F], "int32")
+    with pytest.raises(ValueError, match="mask holds words"):
+        compiled(lambda x: topk(x, 2, offsets=[0, 4, 8], mask=words))(x)
+
+
+@pytest.mark.parametrize("k", [0, -1, 2**63 - 1])
+def test_compiled_code_turns_top_k_off(kind, k):
+    def calls(x, k):
+        return *sample(x, k, seed=7, position=0, survivors=True), filter_logits(x, k, top_p=0.9)
+
+    x = distinct(kind, 3, 40)
+    assert_equal(whole_graph(calls)(x, k), calls(x, None))
 
 
 @pytest.mark.parametrize("rows", [(), (3,), (2, 2)], ids=str)

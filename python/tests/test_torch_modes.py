@@ -66,7 +66,7 @@ def merged(x):
     """Of parts that are cut into pieces."""
     parts = x[:, :6], x[:, 6:7], x[:, 7:]
     ids = [torch.ones_like(part, dtype=torch.int64) for part in parts]
-    return merge(parts, ids, 3, largest=True, by_magnitude=False, nans="largest").values
+    return merge(parts, ids, 3, largest=True).values
 
 
 # For `x` of the shape (3, 8): a call, and the same by torch's own functions.
@@ -112,9 +112,7 @@ WITHOUT_GRADIENT = {
     ),
     "merge": (merged, lambda x: x.topk(3).values),
     "merge of results": (
-        lambda x: (
-            merge([topk(x[:, :4], 2), topk(x[:, 4:], 2)], 2, largest=True, by_magnitude=False, nans="largest").values
-        ),
+        lambda x: merge([topk(x[:, :4], 2), topk(x[:, 4:], 2)], 2, largest=True, id_offsets=[0, 4]).values,
         lambda x: x.topk(2).values,
     ),
     "Accumulator": (lambda x: Accumulator(2).add(x).values, lambda x: x.topk(2).values),
@@ -458,8 +456,8 @@ def test_arrays_that_differ_within_a_batch(kind):
         lambda x, n: sample(x, seed=n, position=n[0], temperature=n + 1.0, mask=x[0] > 1, survivors=True),
         lambda x, n: route(x, 2, activation="sigmoid", padding=n > 1),
         lambda x, n: route(x, 2, activation="sigmoid", bias=x[0], unpadded_tokens=n[0]),
-        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=n),
-        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=[0, 100, 200]),
+        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=n, largest=True),
+        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=[0, 100, 200], largest=True),
         lambda x, n: topk_packed(x.reshape(-1), 2, offsets=cuts(x), ks=n, size=5),
     ):
         wanted = [torch.stack(results) for results in zip(*map(call, x, n), strict=True)]
@@ -480,7 +478,7 @@ def test_vmap_item_by_item_under_autocast(kind):
     x, n = distinct(kind, 2, 3).half(), kind.put([[0], [10]])
     for call in (
         lambda x, n: topk_packed(x, 1, offsets=[0, 3]).values,
-        lambda x, n: merge(x[None], x[None].long(), 1, id_offsets=n).values,
+        lambda x, n: merge(x[None], x[None].long(), 1, id_offsets=n, largest=True).values,
     ):
         with torch.autocast(kind.device, dtype=torch.bfloat16):
             found = torch.vmap(call)(x, n), torch.vmap(torch.vmap(call))(x[None], n[None])[0]
@@ -499,7 +497,7 @@ def test_an_empty_batch_is_named(kind):
 
 def test_traced_parts_with_fewer_or_more_ids(kind):
     def call(x, ids):
-        return merge([x[0], x[1, :2]], [ids[0], ids[1, :1]], 4, largest=True, by_magnitude=False, nans="largest")
+        return merge([x[0], x[1, :2]], [ids[0], ids[1, :1]], 4, largest=True)
 
     x, ids = distinct(kind, 2, 3), kind.put([[0, 1, 2], [3, -1, -1]])
     assert_close(compiled(call, None)(x, ids), call(x, ids))
@@ -510,7 +508,7 @@ def test_traced_parts_with_fewer_or_more_ids(kind):
 def test_a_trace_and_vmap_ignore_surplus_ids(kind, surplus, are_listed):
     def call(x, ids):
         parts = [ids[0], ids[1]] if are_listed else ids
-        return tuple(merge([x[0], x[1, :1]], parts, 4, largest=True, by_magnitude=False, nans="largest"))
+        return tuple(merge([x[0], x[1, :1]], parts, 4, largest=True))
 
     # All values are negative, so that a padding of zeros would win.
     x, ids = kind.put([[-5.0, -4.0], [-3.0, 7.0]]), kind.put([[0, 1], [2, surplus]])

@@ -212,14 +212,14 @@ def test_a_gradient_is_not_dropped_silently(kind):
     for call in (
         lambda: sample(x, 2, survivors=True, **draw),
         lambda: sample(x, log_probabilities="vocabulary", **draw),
-        lambda: merge(x, x.long(), 2),
+        lambda: merge(x, x.long(), 2, largest=True),
         lambda: select(x, 2, kth_values=True),
         lambda: cluster_topk.Accumulator(2).add(x),
     ):
         with pytest.raises(TypeError, match="no gradient"):
             call()
     with forward_ad.dual_level(), pytest.raises(TypeError, match="no gradient"):
-        merge(forward_ad.make_dual(x.detach(), x.detach()), x.long(), 2)
+        merge(forward_ad.make_dual(x.detach(), x.detach()), x.long(), 2, largest=True)
 
 
 @pytest.mark.parametrize("form", ["starts", "ragged", "windows"])

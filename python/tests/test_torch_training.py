@@ -296,7 +296,10 @@ WITHOUT_AUTOGRAD = CALLS | {
         lambda x: [sample(x, 2, seed=1, position=2, survivors=True).probabilities],
         lambda x: x.topk(2).values.softmax(-1),
     ),
-    "merge": (lambda x: merge(x, torch.ones_like(x, dtype=torch.int64), 2), lambda x: x.view(-1).topk(2).values),
+    "merge": (
+        lambda x: merge(x, torch.ones_like(x, dtype=torch.int64), 2, largest=True),
+        lambda x: x.view(-1).topk(2).values,
+    ),
     "out": (into_out, lambda x: x.topk(2).values),
     "route with a bias": (
         lambda x: route(x, 2, activation="sigmoid", weight_sum=2.5, bias=[0.0] * 8)[::-1],

@@ -13,9 +13,9 @@ def accepted(x: Any, ids: Any) -> None:
     assert_type(topk(input=x, k=2, dim=0, lengths=ids), TopK)
     assert_type(plan(x, 2, values=False), str)
     assert_type(plan(input=x, k=2), str)
-    assert_type(merge(x, ids, 2), Merged)
-    assert_type(merge([topk(x, 2)], 2, nans="last"), Merged)
-    assert_type(merge([topk(x, 2)], k=2), Merged)
+    assert_type(merge(x, ids, 2, largest=True), Merged)
+    assert_type(merge([topk(x, 2)], 2, nans="last", largest=True), Merged)
+    assert_type(merge([topk(x, 2)], k=2, largest=True), Merged)
     assert_type(sample(x, seed=0, position=0, log_probabilities="vocabulary"), Scored)
 
 
@@ -25,13 +25,14 @@ def without_a_required_argument(x: list[float], ids: list[int]) -> None:
     topk(input=x)  # type: ignore[call-overload]
     plan(x)  # type: ignore[call-overload]
     plan(k=2)  # type: ignore[call-overload]
-    merge(x, ids)  # type: ignore[call-overload]
-    merge([topk(x, 2)])  # type: ignore[call-overload]
+    merge(x, ids, largest=True)  # type: ignore[call-overload]
+    merge(x, ids, 2)  # type: ignore[call-overload]
+    merge([topk(x, 2)], largest=True)  # type: ignore[call-overload]
 
 
 def with_an_unknown_word(x: Any) -> None:
     topk(x, 2, order="ascending")  # type: ignore[call-overload]
-    merge(x, x, 2, nans="first")  # type: ignore[call-overload]
+    merge(x, x, 2, nans="first", largest=True)  # type: ignore[call-overload]
     sample(x, seed=0, position=0, log_probabilities="all")  # type: ignore[call-overload]
     Accumulator(2, nans="first")  # type: ignore[arg-type]
     route(x, 2, activation="relu")  # type: ignore[arg-type]

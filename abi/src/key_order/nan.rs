@@ -5,9 +5,9 @@ use super::{Direction, KeyKind, KeyType, KeyWidth};
 #[repr(u8)]
 pub enum NanOrder {
     /// Negative NaNs below −∞ and positive ones above +∞, as in the total order of IEEE 754.
-    #[default]
     BySignAndPayload = 0,
     /// All above +∞, as torch and NumPy have it.
+    #[default]
     Largest = 1,
     /// All below −∞.
     Smallest = 2,

@@ -29,11 +29,19 @@ impl DrawRule {
         Self { best, temperature: 1.0, min_p: 0.0, top_p: 1.0 }
     }
 
-    /// The number of candidates of a row whose `k` is as given. Servers write −1 for all.
+    /// How many of `most` tokens top-k leaves. A `k` that is not from 1 to `most` turns it off: servers write
+    /// 0, −1 or the largest integer for that.
+    #[must_use]
+    #[inline(always)]
+    pub const fn top_k(k: i64, most: u32) -> u32 {
+        if (k as u64).wrapping_sub(1) >= most as u64 { most } else { k as u32 }
+    }
+
+    /// The number of candidates of a row whose `k` is as given.
     #[must_use]
     #[inline(always)]
     pub const fn candidates(self, k: i64, max_k: u32) -> u32 {
-        let k = if k as u64 > max_k as u64 { max_k } else { k as u32 };
+        let k = Self::top_k(k, max_k);
         if !is_possible(self.best) {
             0
         } else if self.is_greedy() && k > 1 {
@@ -180,6 +188,14 @@ impl DrawRule {
     #[inline(always)]
     pub const fn log_probability(self, logit: f32, total: Mass) -> f32 {
         self.exponent(logit) - ln(total.weight())
+    }
+
+    /// The seed with which a `row` draws. One that all rows share is the batch's, and gives each row another.
+    /// Programs count their own seeds up in the lower half.
+    #[must_use]
+    #[inline(always)]
+    pub const fn seed_of_row(seed: u64, is_shared: bool, row: u32) -> u64 {
+        seed.wrapping_add((if is_shared { row as u64 } else { 0 }) << 32)
     }
 
     /// The random number of a row. It draws the unit that is this [share](Mass::share) of the survivors'.

@@ -125,6 +125,8 @@ names! {
         SegmentCount = "the number of rows",
         /// How many items to select.
         K = "k",
+        /// Where NaNs stand among the keys.
+        NanOrder = "the order of NaNs",
         /// The keys that a rank has of each segment.
         Length = "the length of the shard",
         /// Where the buffers of the call are.

@@ -13,13 +13,13 @@
 //! [`manual::streams`](super::streams) says what happens to buffers of other streams.
 //!
 //! ```no_run
-//! use cluster_topk::{Gpu, NanOrder, cudarc::driver::CudaContext, prelude::*};
+//! use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
 //!
 //! let stream = CudaContext::new(0)?.new_stream()?;
 //! let env = Env::gpu(Gpu::on(stream.clone())?);
 //! let distances = stream.clone_htod(&vec![0.5f32; 1000 * 4096])?;
 //! let mut nearest = stream.alloc_zeros::<u32>(1000 * 10)?;
-//! min_indices(Segments::rows(&distances, 1000, 4096), 10, &mut nearest).nan_order(NanOrder::Last).run(&env)?;
+//! min_indices(Segments::rows(&distances, 1000, 4096), 10, &mut nearest).run(&env)?;
 //! let nearest = stream.clone_dtoh(&nearest)?; // waits for the call
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -80,9 +80,9 @@
 //!
 //! # The order of floats
 //!
-//! Keys compare by the total order of IEEE 754, with one exception: −0.0 and +0.0 are equal, so they tie like
-//! any two equal keys and the index decides between them. NaNs are ordered by sign and payload: −NaN < −∞ < …
-//! < −0.0 = +0.0 < … < +∞ < +NaN. Selected keys are returned bit for bit.
+//! −0.0 and +0.0 are equal, so they tie like any two equal keys and the index decides between them. NaNs are
+//! the largest keys, as in torch and NumPy: −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN < −NaN. Selected keys are
+//! returned bit for bit.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -90,12 +90,12 @@
 //! let mut out = [0.0f32; 5];
 //! max_keys(&keys, 5, &mut out).run(&Env::cpu())?;
 //! let bits = out.map(f32::to_bits);
-//! assert_eq!(bits, [f32::NAN, f32::INFINITY, -0.0, 0.0, -f32::NAN].map(f32::to_bits));
+//! assert_eq!(bits, [-f32::NAN, f32::NAN, f32::INFINITY, -0.0, 0.0].map(f32::to_bits));
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! x86 processors make negative NaNs: 0.0 / 0.0 is the smallest key there, where [`f32::NAN`] is the largest.
-//! [`nan_order`](crate::Request::nan_order) gives all NaNs one end of the order, as torch and NumPy do.
+//! [`nan_order`](crate::Request::nan_order) makes NaNs the smallest or the worst keys instead, or orders them
+//! by sign and payload, as CUB does.
 //!
 //! # Worked example
 //!
@@ -145,7 +145,8 @@
 //! sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
 //! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not
 //! depend on its batch. Passing no requirement gives the strongest contract, not the fastest; the fastest is
-//! `(NotGuaranteed, Unspecified, Unsorted)`.
+//! `(NotGuaranteed, Unspecified, Unsorted)`. For CUB's NaNs and short rows add
+//! `.nan_order(NanOrder::BySignAndPayload).without_fill()`.
 //!
 //! **torch.** `torch.topk` promises nothing about ties:
 //!
@@ -154,11 +155,11 @@
 //! | `topk(x, k)`, `sorted=True` | [`max_keys_and_indices`](crate::max_keys_and_indices), `(NotGuaranteed, Unspecified, Sorted)` or stronger |
 //! | `sorted=False` | `(NotGuaranteed, Unspecified, Unsorted)` or stronger |
 //! | `dim` | [`Segments::axis`](crate::Segments::axis) |
-//! | NaN is the largest key | [`nan_order`](crate::Request::nan_order)`(NanOrder::Largest)` |
+//! | NaN is the largest key | the default |
 //! | `largest=False` | [`min_keys_and_indices`](crate::min_keys_and_indices) |
 //! | int64 indices | an index buffer of `i64` |
 //! | `sort(stable=True)`, then the first k | the default |
-//! | `k` larger than the row: an error | the whole row; the rest of the output stays as it was, or is [filled](crate::Request) |
+//! | `k` larger than the row: an error | the whole row; the rest of the output is [filled](crate::Request::without_fill) |
 //!
 //! **NumPy.** `argpartition` is `(NotGuaranteed, Unspecified, Unsorted)`; `argsort(kind="stable")[:k]` is the
 //! default of [`min_indices`](crate::min_indices). Its reverse, `[::-1][:k]`, puts equal keys by *descending*

@@ -18,24 +18,27 @@ use crate::validate::{long_enough, row_elements};
 ///
 /// ```
 /// use cluster_topk::merging::Accumulator;
-/// use cluster_topk::{Direction::Smallest, NanOrder, prelude::*};
+/// use cluster_topk::{Direction::Smallest, prelude::*};
 ///
 /// let (mut nearest, mut ids) = ([0.0f32; 4], [0; 4]);
-/// let mut best = Accumulator::new(Smallest, [2, 2], &mut nearest, &mut ids).nan_order(NanOrder::Last);
-/// // The distances of two queries to vectors 0 to 2, then to two vectors with ids of their own.
+/// let mut best = Accumulator::new(Smallest, [2, 2], &mut nearest, &mut ids);
+/// // The distances of two queries to vectors 0 to 2, then to vectors 3 and 4.
 /// best.add(Segments::rows(&[0.5, 0.3, 0.9, /**/ 0.4, 0.8, 0.6], 2, 3)).run(&Env::cpu())?;
-/// best.add(Segments::rows(&[0.1, 0.3, /**/ 0.7, 0.2], 2, 2)).ids(&[70, 1 << 40]).run(&Env::cpu())?;
-/// assert_eq!((nearest, ids), ([0.1, 0.3, 0.2, 0.4], [70, 1, 1 << 40, 0]));
+/// best.add(Segments::rows(&[0.1, 0.3, /**/ 0.7, 0.2], 2, 2)).run(&Env::cpu())?;
+/// assert_eq!((nearest, ids), ([0.1, 0.3, 0.2, 0.4], [3, 1, 4, 0]));
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// Run all chunks under the same requirement. A chunk that is refused changes nothing.
+/// Run all chunks under the same requirement. Either all have [ids](Adding::ids) or none has, or the call is
+/// [`Error::MixedIds`]; a chunk without keys may be of either kind. A chunk that is refused changes nothing.
 pub struct Accumulator<'o, K: Key, M: Memory> {
     pub(super) goal: Goal,
     pub(super) best: Best<'o, K, M>,
     /// Whether the outputs hold results.
     has_begun: bool,
     next_id: u64,
+    /// Whether the chunks have ids, once one with keys has been added.
+    has_ids: Option<bool>,
 }
 
 impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
@@ -49,13 +52,21 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         ids_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Self {
         let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
-        Self { goal: Goal::new(direction, [queries, k]), best, has_begun: false, next_id: 0 }
+        Self { goal: Goal::new(direction, [queries, k]), best, has_begun: false, next_id: 0, has_ids: None }
     }
 
     /// Goes on from the results that the outputs hold already. The next key gets the id `next_id`.
     #[must_use]
     pub fn resume(self, next_id: u64) -> Self {
         Self { has_begun: true, next_id, ..self }
+    }
+
+    /// Whether the chunks so far have had ids, unless none has had keys. This is for the Python package,
+    /// which makes an accumulator for each chunk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_chunks_with_ids(self, has_ids: Option<bool>) -> Self {
+        Self { has_ids, ..self }
     }
 
     /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does.
@@ -91,7 +102,10 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
     }
 
     /// Notes that a chunk of `length` columns has been added.
-    pub(super) const fn advance(&mut self, length: usize) {
+    pub(super) const fn advance(&mut self, length: usize, has_ids: bool) {
+        if length > 0 {
+            self.has_ids = Some(has_ids);
+        }
         (self.has_begun, self.next_id) = (true, self.next_id.saturating_add(length as u64));
     }
 }
@@ -150,8 +164,12 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
 
     /// Checks what the host knows in any memory, and returns the length of the chunk's rows.
     pub(super) fn checked(&self) -> Result<usize, Error> {
-        let Accumulator { goal, best, .. } = &*self.accumulator;
+        let Accumulator { goal, best, has_ids: had_ids, .. } = &*self.accumulator;
         let [rows, length] = dimensions(self.chunk.keys)?;
+        let has_ids = self.chunk.ids.is_some();
+        if length > 0 && *had_ids == Some(!has_ids) {
+            return Err(Error::MixedIds { has_ids });
+        }
         goal.check(best, goal.k as u128 + goal.k.min(length) as u128)?;
         if rows != goal.queries {
             let (argument, queries, value) = (ArgumentName::SegmentCount, goal.queries as i128, rows as i128);
@@ -180,7 +198,7 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
     ) -> Call<'i, 'o, K, M> {
         let request = select(goal.direction, self.keys, k).keys_and_indices(keys, columns);
         goal.ranking(match self.mask {
-            Some(mask) => request.mask(mask).fill_with(K::zeroed(), -1).call,
+            Some(mask) => request.mask(mask).call,
             None => request.call,
         })
     }

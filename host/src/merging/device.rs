@@ -6,7 +6,7 @@
 
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
-use super::{Adding, Best, Goal, Lists, Merging, NO_ID, spec};
+use super::{Adding, Best, Goal, Lists, Merging, spec};
 use crate::args::DeferredSequence;
 use crate::call::{Call, Spec};
 use crate::composite::{Outline, composite};
@@ -117,7 +117,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         )
         .pitch(places);
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
-        let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
+        let last = goal.ranking(last.call);
         // The selections and the copy between them use the rest of the workspace one after the other.
         let (mut of_first, mut of_copy) = (*scratch, *scratch);
         let first = first.map(|first| of_first.serve(gpu, first, &spec)).transpose()?;
@@ -319,7 +319,7 @@ impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
         let (join, length) = self.join(gpu, contract, self.accumulator.held())?;
         // SAFETY: the caller's promise.
         unsafe { join.enqueue(&mut self.accumulator.best, self.workspace, lifetimes) }?;
-        self.accumulator.advance(length);
+        self.accumulator.advance(length, self.chunk.ids.is_some());
         Ok(())
     }
 }

@@ -78,7 +78,7 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
         let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
         join(&env.engine, &spec, goal, &mut accumulator.best, held, lists)?;
-        accumulator.advance(length);
+        accumulator.advance(length, chunk.ids.is_some());
         Ok(())
     }
 }
@@ -133,11 +133,7 @@ fn selection<'i, 'o, K: Key>(
     places_out: &'o mut [i64],
 ) -> Call<'i, 'o, K, HostMemory> {
     let request = select(goal.direction, Segments::rows(keys, goal.queries, places), goal.k);
-    let request = request.keys_and_indices(keys_out, places_out);
-    // Looking for places to fill takes longer than selecting from a short row.
-    let are_full = items.is_none() && places >= goal.k;
-    let mut call =
-        goal.ranking(if are_full { request.call } else { request.fill_with(goal.worst(), NO_ID).call });
+    let mut call = goal.ranking(request.keys_and_indices(keys_out, places_out).call);
     call.eligible.mask = items.map(|words| Mask::rows(words, places.div_ceil(32)));
     call
 }

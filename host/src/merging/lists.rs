@@ -32,8 +32,7 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
     /// part, one behind the other.
     ///
     /// Ids may be of any integer type. One whose bits are all set, such as −1 or `u32::MAX`, marks an empty
-    /// place, whatever its key. Select each list with [`fill_with`](crate::Request::fill_with) and that id,
-    /// or a short one leaves places that count as items.
+    /// place, whatever its key. That is what a selection fills a short row with.
     ///
     /// Lists need not be sorted. For the same ties as one call over all keys, each must have been selected
     /// with the same tie-break, and hold equal keys by ascending index, as the default contract writes
@@ -111,7 +110,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
     ///
     /// let (mut keys, mut indices, mut best, mut id) = ([0; 2], [0; 2], [0], [0]);
     /// let parts = Segments::rows(&[1, -9, /**/ 3, 2], 2, 2);
-    /// max_keys_and_indices(parts, 1, &mut keys, &mut indices).by_magnitude().fill_with(0, -1).run(&Env::cpu())?;
+    /// max_keys_and_indices(parts, 1, &mut keys, &mut indices).by_magnitude().run(&Env::cpu())?;
     /// merge(Largest, Lists::new(&keys, &indices, [2, 1, 1]), 1, &mut best, &mut id).by_magnitude().run(&Env::cpu())?;
     /// assert_eq!((best, id), ([-9], [1]));
     /// # Ok::<(), cluster_topk::Error>(())

@@ -3,20 +3,17 @@
 //!
 //! ```
 //! use cluster_topk::merging::{Lists, merge};
-//! use cluster_topk::{Direction::Smallest, NanOrder, prelude::*};
+//! use cluster_topk::{Direction::Smallest, prelude::*};
 //!
 //! // Two shards, each with the distances of its vectors to one query.
 //! let shards: [&[f32]; 2] = [&[0.7, -f32::NAN, 0.2], &[0.1]];
 //! let (mut distances, mut indices) = ([0.0; 4], [0; 4]);
 //! for ((shard, distances), indices) in shards.into_iter().zip(distances.chunks_mut(2)).zip(indices.chunks_mut(2)) {
-//!     min_keys_and_indices(shard, 2, distances, indices)
-//!         .nan_order(NanOrder::Last) // or a NaN could be the best hit
-//!         .fill_with(f32::INFINITY, -1) // or the unused place of the second list would be
-//!         .run(&Env::cpu())?;
+//!     min_keys_and_indices(shard, 2, distances, indices).run(&Env::cpu())?;
 //! }
 //! let lists = Lists::new(&distances, &indices, [2, 1, 2]).id_offsets(DeferredSequence::new(&[0, 1000]));
 //! let (mut nearest, mut ids) = ([0.0; 3], [0; 3]);
-//! merge(Smallest, lists, 3, &mut nearest, &mut ids).nan_order(NanOrder::Last).run(&Env::cpu())?;
+//! merge(Smallest, lists, 3, &mut nearest, &mut ids).run(&Env::cpu())?;
 //! assert_eq!((nearest, ids), ([0.1, 0.2, 0.7], [1000, 2, 0]));
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
@@ -57,9 +54,9 @@ use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::validate::{known_k, known_size, long_enough, segment_count};
-use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::params::JoinParams;
 
+/// It has all bits set, as the index with which a selection fills a short row.
 const NO_ID: i64 = JoinParams::NO_ID;
 
 /// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
@@ -118,21 +115,6 @@ impl Goal {
     #[inline]
     const fn is_empty(self) -> bool {
         self.queries == 0 || self.k == 0
-    }
-
-    /// The key of an empty place.
-    fn worst<K: Key>(self) -> K {
-        if self.by_magnitude && self.direction == Direction::Largest {
-            return K::zeroed();
-        }
-        let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
-        let [least, greatest] = match K::TYPE.kind() {
-            KeyKind::Unsigned => [0, all],
-            KeyKind::Signed => [sign, sign - 1],
-            KeyKind::Float => [all, sign - 1].map(|bits| bits & !K::TYPE.nans_of_a_sign()),
-        };
-        let bits = if self.direction == Direction::Largest { least } else { greatest };
-        bytemuck::cast(<K::Ordered as cluster_topk_abi::key_order::KeyBits>::from_u64(bits))
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Top {
 impl Top {
     /// The `k` best keys in `direction`.
     pub const fn new(direction: Direction, k: usize) -> Self {
-        Self { direction, k, axis: None, nans: NanOrder::BySignAndPayload, by_magnitude: false }
+        Self { direction, k, axis: None, nans: NanOrder::Largest, by_magnitude: false }
     }
 
     /// The `k` largest keys.
@@ -51,8 +51,7 @@ impl Top {
         Self { axis: Some(axis), ..self }
     }
 
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. torch and NumPy
-    /// have [`NanOrder::Largest`].
+    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does.
     pub const fn nan_order(self, nans: NanOrder) -> Self {
         Self { nans, ..self }
     }

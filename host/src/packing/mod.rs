@@ -166,7 +166,7 @@ fn selection<'i, 'o, K: Key, M: Memory>(
         (whole.eligible, class.element_stride(whole.element_stride));
     Call {
         eligible: Eligible { mask, nans, by_magnitude, ..Eligible::ALL },
-        ..select(whole.direction, class, ks).indices(indices).call
+        ..select(whole.direction, class, ks).indices(indices).without_fill().call
     }
 }
 

@@ -8,9 +8,8 @@ use crate::table::Mask;
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Selects only keys whose bit in `mask` is set.
     ///
-    /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, unless
-    /// [`fill_with`](Request::fill_with) fills it up to the `k` of that segment. Indices count all keys
-    /// of the segment.
+    /// If fewer than `k` bits of a segment are set, the rest of its output row is
+    /// [filled](Request::without_fill). Indices count all keys of the segment.
     ///
     /// For large `k`, and keys of 8 or 64 bits, the GPU engine first copies the keys that may be selected to
     /// the [workspace](Self::workspace_bytes).
@@ -30,7 +29,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// use cluster_topk::prelude::*;
     /// let scores = [0.5, f32::NEG_INFINITY, 0.9, f32::NEG_INFINITY];
     /// let mut best = [0i32; 3];
-    /// max_indices(&scores, 3, &mut best).skip_negative_infinity().fill_with(-1).run(&Env::cpu())?;
+    /// max_indices(&scores, 3, &mut best).skip_negative_infinity().run(&Env::cpu())?;
     /// assert_eq!(best, [2, 0, -1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
@@ -98,8 +97,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///     let mut place = [0u32; 5];
     ///     max_indices(&keys, 5, &mut place).nan_order(nans).run(&Env::cpu()).map(|()| place)
     /// };
-    /// assert_eq!(place(NanOrder::BySignAndPayload)?, [1, 2, 4, 0, 3]); // the default
-    /// assert_eq!(place(NanOrder::Largest)?, [3, 1, 2, 4, 0]);
+    /// assert_eq!(place(NanOrder::BySignAndPayload)?, [1, 2, 4, 0, 3]);
+    /// assert_eq!(place(NanOrder::Largest)?, [3, 1, 2, 4, 0]); // the default
     /// assert_eq!(place(NanOrder::Last)?, [2, 4, 0, 3, 1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```

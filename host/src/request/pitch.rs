@@ -27,7 +27,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// The distance between the starts of neighbouring output rows, in elements.
     ///
     /// The default is the upper bound of `k`. With more than one segment it must be at least the upper bound
-    /// of `k` if rows are filled, else the smaller of that and the longest segment.
+    /// of `k` beside `fill_with`, else the smaller of that and the longest segment.
     /// The longest segment is the declared one, whatever the data: for ragged segments `max_length`, or
     /// without it the whole key buffer. k-th keys are one element per segment, whatever the pitch.
     pub fn output_pitch(mut self, elements: usize) -> Self {
@@ -62,18 +62,18 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self
     }
 
-    /// Lets [`fill_with`](Request::fill_with) fill each row up to the [pitch](Self::output_pitch) of its
+    /// Fills each row up to the [pitch](Self::output_pitch) of its
     /// output, and not only up to the `k` of its segment.
     ///
     /// Each output then holds segments × pitch elements, and each pitch is at least the upper bound of `k`,
-    /// also for a single segment. Without `fill_with` the call returns
+    /// also for a single segment. Beside [`without_fill`](Self::without_fill) the call returns
     /// [`Error::FillMissing`](crate::Error::FillMissing).
     ///
     /// ```
     /// use cluster_topk::prelude::*;
     /// let (rows, ks) = (Segments::rows(&[3, 1, 4, /**/ 1, 5, 9], 2, 3), DeferredSequence::new(&[1, 2]).bounds(0..=3));
     /// let mut best = [0i32; 6];
-    /// max_indices(rows, ks, &mut best).fill_with(-1).fill_to_pitch().run(&Env::cpu())?;
+    /// max_indices(rows, ks, &mut best).fill_to_pitch().run(&Env::cpu())?;
     /// assert_eq!(best, [2, -1, -1, 2, 1, -1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```

@@ -2,7 +2,7 @@
 
 use super::{Indices, Keys, KeysAndIndices, Kth, Pairs, Request};
 use crate::args::{KArg, Lowered};
-use crate::call::{Call, PayloadOut};
+use crate::call::{Call, Filling, PayloadOut};
 use crate::key::{Direction, Key};
 use crate::memory::{Input, Memory, Output};
 use crate::payload::{Index, Payload, payload_width};
@@ -14,8 +14,8 @@ use core::marker::PhantomData;
 ///
 /// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
 /// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each
-/// segment, or fewer with a mask. The rest of a row keeps what it held: [`fill_with`](Request::fill_with)
-/// marks it.
+/// segment, or fewer with a mask. The rest of a row is [filled](Request::without_fill) with the worst key,
+/// and an index or value with all bits set.
 ///
 /// ```
 /// use cluster_topk::{Direction, prelude::*, select};
@@ -97,8 +97,15 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         payload: PayloadOut<'i, 'o, M>,
     ) -> Request<'i, 'o, K, M, S, O> {
         let (keys, form, element_stride) = self.segments.lower();
-        let call =
-            Call { element_stride, keys_out, payload, ..Call::new(keys, form, self.direction, self.k) };
+        let has_rows = keys_out.is_some() || !matches!(payload, PayloadOut::None);
+        let filling = if has_rows { Filling::Default } else { Filling::None };
+        let call = Call {
+            element_stride,
+            keys_out,
+            payload,
+            filling,
+            ..Call::new(keys, form, self.direction, self.k)
+        };
         Request { call, marker: PhantomData }
     }
 }

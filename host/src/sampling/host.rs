@@ -54,7 +54,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, is_sorted } = self.checked_for_host()?;
-        let ks = self.rule.ks(rows)?;
+        let ks = self.rule.ks(rows, max_k)?;
         let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
         let (mut logits, mut candidates) =
             (filled(K::IMPOSSIBLE, rows * selected)?, filled(-1, rows * selected)?);
@@ -77,7 +77,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             for (row, drawn) in (first..).zip(drawn) {
                 let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
                 let k = rule.candidates(ks[row] as i64, max_k as u32);
-                let random = DrawRule::random(self.seed.of(row), self.position.of(row));
+                let seed = DrawRule::seed_of_row(self.seed.of(row), !self.seed.is_per_row(), row as u32);
+                let random = DrawRule::random(seed, self.position.of(row));
                 if k == 0 {
                     continue;
                 }

@@ -76,9 +76,9 @@ const MOST_SORTED: usize = 4096;
 /// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or
 /// [deferred](IntoParameter).
 ///
-/// Rows with the same seed and position get the same number. So a call of several rows needs a seed or a
-/// position for each, or it is [`Error::SharedDraw`]. Only a greedy call does without: one whose temperature
-/// is the plain number 0, or whose `k` is at most 1.
+/// One seed for several rows is the batch's: row `r` draws with `seed + (r << 32)`, wrapping, whatever the
+/// positions are. With a [`DeferredSequence`](crate::args::DeferredSequence) of seeds each row draws with its
+/// own, and so gets the same token at any place of a batch.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -86,13 +86,13 @@ const MOST_SORTED: usize = 4096;
 ///
 /// let (logits, mut tokens) = ([0.0f32; 1000], [0; 3]);
 /// let three_times = Segments::rows(&logits, 3, 1000).pitch(0);
-/// sample_all(three_times, Draw { seed: DeferredSequence::new(&[7, 8, 9]), position: 0 }, &mut tokens).run(&Env::cpu())?;
+/// sample_all(three_times, Draw { seed: 7, position: 3 }, &mut tokens).run(&Env::cpu())?;
 /// assert!(tokens[0] != tokens[1] && tokens[1] != tokens[2]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Draw<S, P> {
-    /// The seed of the row's sequence.
+    /// The seed of the batch, or that of each row's sequence.
     pub seed: S,
     /// The position of the token in its sequence, or any other number that differs from one draw to the
     /// next.
@@ -118,10 +118,11 @@ pub enum Among {
 /// an example.
 ///
 /// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one
-/// of the forms of [`args`](crate::args), and its upper bound is at most that length.
+/// of the forms of [`args`](crate::args).
 ///
-/// A `k` in a buffer that is negative or above its bound means the bound, on every engine. So with the length
-/// as the bound, −1 turns top-k off for a row. **A `k` of 0 does not**: it gives the token −1.
+/// A `k`, or an upper bound of `k`, that is not from 1 to that length counts as the length: it turns top-k
+/// off. A `k` in a buffer that is not from 1 to its bound means the bound, on every engine. So with the
+/// length as the bound, 0 and −1 turn top-k off for a row.
 pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -159,9 +160,7 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     draw: Draw<impl IntoParameter<'i, u64, G::Memory>, impl IntoParameter<'i, u64, G::Memory>>,
     tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
 ) -> Sampling<'i, 'o, G::Key, G::Memory> {
-    let logits = logits.into_segments().unbounded();
-    // If the logits are no rows, the call says so.
-    sample(logits, dimensions(logits).map_or(0, |[_, length]| length), draw, tokens_out)
+    sample(logits, 0, draw, tokens_out)
 }
 
 /// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
@@ -272,8 +271,9 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
     ///
-    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become
-    /// −1 and 0. For this all candidates are sorted, which is slow for a whole vocabulary.
+    /// A row of each output has as many elements as the upper bound of `k`, or as there are logits if that
+    /// turns top-k off. Those behind the survivors become −1 and 0. For this all candidates are sorted, which
+    /// is slow for a whole vocabulary.
     pub fn survivors(
         self,
         tokens_out: impl Output<'o, Elem = i32, Memory = M>,
@@ -304,10 +304,6 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         let max_k = self.rule.checked([rows, length])?;
         self.seed.covers(BufferName::Seeds, rows)?;
         self.position.covers(BufferName::Positions, rows)?;
-        let is_greedy = max_k <= 1 || self.rule.temperature.immediate() == Some(0.0);
-        if rows > 1 && !is_greedy && !self.seed.is_per_row() && !self.position.is_per_row() {
-            return Err(Error::SharedDraw { rows });
-        }
         long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
         if let Some(Survivors { tokens, probabilities }) = &self.survivors {
             let all = rows as u128 * max_k as u128;

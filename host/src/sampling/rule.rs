@@ -7,7 +7,6 @@ use crate::error::{ArgumentName, BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
-use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
 
 #[derive(Clone, Copy)]
@@ -48,13 +47,13 @@ impl<'i, M: Memory> Rule<'i, M> {
         ]
     }
 
-    /// Checks what the host knows in any memory, and returns the upper bound of `k`.
+    /// Checks what the host knows in any memory, and returns the most candidates of a row.
     pub(super) fn checked(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
-        let max_k = most_items(self.k, rows)?;
-        if max_k > length {
-            let (hi, value) = (length as i128, max_k as i128);
-            return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
-        }
+        let bound = match self.k.source {
+            Source::Immediate(k) => k,
+            _ => most_items(self.k, rows)? as i128,
+        };
+        let max_k = top_k(bound, length);
         for (parameter, buffer, range) in self.floats() {
             parameter.covers(buffer, rows)?;
             parameter.immediate().map_or(Ok(()), |value| within(range, None, value))?;
@@ -70,17 +69,12 @@ impl<'i, M: Memory> Rule<'i, M> {
 
 impl Rule<'_, HostMemory> {
     /// Checks the numbers in the buffers of a checked rule, and returns the `k` of each row.
-    pub(super) fn ks(&self, rows: usize) -> Result<Vec<usize>, Error> {
+    pub(super) fn ks(&self, rows: usize, max_k: usize) -> Result<Vec<usize>, Error> {
         for (parameter, _, range) in self.floats() {
             let is_each = parameter.is_per_row();
             (0..rows).try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
         }
-        let Lowered { source, lo, hi } = self.k;
-        let k_of = |row| {
-            let k = source.get(row).filter(|k| (0..=hi).contains(k)).unwrap_or(hi);
-            known_k(matches!(source, Source::Sequence(_)).then_some(row), k, lo, hi)
-        };
-        (0..rows).map(k_of).collect()
+        Ok((0..rows).map(|row| top_k(self.k.source.get(row).unwrap_or(0), max_k)).collect())
     }
 
     /// That of a row whose largest logits are `sorted`.
@@ -92,6 +86,11 @@ impl Rule<'_, HostMemory> {
             top_p: self.top_p.of(row),
         }
     }
+}
+
+/// A `k` of `u64` keeps its bits, as in a kernel. No row has more than 2^31 − 1 logits.
+const fn top_k(k: i128, most: usize) -> usize {
+    DrawRule::top_k(k as i64, most as u32) as usize
 }
 
 #[inline]

@@ -10,7 +10,7 @@
 
 use super::terms::{PayloadCode, Terms};
 use crate::args::{IntView, LIMIT, Lowered, Source};
-use crate::call::{Call, Fill, Form, IndexMap, PayloadOut};
+use crate::call::{Call, Eligible, Fill, Form, IndexMap, PayloadOut};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
@@ -187,7 +187,8 @@ impl Candidates {
     /// Checks that the call's outputs hold what is selected of the whole segments.
     pub(super) fn fit_outputs<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>) -> Result<(), Error> {
         let (segments, k, length) = (self.segments as u64, self.k as u64, self.length() as u64);
-        let rows = |name, pitch| output_rows(segments, k, length, name, pitch, call.fill.is_some());
+        let filled = call.fill().map_or(0, |fill| fill.reach);
+        let rows = |name, pitch| output_rows(segments, k, length, name, pitch, filled);
         let output = rows(ArgumentName::OutputPitch, call.pitch)?;
         let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.pitch))?;
         if let Some(out) = &call.keys_out {
@@ -222,6 +223,7 @@ impl Candidates {
                 _ => IndexMap::NONE,
             },
             pitch: Some(if self.samples.is_some() { self.list(self.rank) } else { self.row() }),
+            eligible: Eligible::with_nans(call.eligible.nans),
             ..Call::new(call.keys, call.form, call.direction, call.k)
         }
     }
@@ -249,6 +251,7 @@ impl Candidates {
         let (width, input) = (self.payload.bytes(), payload);
         let values = |output| PayloadOut::Values { width, input, output };
         let is_index = self.payload.is_index();
+        let fill = call.fill().map(|fill| if is_index { index_as_value(fill, width) } else { fill });
         let form = Form::Rows {
             count: self.segments as i128,
             size,
@@ -267,7 +270,8 @@ impl Candidates {
             },
             pitch: call.pitch,
             keys_pitch: call.keys_pitch,
-            fill: call.fill.map(|fill| if is_index { index_as_value(fill, width) } else { fill }),
+            filling: fill.into(),
+            eligible: Eligible::with_nans(call.eligible.nans),
             ..Call::new(keys, form, call.direction, number(self.k))
         }
     }

@@ -6,10 +6,10 @@ use super::memory::{Prepared, ShardMemory, Specs};
 use crate::call::{Call, PayloadOut, Spec};
 use crate::env::Engine;
 use crate::error::Error;
-use crate::key::{Direction, Key};
+use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
-use cluster_topk_abi::key_order::KeyBits;
+use cluster_topk_abi::key_order::{KeyBits, Ranking};
 use cluster_topk_abi::params::Samples;
 
 /// Items: their keys, then their payloads, aligned for every type.
@@ -89,7 +89,8 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
                 prepared.begin_exchange();
                 let sampled = exchange_samples::<K>(communicator, candidates, samples, &lists)?;
                 let of_ranks = candidates.lists();
-                let best = |row: &[K]| best_samples(row, samples, &of_ranks, call.direction);
+                let ranking = Ranking::of(K::TYPE, call.direction, call.eligible.nans);
+                let best = |row: &[K]| best_samples(row, samples, &of_ranks, ranking);
                 let row = (samples.lists * samples.max_per_list) as usize;
                 let best: Vec<_> = sampled.keys::<K>().chunks_exact(row).map(best).collect();
                 counts = Some(copy_candidates::<K>(candidates, samples, &best, &mut lists, &mut all));
@@ -157,13 +158,16 @@ fn exchange_samples<K: Key>(
 
 /// How many of each list's samples are among the best of a segment. Of equal ones those of the lower rank
 /// come first, since their items have the lower indices.
-fn best_samples<K: Key>(row: &[K], samples: Samples, lists: &[u32], direction: Direction) -> Vec<u32> {
-    let mask = <K::Ordered as KeyBits>::from_u64(direction.mask());
+fn best_samples<K: Key>(row: &[K], samples: Samples, lists: &[u32], ranking: Ranking) -> Vec<u32> {
+    let rank_of = move |key: &K| {
+        let directed = key.ordered().to_u64() ^ ranking.direction.mask();
+        directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
+    };
     let places = row.chunks_exact(samples.max_per_list as usize).zip(lists).enumerate();
     let mut all: Vec<_> = places
         .flat_map(|(rank, (keys, &items))| {
             let keys = &keys[..samples.of_list(items) as usize];
-            keys.iter().map(move |key| (key.ordered() ^ mask, rank))
+            keys.iter().map(move |key| (rank_of(key), rank))
         })
         .collect();
     let wanted = samples.wanted as usize;

@@ -52,15 +52,15 @@
 //! # What a request may be
 //!
 //! One segment or rows, with any key type, direction, pitch and stride. Outputs are keys, indices and values;
-//! fills and an output pitch work, too. Masks, `nan_order`, `always_first`, `always_last`,
+//! fills, `nan_order` and an output pitch work, too. Masks, `always_first`, `always_last`,
 //! `skip_negative_infinity`, k-th keys, `item_counts`, index offsets, page tables, `raw_indices`, `starts`,
 //! `fill_to_pitch` and `SortedByIndex` are refused. So is `Segments::axis`, unless the axis is the last one.
 //!
 //! `k` and the length are one number each, which the host knows: the other ranks need them. `k` may be above
 //! the length of a shard, and of the segment. A whole segment has at most 2^31 − 1 keys.
 //!
-//! All ranks have the same key type, direction, contract, payload type, number of segments and `k`.
-//! [`Sharded::agree`] checks that before any key is exchanged.
+//! All ranks have the same key type, direction, order of NaNs, contract, payload type, number of segments and
+//! `k`. [`Sharded::agree`] checks that before any key is exchanged.
 //!
 //! # How it works
 //!

@@ -6,10 +6,10 @@ use super::device::DeviceCommunicator;
 use super::memory::{Prepared, Specs};
 use super::workspace::{Bytes, Items, Workspace};
 use crate::args::{LIMIT, Lowered, Source};
-use crate::call::{Call, Form, PayloadOut, Spec};
+use crate::call::{Call, Eligible, Form, PayloadOut, Spec};
 use crate::error::{Error, ShardError, ShardTerm};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu, Lifetimes, Sampled};
-use crate::key::{Direction, Key};
+use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::params::Samples;
@@ -43,7 +43,7 @@ fn plan<K: Key>(
         },
         pitch: call.pitch,
         keys_pitch: call.keys_pitch,
-        fill: call.fill,
+        filling: call.fill().into(),
         ..candidates.own_call(call, nowhere(0), PayloadOut::None)
     };
     // SAFETY: as for `nowhere`.
@@ -138,7 +138,14 @@ pub(super) unsafe fn enqueue<K: Key>(
                 unsafe { select_own(gpu, &call, candidates, specs, lists, scratch, lifetimes) }?;
                 // SAFETY: as above.
                 unsafe { gpu.zero(sampled.address, sampled.bytes as u64) }?;
-                let copying = Copying { gpu, candidates, samples, direction: call.direction, lifetimes };
+                let copying = Copying {
+                    gpu,
+                    candidates,
+                    samples,
+                    direction: call.direction,
+                    nans: call.eligible.nans,
+                    lifetimes,
+                };
                 // SAFETY: the caller's promise.
                 unsafe { copying.samples::<K>(lists, sampled) }?;
                 prepared.begin_exchange();
@@ -202,6 +209,7 @@ struct Copying<'a> {
     candidates: &'a Candidates,
     samples: Samples,
     direction: Direction,
+    nans: NanOrder,
     lifetimes: Lifetimes,
 }
 
@@ -229,6 +237,7 @@ impl Copying<'_> {
             keys_out: Some(keys_out),
             payload,
             pitch: Some(pitch),
+            eligible: Eligible::with_nans(self.nans),
             ..Call::new(keys, form, self.direction, items)
         }
     }

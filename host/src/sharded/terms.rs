@@ -11,7 +11,7 @@ use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use crate::validate::{known_k, known_size, segment_count};
 
 /// How many numbers describe a request.
-const TERMS: usize = 7;
+const TERMS: usize = 8;
 
 /// What a number means, and how an error shows it.
 type Meaning = (ShardTerm, fn(u32) -> String);
@@ -22,6 +22,9 @@ const MEANINGS: [Meaning; TERMS] = [
     (ShardTerm::PayloadType, |code| PayloadCode(code).to_string()),
     (ShardTerm::SegmentCount, |number| number.to_string()),
     (ShardTerm::K, |number| number.to_string()),
+    (ShardTerm::NanOrder, |code| {
+        shown(NanOrder::ALL.get(code as usize).map(|nans| format!("{nans:?}")).as_ref())
+    }),
     (ShardTerm::Length, |number| number.to_string()),
 ];
 
@@ -117,7 +120,6 @@ impl Terms {
             (*first > 0, "always_first"),
             (*last > 0, "always_last"),
             (spec.contract.is_by_index(), "SortedByIndex"),
-            (*nans != NanOrder::BySignAndPayload, "nan_order"),
             (*skips_negative_infinity, "skip_negative_infinity"),
             (*by_magnitude, "by_magnitude"),
             (starts.is_some(), "starts"),
@@ -142,6 +144,7 @@ impl Terms {
             PayloadCode::of(&call.payload).0,
             segment_count(*count, 1)? as u32,
             known(ArgumentName::K, &call.k, known_k)?,
+            code(&NanOrder::ALL, nans),
             known(ArgumentName::SegmentSize, size, known_size)?,
         ]))
     }
@@ -165,7 +168,7 @@ impl Terms {
 
     /// The keys that the rank has of each segment.
     pub(super) const fn length(&self) -> usize {
-        self.0[6] as usize
+        self.0[7] as usize
     }
 
     /// The first of the `count` first numbers that differs: its meaning, the other's and this one's.

@@ -14,7 +14,6 @@ pub(crate) use tables::{IndexRange, mask_words, pages_per_segment};
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use cluster_topk_abi::params::Axis;
-use core::cmp::Ordering;
 
 /// The bounds of an argument: 0 ≤ hi ≤ 2^31 − 1 and lo ≤ hi. A lower bound below 0 is no fault.
 pub(crate) fn usable_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result<u64, Error> {
@@ -42,16 +41,11 @@ pub(crate) fn shared_sizes(segments: u64, next_n: usize, is_sequence: bool) -> R
     }
 }
 
-/// The pitch of `rows` rows of deferred length that state none: the upper `bound` of their lengths, which are
-/// of a type that holds `type_max`. A wrong one would go unnoticed, so the buffer's `elements` must bear it
-/// out. The last row may lack its padding, unless the bound is only that of the type.
-pub(crate) fn implied_pitch(rows: u64, bound: u64, type_max: u64, elements: usize) -> Result<u64, Error> {
-    let is_borne_out = match (elements as u64).cmp(&(rows * bound)) {
-        Ordering::Equal => true,
-        Ordering::Less => bound != type_max && elements as u64 >= (rows - 1) * bound,
-        Ordering::Greater => false,
-    };
-    if rows < 2 || is_borne_out { Ok(bound) } else { Err(Error::PitchMissing { elements, rows, bound }) }
+/// The pitch of `rows` rows of deferred length that state none: the upper `bound` of their lengths. A wrong
+/// one would go unnoticed, so the buffer must have exactly the `elements` that follow from it.
+pub(crate) fn implied_pitch(rows: u64, bound: u64, elements: usize) -> Result<u64, Error> {
+    let is_borne_out = rows < 2 || elements as u64 == rows * bound;
+    if is_borne_out { Ok(bound) } else { Err(Error::PitchMissing { elements, rows, bound }) }
 }
 
 /// The bound of the longest segment: that declared, else the largest there may be.
@@ -127,16 +121,16 @@ pub(crate) struct OutputRows {
 }
 
 /// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is
-/// that of the pitch.
+/// that of the pitch, and `filled` the [reach](crate::call::Fill::reach) of the fill.
 pub(crate) fn output_rows(
     segments: u64,
     max_k: u64,
     max_size: u64,
     name: ArgumentName,
     pitch: Option<usize>,
-    filled: bool,
+    filled: usize,
 ) -> Result<OutputRows, Error> {
-    let row = if filled { max_k } else { max_k.min(max_size) };
+    let row = max_k.min(max_size.max(filled as u64));
     let pitch = pitch.map_or(max_k, |pitch| pitch as u64);
     if segments > 1 && pitch < row {
         return Err(Error::PitchTooSmall { argument: name, required: row, given: pitch });
@@ -182,7 +176,7 @@ pub(crate) fn output_along(
     max_size: u64,
     name: ArgumentName,
     pitch: Option<usize>,
-    filled: bool,
+    filled: usize,
 ) -> Result<OutputRows, Error> {
     let inner = u64::from(axis.inner);
     let rows = output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, filled)?;
@@ -229,6 +223,10 @@ mod tests {
     use super::*;
 
     const MOST: i128 = i32::MAX as i128;
+
+    const fn reach(is_filled: bool) -> usize {
+        if is_filled { usize::MAX } else { 0 }
+    }
 
     #[test]
     fn bounds_lie_within_the_limit() {
@@ -305,7 +303,7 @@ mod tests {
         let last = (0..lines).map(|line| axis.first(line) + 4 * 3 * 2).max().unwrap();
         assert_eq!(elements_along(axis, lines, 5), u128::from(last + 1));
         let argument = ArgumentName::OutputPitch;
-        let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, filled);
+        let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, reach(filled));
         assert_eq!(rows(None, false), Ok(OutputRows { len: 5, pitch: 7, elements: 3 * 12 }));
         assert_eq!(rows(Some(5), false), Ok(OutputRows { len: 5, pitch: 5, elements: 3 * 10 }));
         assert_eq!(rows(Some(5), true), Err(Error::PitchTooSmall { argument, required: 7, given: 5 }));
@@ -337,7 +335,7 @@ mod tests {
     #[test]
     fn output_rows_hold_what_is_selected_or_filled() {
         let argument = ArgumentName::KeysPitch;
-        let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, filled);
+        let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, reach(filled));
         let expected = |len, pitch, elements| Ok(OutputRows { len, pitch, elements });
         // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
         assert_eq!(rows(3, None, false), expected(4, 7, 18));
@@ -348,8 +346,10 @@ mod tests {
         // A pitch lies between rows.
         assert_eq!(rows(1, Some(0), false), expected(4, 0, 4));
         assert_eq!(rows(0, Some(0), true), expected(7, 0, 0));
-        assert_eq!(output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
-        assert_eq!(output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
+        assert_eq!(output_rows(3, 0, 4, argument, None, 0), expected(0, 0, 0));
+        assert_eq!(output_rows(3, 7, 0, argument, Some(0), 0), expected(0, 0, 0));
+        // The default fill reaches as far as the outputs do.
+        assert_eq!(output_rows(3, 7, 4, argument, Some(5), 5), expected(5, 5, 15));
     }
 
     /// Every pair of places of two buffers of up to three bytes, in every pair of roles.

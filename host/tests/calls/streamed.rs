@@ -28,7 +28,7 @@ fn the_best_allowed_keys_are_found() {
                 let (mut found, mut expected) = (vec![LEN; k], best[..k.min(best.len())].to_vec());
                 max_indices(&keys, k, &mut found).mask(Mask::shared(&words)).run(&env).unwrap();
                 expected.sort_by_key(|&i| (!keys[i as usize], i));
-                expected.resize(k, LEN);
+                expected.resize(k, u32::MAX);
                 assert_eq!(found, expected, "{k}, {tie_break}, {}, {}", key(9), mask(7));
             }
         }

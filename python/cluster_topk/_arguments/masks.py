@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _native
-from .scalars import expect_readable, wrong_class, wrong_dtype
+from .._torch.probes import holds
+from .scalars import expect_readable, is_integer, wrong_class, wrong_dtype
 from .shapes import broadcasts
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
+
+_WORDS = ("int32", "uint32")
 
 
 class Overlapping(NamedTuple):
@@ -58,8 +61,8 @@ def mask_words(
     options = {name: value for name, value in (options or {}).items() if value is not None}
     shape = list(shape) or [1]
     dtype = framework.dtype_name(mask.dtype)
-    if dtype in ("int32", "uint32"):
-        _expect_words(framework, like, list(mask.shape), shape, dim, options)
+    if dtype in _WORDS:
+        _expect_words(list(mask.shape), shape, dim, options.get("max_length"))
         return mask
     if dtype != "bool":
         raise wrong_dtype("mask", mask, "bool. Words of 32 keys may also be int32 or uint32")
@@ -80,38 +83,49 @@ def mask_words(
         return _from_begins(framework, packed, begins[..., None], longest)
 
 
-def _expect_words(
-    framework: Framework, like: Any, given: list[int], shape: list[int], dim: int, options: dict[str, Any]
-) -> None:
+def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
     """Refuses words of the `given` shape, unless a row needs exactly so many. The keys have this `shape`.
 
     Ids, or the words of other rows, would select other keys without any error.
     """
     length = shape[dim]
-    is_ragged = "offsets" in options or "begins" in options
-    if "max_length" in options:
-        most = int(options["max_length"])
-        lengths = [min(most, length), most if is_ragged else length]
-    elif is_ragged and framework.is_capturing(like):
-        # A capture cannot wait for the lengths, but no row is longer than the keys.
-        if given and given[-1] <= (length + 31) // 32:
-            return
-        lengths = [length]
-    elif is_ragged:
-        with framework.working(like):
-            begins, longest = _begins_and_bound(framework, like, length, options)
-        if given and not begins.shape[0]:
-            return
-        lengths = [max(min(longest, length), 0)]
-    else:
-        lengths = [length]
-    if given and any(given[-1] == (each + 31) // 32 for each in lengths):
+    longest = length if max_length is None else min(int(max_length), length)
+    if given and given[-1] in ((length + 31) // 32, (longest + 31) // 32):
         return
     error = TypeError if given == shape or given[-1:] == [length] else ValueError
     raise error(
-        f"mask has the shape {given}, and its integers are words of 32 keys: rows of {lengths[0]} keys must have "
-        f"{(lengths[0] + 31) // 32} each. A flag for each key must be a bool, and ids must be their token_mask"
+        f"mask has the shape {given}, and its integers are words of 32 keys: rows of {longest} keys must have "
+        f"{(longest + 31) // 32} each. A flag for each key must be a bool, and ids must be their token_mask"
     )
+
+
+def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
+    """Refuses words that `pack_mask` could have made of booleans for `x`, if these would select other keys.
+
+    Only the public functions do so. The operators take such words, since exported programs may have them.
+    """
+    mask: Any = options.get("mask")
+    if not issubclass(type(mask), framework.array) or options.get("mask_rows") is not None:
+        return
+    if framework.dtype_name(mask.dtype) not in _WORDS:
+        return
+    is_ragged = options.get("offsets") is not None or options.get("begins") is not None
+    if options.get("starts") is not None:
+        cause, remedy = "they count from the start of each row", "mask_rows"
+    elif is_ragged and len(mask.shape) == 1:
+        cause, remedy = "they count from where each row begins", "a row of words for each row, or mask_rows"
+    elif _could_lie_along_the_last(mask.shape, x.shape, dim):
+        cause, remedy = "they lie along dim, which is not the last dimension", "mask_rows"
+    else:
+        return
+    raise ValueError(f"mask holds words, and {cause}: pass booleans of the shape of x, or for such words {remedy}")
+
+
+def _could_lie_along_the_last(given: Sequence[int], shape: Sequence[int], dim: Any) -> bool:
+    """Whether the words for rows along `dim` have the shape of those for rows along the last dimension."""
+    if dim == -1 or not is_integer(dim) or len(given) != len(shape) or not -len(shape) <= dim < len(shape) - 1:
+        return False
+    return holds(shape[-1] > 1) and all(holds(size == shape[-1]) for size in shape[dim:])
 
 
 def expect_one_reading(shape: Sequence[int], dim: int) -> None:

@@ -304,11 +304,6 @@ def check_filters(shape: Sequence[int], arguments: _Options) -> None:
         return
     rows = shape[:-1]
     count = math.prod(rows)
-    for row, k in enumerate(_integers(arguments["ks"], count) or []):
-        if holds(k == 0):
-            raise ValueError(
-                f"{_entry('ks', rows, row)} is 0: it must be positive, or -1 for the call's k, which None turns off"
-            )
     for name in FLOATS:
         numbers = _numbers(arguments[name])
         # The second is the last number that becomes 1 as a float32.

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Literal
 
 from .. import _native
-from .._arguments import lists, masks, parameters, scalars
+from .._arguments import lists, masks, scalars
 from .._helpers.versions import require
 
 # The ways of a call to the native module. `_torch/__init__.py` shows them; other frameworks have only the first.
@@ -27,7 +27,6 @@ class Framework(ABC):
     listed = lists.listed
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
-    seeds_of_rows = parameters.seeds_of_rows
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -38,8 +37,8 @@ class Framework(ABC):
         """A contiguous array on the device of `like`, full of `value` if there is one."""
 
     @abstractmethod
-    def counting(self, like: Any, count: int, step: int = 1) -> Any:
-        """So many int64 from 0 on, a `step` apart, on the device of `like`."""
+    def counting(self, like: Any, count: int) -> Any:
+        """So many int64 from 0 on, on the device of `like`."""
 
     @abstractmethod
     def converted(self, x: Any, dtype: str) -> Any:

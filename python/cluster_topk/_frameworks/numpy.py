@@ -47,9 +47,9 @@ class NumPy(Framework):
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         return self.module.empty(shape, dtype) if value is None else self.module.full(shape, value, dtype)
 
-    def counting(self, like: Any, count: int, step: int = 1) -> Any:
+    def counting(self, like: Any, count: int) -> Any:
         with self.working(like):
-            return self.module.arange(0, count * step, step, dtype="int64")
+            return self.module.arange(count, dtype="int64")
 
     def converted(self, x: Any, dtype: str) -> Any:
         return self.plain(x).astype(dtype, order="C")

@@ -3,7 +3,6 @@
 from typing import Any
 
 from .._arguments.parameters import Among, checked_min_tokens, filter_arguments
-from .._arguments.ranges import check_filters
 from .._arguments.scalars import MOST_K, is_integer, plain_integer
 from .._frameworks import Framework, framework_of
 from .._torch.probes import holds
@@ -51,8 +50,8 @@ def filter_logits(
     filters = filter_arguments(ks, temperature, min_p, top_p, top_p_among)
     arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters}
     min_tokens = checked_min_tokens(min_tokens_to_keep)
-    # No filter removes the best token, but a 0 in `ks` on a GPU does.
-    if holds(min_tokens == 0) or (holds(min_tokens == 1) and ks is None):
+    # No filter removes the best token.
+    if holds(min_tokens <= 1):
         written = None if out is None else (out,)
         return run("filter_logits", "logits", logits, {"out": out, **arguments}, written)
 
@@ -60,8 +59,6 @@ def filter_logits(
     framework = framework_of("logits", logits)
     min_tokens = framework.smaller(min_tokens, MOST_K)
     if keep_ties:
-        # A list of `ks` is an array afterwards.
-        check_filters(logits.shape, arguments)
         arguments["k"], arguments["ks"] = _with_at_least(framework, logits, min_tokens, k, ks)
     kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
     # Top-p may end among equal logits, so these come without their ties.
@@ -77,7 +74,7 @@ def filter_logits(
 
 
 def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
-    """`k` and `ks`, with every count below `least` raised to it. Invalid ones stay, for the call to refuse."""
+    """`k` and `ks`, with every count below `least` raised to it. Those that turn top-k off stay."""
     if is_integer(k) and not holds(k <= 0):
         framework.assume(k > 0)
         k = framework.larger(k, least)

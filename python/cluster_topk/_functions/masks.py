@@ -12,8 +12,8 @@ from .._torch.probes import holds
 def pack_mask(allowed: Any) -> Any:
     """The `mask` that allows the keys whose boolean in `allowed`, of shape `(*rows, length)`, is true.
 
-    The bits of a mask count from where each row begins. So with `starts` or ragged rows, do not pack booleans that
-    have the shape of `x`: pass them as they are.
+    Its bits count from where each row begins, so a call with `starts` or ragged rows takes booleans of the shape of
+    `x` only as they are.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)

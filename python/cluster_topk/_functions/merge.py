@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Any, overload
 
-from .._arguments.direction import expect_defaults, remember
-from .._arguments.scalars import expect_one_k, expect_within_limit
+from .._arguments.scalars import expect_one_k, expect_within_limit, is_integer
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
-from .._options import REQUIRED, UNSAID, Nans
+from .._options import REQUIRED, Nans
 from .._sparse import Packed
+from .._torch.probes import holds
 from .dispatch import run
 from .parts import joined
 
@@ -19,7 +19,7 @@ def merge(
     ids: Any,
     k: int,
     *,
-    largest: bool = True,
+    largest: bool,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
@@ -30,7 +30,7 @@ def merge(
     k: int,
     /,
     *,
-    largest: bool = True,
+    largest: bool,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
@@ -40,21 +40,21 @@ def merge(
     values: Sequence[tuple[Any, ...]],
     *,
     k: int,
-    largest: bool = True,
+    largest: bool,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
 ) -> Merged: ...
-@_shown_with_defaults(ids=NO_DEFAULT, k=NO_DEFAULT, largest=True, nans="largest", by_magnitude=False)
+@_shown_with_defaults(ids=NO_DEFAULT, k=NO_DEFAULT)
 def merge(
     values: Any,
     ids: Any = REQUIRED,
     k: int = REQUIRED,
     *,
-    largest: bool = UNSAID,
+    largest: bool,
     id_offsets: Any = None,
-    nans: Nans = UNSAID,
-    by_magnitude: bool = UNSAID,
+    nans: Nans = "largest",
+    by_magnitude: bool = False,
 ) -> Merged:
     """The `k` best items of each row among the results of several parts.
 
@@ -63,14 +63,16 @@ def merge(
     of at least `k` items with the default `tie_break` and `order`. Interleaved parts give the same values, but may give
     other ids.
 
-    Call it as `merge(values, ids, k)`, or as `merge(results, k)` with a list of what `topk` has returned for each part.
+    Call it as `merge(values, ids, k, largest=…)`, or as `merge(results, k, largest=…, id_offsets=…)` with a list of
+    what `topk` has returned for each part. Pass the `largest`, `nans` and `by_magnitude` that the parts were selected
+    with: their arrays do not tell.
     Results of `topk_packed` with several rows are refused, since their rows cannot be told apart.
 
     Ids are returned as int64. A row with fewer than `k` items is padded with the dtype's worst number and the id -1.
 
     >>> import numpy as np
     >>> from cluster_topk import topk
-    >>> merge([topk(np.array([5, 3, 9]), 2), topk(np.array([7]), 1)], 2, id_offsets=[0, 3])
+    >>> merge([topk(np.array([5, 3, 9]), 2), topk(np.array([7]), 1)], 2, largest=True, id_offsets=[0, 3])
     Merged(values=array([9, 7]), indices=array([2, 3]))
 
     Args:
@@ -81,13 +83,11 @@ def merge(
             as the longest has values. Ids without a value must be empty places. To check that, the call waits for a
             GPU; a trace, `vmap` or a CUDA graph cannot, and ignores them.
         k: The length of the results.
-        largest: As for `topk`, and True by default. Leaving it out for arrays that a call with `largest=False` has
-            returned is a ValueError. That holds also if CuPy, inference mode or compiled code has written to them
-            since. Copies are not recognised, and compiled code looks only while it is being compiled.
-        id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
-        nans: As for `topk`, and "largest" by default. Results of another order need it, as with `largest`.
-        by_magnitude: As for `topk`, and False by default. Results of `by_magnitude=True` need it, as with `largest`.
-            Short rows of the largest magnitudes are padded with 0.
+        largest: As for `topk`, but it has no default.
+        id_offsets: Integers of shape `(parts,)`, added to the ids of each part, or 0 if the ids are global. A list of
+            several results needs it.
+        nans: As for `topk`.
+        by_magnitude: As for `topk`. Short rows of the largest magnitudes are padded with 0.
     """
     if isinstance(values, (list, tuple)):
         _expect_parts(values)
@@ -98,6 +98,11 @@ def merge(
             if k is None:
                 # In `merge(results, k)` the second argument is `k`.
                 k = ids
+            if id_offsets is None and len(values) > 1:
+                raise TypeError(
+                    "id_offsets is missing, and the indices of each result count from 0: pass the first id of each "
+                    "part, or 0 if the ids are global"
+                )
             ids = [result[1] for result in values]
             values = [result[0] for result in values]
     if ids is None or k is None:
@@ -106,12 +111,10 @@ def merge(
         raise TypeError(f"{missing} is missing: write merge(values, ids, k), or merge(results, k) for results of topk")
     expect_one_k(k)
     expect_within_limit("k", k)
-    parts = values if isinstance(values, (list, tuple)) else [values]
-    given = {"largest": largest, "by_magnitude": by_magnitude, "nans": nans}
-    expect_defaults("values", parts, tuple([keyword for keyword in given if given[keyword] is UNSAID]))
-    largest = True if largest is UNSAID else largest
-    by_magnitude = False if by_magnitude is UNSAID else by_magnitude
-    nans = "largest" if nans is UNSAID else nans
+    if is_integer(id_offsets):
+        if holds(id_offsets != 0):
+            raise ValueError(f"id_offsets is {id_offsets}: it must have a number for each part, or be 0 for global ids")
+        id_offsets = None
     values, ids, id_offsets = joined(values, ids, id_offsets)
     arguments = {
         "ids": ids,
@@ -121,9 +124,7 @@ def merge(
         "nans": nans,
         "by_magnitude": by_magnitude,
     }
-    merged = Merged(*run("merge", "values", values, arguments))
-    remember(merged.values, largest, by_magnitude, nans)
-    return merged
+    return Merged(*run("merge", "values", values, arguments))
 
 
 def _expect_parts(values: Sequence[Any]) -> None:

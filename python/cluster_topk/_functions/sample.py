@@ -78,11 +78,11 @@ def sample(
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
-        k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off, and a 0
-            is a ValueError.
-        seed: The random number of a row depends only on its seed and position. If both are shared by all rows, row `r`
-            draws with `seed + (r << 32)`, wrapping, so that each has its own number. Give each sequence its own seed
-            if it must draw the same tokens at any place of a batch.
+        k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off, and so
+            do 0, a negative number and one above 2**31 - 1.
+        seed: The random number of a row depends only on its seed and position. One seed for several rows is the
+            batch's, and gives each row another. With an array of seeds a sequence draws the same tokens at any place
+            of a batch.
         position: Which token of the sequence is drawn. Advance it with each token.
         temperature: What the logits are divided by, from 0 to inf. With 0 a row gives its best token. With inf all
             candidates are equally likely, unless some have a logit of inf.
@@ -90,11 +90,11 @@ def sample(
         top_p: Keeps the fewest candidates that have this share of the probability.
         top_p_among: What `top_p` is a share of: the "survivors" of top-k and min-p, or, as in SGLang, the whole
             "vocabulary" after mask and temperature. A token then survives if each filter on its own would keep it.
-        ks: Integers of shape `rows`: a separate `k` for each row. One that is negative or above `k` means `k`.
-            A 0 is a ValueError. In an array on a GPU, which is not checked, it gives the token -1.
+        ks: Integers of shape `rows`: a separate `k` for each row. One that is 0, negative or above `k` means `k`.
         mask: As for `topk`.
         survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
-            shape `(*rows, k)`, padded with -1 and 0. For this all candidates are sorted, which is slow without a `k`.
+            shape `(*rows, k)`, padded with -1 and 0. With top-k off they have that of the logits, and take long: all
+            candidates are sorted.
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """

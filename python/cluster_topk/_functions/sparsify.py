@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from .._arguments.masks import expect_words_of_rows
+from .._frameworks import framework_of
 from .._helpers.signatures import _shown_with_defaults
 from .._options import UNSAID, Nans, TieBreak
 from .dispatch import run
@@ -59,4 +61,6 @@ def sparsify(
         "nans": nans,
         "tie_break": tie_break,
     }
+    if mask is not None:
+        expect_words_of_rows(framework_of("x", x), x, dim, arguments)
     return run("sparsify", "x", x, arguments, None if out is None else (out,))

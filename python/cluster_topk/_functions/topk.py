@@ -4,8 +4,7 @@ import math
 from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
-from .._arguments.direction import RECORDS, remember
-from .._arguments.masks import flattened
+from .._arguments.masks import expect_words_of_rows, flattened
 from .._arguments.pages import cut_to_pages
 from .._arguments.ranges import check_selection
 from .._arguments.scalars import expect_length, is_integer
@@ -48,6 +47,8 @@ def _check_options(
     way: str, framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any
 ) -> None:
     """What no way could do later. `values` and `indices` are True, False or the arrays for these results."""
+    if "mask" in options:
+        expect_words_of_rows(framework, x, dim, options)
     if framework.is_on_gpu(x):
         check_selection(x.shape, k, dim, options, indices, has_offset_as_array=way != "direct")
         offsets = options.get("index_offsets")
@@ -148,14 +149,15 @@ def topk(
             ValueError. In an array on a GPU it counts as 0 or `k`.
         mask: Booleans that broadcast to the shape of `x` as in torch, such as a causal mask of `(Q, S)` beside scores
             of `(B, H, Q, S)`. Booleans of one dimension lie along `dim`, and are a ValueError if they would also fit
-            another last dimension. With `offsets` or `begins`, a mask makes the call wait for a GPU unless you pass
+            another last dimension. With `offsets` or `begins`, booleans make the call wait for a GPU unless you pass
             `max_length` or capture it.
 
             Or an array of *words*, int32 or uint32 of shape `(words,)` or `(*rows, words)`, as `pack_mask` and
             `token_mask` make them. Key `i` of a row, counted from where it begins, may be selected if bit `i % 32`
             of word `i // 32` is set. There must be exactly as many words as the length of `x`, or a `max_length`,
-            needs. Ragged rows without a `max_length` need those of the longest. A slice of a wider buffer, such as
-            `words[:, :n]`, is read in place.
+            needs. A slice of a wider buffer, such as `words[:, :n]`, is read in place. Beside `starts` words need
+            `mask_rows`, and beside ragged rows that, or a row of words for each. There they may have any width, which
+            bounds a row as that of a `page_table` does. Along another `dim` of a square array they need it, too.
         mask_rows: Integers of shape `rows`: which row of a two-dimensional `mask` each row uses. A negative one allows
             all keys.
         skip_negative_infinity: Treats keys equal to -inf as masked.
@@ -211,9 +213,6 @@ def topk(
         from . import operators
 
         return TopK(*operators.topk(x, k, dim, largest, sorted, out, options))
-    # Most programs have nothing to remember or to forget, and the call would show in their time.
-    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
-        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return _new_tuple(TopK, results)
 
 
@@ -279,8 +278,6 @@ def select(
         from . import operators
 
         return Selected(*operators.select(x, k, dim, largest, sorted, wanted, options))
-    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
-        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return _new_tuple(Selected, results)
 
 
@@ -357,6 +354,8 @@ def plan(
             raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
         defaults = True, True, False, False, False, False, False
         wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
-    text = _native.plan(looked_up("x", x), (x, k, dim, largest, sorted, options), out, wanted)
+    framework = looked_up("x", x)
+    expect_words_of_rows(framework, x, dim, options)
+    text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from .._arguments.direction import remember
+from .._arguments.masks import expect_words_of_rows
 from .._arguments.scalars import MOST_K, flag, wrong_class
 from .._frameworks import framework_of
 from .._options import Nans, Order, TieBreak
@@ -47,7 +47,7 @@ def topk_packed(
         size: The length of values and indices; behind the last row they are padded with 0 and -1. Without it the call
             waits for the GPU, to learn the number of items. If it is too small, that is a ValueError. Where only a
             GPU knows that, it cuts the items and the offsets off at `size`. torch 2.5 needs it to compile the call.
-        mask: Booleans have the shape of `x`, or broadcast to it.
+        mask: Booleans have the shape of `x`, or broadcast to it. Words have a row for each row.
     """
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")
@@ -65,9 +65,10 @@ def topk_packed(
         "order": _order(order, flag("sorted", sorted)),
         "global_indices": global_indices,
     }
+    if mask is not None:
+        expect_words_of_rows(framework_of("x", x), x, -1, arguments)
     dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
     found = Packed(*run("topk_packed", "x", x, arguments))
-    remember(found.values, largest, by_magnitude, nans)
     if dtype == "int64":
         return found
     return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)

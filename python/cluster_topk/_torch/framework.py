@@ -84,8 +84,8 @@ class Torch(Framework):
             return _empty_on_gpu(shape, strides, getattr(torch, dtype))
         return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
-    def counting(self, like: Tensor, count: int, step: int = 1) -> Tensor:
-        return torch.arange(0, count * step, step, device=like.device)
+    def counting(self, like: Tensor, count: int) -> Tensor:
+        return torch.arange(count, device=like.device)
 
     def converted(self, x: Tensor, dtype: str) -> Tensor:
         return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)

@@ -38,7 +38,6 @@ class Private:
 # one, a dispatch mode, a function mode that traces before the dispatcher, forward mode, or autograd.
 TRANSFORMS_ACTIVE = Private("2.0", "torch._C:_are_functorch_transforms_active")
 IS_WRAPPED = Private("2.0", "torch._C._functorch:is_functorch_wrapped_tensor")
-UNWRAPPED = Private("2.0", "torch._C._functorch:get_unwrapped")
 DISPATCH_MODES = Private("2.0", "torch._C:_len_torch_dispatch_stack")
 FUNCTION_MODES = Private("2.0", "torch._C:_len_torch_function_stack")
 IS_KEY_INCLUDED = Private("2.0", "torch._C:_dispatch_tls_is_dispatch_key_included")
@@ -52,8 +51,6 @@ UNOBSERVED = Private("2.0", "torch._C:DisableTorchFunction")
 IS_FORWARD_MODE_ENABLED = Private("2.0", "torch._C:_is_fwd_grad_enabled")
 GRAPH_TASK = Private("2.0", "torch._C:_current_graph_task_id")
 SAVED_TENSOR_HOOKS = Private("2.8", "torch._C._autograd:_top_saved_tensors_default_hooks")
-# It tells whether a result has been written since. Without it calls with `largest=False` and the like raise.
-VERSION = Private("2.0", "torch:Tensor._version")
 
 # Without these a call with a gradient or an operator raises. The first two state conditions on a trace's symbols.
 CHECK = Private("2.1", "torch:_check")

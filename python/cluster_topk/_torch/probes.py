@@ -32,14 +32,7 @@ def is_bool_tensor(value: Any) -> bool:
 
 def is_plain_tensor_on_cpu(value: Any) -> bool:
     """Whether the host can read it: it is no tensor of a trace or a transform."""
-    return type(value) is sys.modules["torch"].Tensor and value.is_cpu and beneath_transforms(value) is value
-
-
-def beneath_transforms(value: Any) -> Any:
-    """The tensor that `vmap` or `torch.func` has wrapped. Anything else stays as it is."""
-    while is_tensor(value) and _private(private.IS_WRAPPED)(value):
-        value = _private(private.UNWRAPPED)(value)
-    return value
+    return type(value) is sys.modules["torch"].Tensor and value.is_cpu and not _private(private.IS_WRAPPED)(value)
 
 
 def is_symbol(value: Any) -> bool:
@@ -55,11 +48,6 @@ def is_float_symbol(value: Any) -> bool:
 
 def as_tensor(value: Any) -> Any:
     return sys.modules["torch"].as_tensor(value)
-
-
-def writes_so_far(array: Any) -> object:
-    """A number that changes if a tensor is written. None for any other array, and in inference mode."""
-    return getattr(array, private.VERSION.name) if is_tensor(array) and not array.is_inference() else None
 
 
 def current_gpu() -> Any:
@@ -101,36 +89,6 @@ def _refuse_unreadable_number(compiler: Any) -> None:
             f"a numpy.uint64 that is given to compiled code needs numpy 2.6 or newer: this is {numpy.__version__}. "
             "Pass its int(), or a tensor"
         )
-
-
-def asked_of_example(function: Callable[[Any, Any], Any], value: Any, constant: Any) -> Any:
-    """In compiled code, what `function` returns for the compiler's example of a tensor, and for a `constant`.
-
-    The example of an input is the real tensor of the call that is being compiled. Later calls are not looked at.
-    """
-    if not is_tensor(value) or _COMPTIME_MODULE not in sys.modules:
-        return None
-    getattr(sys.modules[_COMPTIME_MODULE], _COMPTIME)(_ask_of_example)
-    return _last_answer()
-
-
-# The compiler drops what a function returns that runs within it. It compiles in one thread at a time.
-_answers: list[Any] = []
-
-
-def _ask_of_example(compiler: Any) -> None:
-    """Runs within the compiler, and looks at the arguments of its caller."""
-    function, constant = (compiler.get_local(name).as_python_constant() for name in ("function", "constant"))
-    tensor = compiler.get_local("value")
-    given = tensor.as_proxy().node.meta.get("grapharg")
-    # Compiled code may have written to its input.
-    is_as_given = given is not None and writes_so_far(given.example) == writes_so_far(tensor.as_fake())
-    _answers[:] = [function(given.example if is_as_given else tensor.as_fake(), constant)]
-
-
-@run_by_tracer
-def _last_answer() -> Any:
-    return _answers.pop() if _answers else None
 
 
 def holds(condition: Any) -> bool:

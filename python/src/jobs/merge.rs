@@ -112,7 +112,7 @@ impl Merge {
 }
 
 /// Adds a chunk to the accumulator's `best`, which are made if there are none, and returns them. No Python
-/// code runs between that and the update of its `_columns_so_far`, so no interrupt can part the two.
+/// code runs between that and the update of its `_columns_so_far` and `_has_ids`, so no interrupt can part them.
 #[pyfunction]
 pub(crate) fn accumulate<'py>(
     adapter: &Object<'py>,
@@ -124,8 +124,10 @@ pub(crate) fn accumulate<'py>(
         let arguments = &Arguments(arguments);
         let so_far: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
         // A first chunk may have been counted, and its results lost to an interrupt.
-        let next_id: u64 =
-            if so_far.is_some() { accumulator.getattr("_columns_so_far")?.extract()? } else { 0 };
+        let (next_id, had_ids): (u64, Option<bool>) = match so_far {
+            Some(_) => (accumulator.getattr("_columns_so_far")?.extract()?, accumulator.getattr("_has_ids")?.extract()?),
+            None => (0, None),
+        };
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
         let (rows, length) = split(&x)?;
         let k = k_of(arguments)?;
@@ -160,7 +162,7 @@ pub(crate) fn accumulate<'py>(
             return Err(PyValueError::new_err("best.values and best.indices share memory"));
         }
         let call =
-            Add { goal: Goal::new(k, arguments, &results)?, chunk, ids, next_id: resumes.then_some(next_id) };
+            Add { goal: Goal::new(k, arguments, &results)?, chunk, ids, next_id: resumes.then_some(next_id), had_ids };
         with_type!(dtype, K => {
             run!(
                 &[],
@@ -174,6 +176,7 @@ pub(crate) fn accumulate<'py>(
             )
         })?;
         accumulator.setattr("_columns_so_far", next_id.saturating_add(length as u64))?;
+        accumulator.setattr("_has_ids", if length > 0 { Some(ids.is_some()) } else { had_ids })?;
         Ok(results.map(|held| held.array.object))
     })
 }
@@ -185,6 +188,7 @@ struct Add {
     ids: Option<(Buffer, usize)>,
     /// Unless this is the first chunk.
     next_id: Option<u64>,
+    had_ids: Option<bool>,
 }
 
 impl Add {
@@ -197,7 +201,7 @@ impl Add {
         let (values, ids) = (unsafe { M::written(values) }, unsafe { M::written(ids) });
         let new = Accumulator::new(direction, [self.chunk.count, k], values, ids).nan_order(nans);
         let new = if by_magnitude { new.by_magnitude() } else { new };
-        if let Some(next_id) = self.next_id { new.resume(next_id) } else { new }
+        if let Some(next_id) = self.next_id { new.resume(next_id).after_chunks_with_ids(self.had_ids) } else { new }
     }
 
     /// # Safety

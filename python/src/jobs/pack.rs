@@ -2,6 +2,7 @@
 
 use super::{MaskedRows, Order};
 use crate::argument::{Arguments, Object};
+use crate::array::Device;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::{raised_for, without_panic};
@@ -39,6 +40,9 @@ pub(crate) fn topk_packed<'py>(
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &[ragged.count()], Elements::INTEGERS))?;
         let masked = Masked { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
         let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &[ragged.count()], masked))?;
+        // The CPU refuses a row that leaves its mask.
+        let covered = mask.filter(|_| framework.device != Device::Cpu).map(Table::masked_keys);
+        let ragged = covered.map_or(ragged, |keys| ragged.cut_to(keys));
         let keys = MaskedRows::of(inputs, x, None)?;
         let size = arguments.optional("size", |size| size.count())?;
         let room = size.unwrap_or(keys.length.min(k.saturating_mul(ragged.count())));

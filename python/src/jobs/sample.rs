@@ -7,7 +7,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, element_count, with_last};
+use crate::inputs::{Elements, Inputs, with_last};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Among, Draw, Sampling};
 use cluster_topk::{KeyType, Logit};
@@ -33,13 +33,7 @@ pub(crate) fn sample<'py>(
         // A negative number has the bits that it has in an array of int64.
         let bits = |number: &Argument<'py>| Ok(number.integer()? as u64);
         let mut integer = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::BITS, bits);
-        let mut integers = [integer("seed")?, integer("position")?];
-        let are_shared = !integers.iter().any(|given| matches!(given, Given::Rows(_)));
-        if are_shared && element_count(&shape) > 1 && !filters.is_greedy() {
-            let seeds =
-                Argument::new("seed", framework.seeds_of_rows(&arguments.get("seed")?.value, &shape)?);
-            integers[0] = Given::Rows(inputs.of_shape(seeds, &shape, Elements::BITS)?);
-        }
+        let integers = [integer("seed")?, integer("position")?];
         let rows = MaskedRows::of(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let mut results = vec![framework.allocate(&shape, KeyType::I32, None)?];

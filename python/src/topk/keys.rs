@@ -7,7 +7,7 @@ use super::uneven::{Cover, Demand, Uneven};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
 use crate::error::{raised, raised_for};
-use crate::inputs::{Inputs, element_count};
+use crate::inputs::{Inputs, Table, element_count};
 use crate::wording::RowNames;
 use cluster_topk::args::LIMIT;
 use pyo3::exceptions::{PyIndexError, PyValueError};
@@ -77,9 +77,10 @@ impl<'py> Keys<'py> {
         };
         within_limits(element_count(&of_rows), longest).map_err(raised)?;
         let mut tables = options.tables(inputs, &of_rows, (&x.shape, dim), ragged.is_some())?;
-        // The CPU refuses a row that leaves the page table. A GPU would give its further keys the slots of the
-        // last page again.
-        if let Some(keys) = tables.paged_keys().filter(|_| x.device != Device::Cpu) {
+        // The CPU refuses a row that leaves its page table or its mask. A GPU would give its further keys the
+        // slots of the last page again.
+        let covered = [tables.paged_keys(), tables.mask.map(Table::masked_keys)].into_iter().flatten().min();
+        if let Some(keys) = covered.filter(|_| x.device != Device::Cpu) {
             tables.lengths = tables.lengths.map(|all| Lengths { most: all.most.min(keys), ..all });
             ragged = ragged.map(|rows| rows.cut_to(keys));
         }

@@ -91,7 +91,7 @@ impl Ragged {
     }
 
     /// The same rows, each cut to so many `keys`.
-    pub(super) fn cut_to(self, keys: usize) -> Self {
+    pub(crate) fn cut_to(self, keys: usize) -> Self {
         Self { max_length: Some(self.max_length.map_or(keys, |most| most.min(keys))), ..self }
     }
 

@@ -12,7 +12,7 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::half::bf16;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::{Contract, OutputOrdering};
-use cluster_topk::{Gpu, Key, KeyType, NanOrder, PageTable, Segments, max_indices};
+use cluster_topk::{Gpu, Key, KeyType, PageTable, Segments, max_indices};
 use cluster_topk_abi::plan::Variant;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -99,7 +99,7 @@ impl Case {
                 if let Some(map) = &page_rows {
                     table = table.row_map(map);
                 }
-                let request = max_indices(segments, self.k, out).nan_order(NanOrder::Largest);
+                let request = max_indices(segments, self.k, out);
                 request.paged(table, self.page_size).fill_with(-1)
             });
             // Both exist before the first launch, so that no copy lies between the two.

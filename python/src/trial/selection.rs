@@ -10,7 +10,7 @@ use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
-use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_indices};
+use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, NanOrder, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::Family;
 use pyo3::prelude::*;
 
@@ -77,7 +77,9 @@ impl Case {
         let lengths =
             self.lengths.as_ref().map(|each| DeferredSequence::new(each).bounds(0..=length).lower());
         let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower())).pitch(pitch);
-        let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
+        // The sort that judges the results tells all NaNs apart.
+        let request = max_keys_and_indices(segments, k, &mut values, &mut indices);
+        let mut request = request.nan_order(NanOrder::BySignAndPayload).without_fill();
         if let Some(words) = &self.mask {
             request = request.mask(Mask::shared(words));
         }

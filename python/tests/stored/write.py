@@ -1,6 +1,7 @@
 """Writes a fixture for `test_stored.py` with the installed package: `write.py FILE.pickle` or `write.py FILE.pt2`.
 
-If the name of a program has the word "results", it is the one that returns the package's named tuples.
+If the name of a program has the word "results", it is the one that returns the package's named tuples. With "refused"
+it has calls that the functions refuse after commit 11c6332e, so only that can write it.
 
 A fixture is named after the commit that wrote it, and is never written again.
 """
@@ -27,7 +28,7 @@ def results():
         "Sampled": ct.sample(x, 1, **DRAW),
         "Scored": ct.sample(x, 1, log_probabilities="survivors", **DRAW),
         "Routed": ct.route(x, 1, activation="identity"),
-        "Merged": ct.merge([ct.topk(x, 2)], 1),
+        "Merged": ct.merge([ct.topk(x, 2)], 1, largest=True),
         "Packed": ct.topk_packed(x[0], 1, offsets=[0, 3]),
         "Accumulator": accumulator,
         # A pickled model may hold them.
@@ -45,13 +46,27 @@ def named_tuples(x):
         "Sampled": ct.sample(x, 1, **DRAW),
         "Scored": ct.sample(x, 1, log_probabilities="survivors", **DRAW),
         "Routed": ct.route(x, 1, activation="identity"),
-        "Merged": ct.merge([ct.topk(x, 2)], 1),
+        "Merged": ct.merge([ct.topk(x, 2)], 1, largest=True),
         "Packed": ct.topk_packed(x[0], 1, offsets=torch.arange(2) * 3, size=1),
     }
 
 
-def program(has_named_tuples):
-    """Without them it has every operator."""
+def refused_since(x):
+    import torch
+
+    first, second_key = torch.zeros(1, dtype=torch.int64), torch.full((1,), 2, dtype=torch.int32)
+    cuts = torch.arange(2) * 2 + 1
+    return {
+        "merge": ct.merge([ct.topk(x, 1), ct.topk(-x, 1)], 2).indices,
+        "starts": ct.topk(x, 1, starts=first + 1, lengths=first + 2, mask=second_key).values,
+        "ragged": ct.topk(x[0], 1, offsets=cuts, mask=second_key).values,
+        "packed": ct.topk_packed(x[0], 1, offsets=cuts, size=1, mask=second_key).values,
+        "square": ct.topk(x.expand(3, 3), 1, 0, mask=second_key.expand(3, 1)).indices,
+    }
+
+
+def program(name):
+    """By default it has every operator."""
     import torch
 
     class Calls(torch.nn.Module):
@@ -71,9 +86,9 @@ def program(has_named_tuples):
 
     class Results(torch.nn.Module):
         def forward(self, x):
-            return named_tuples(x)
+            return named_tuples(x) if "results" in name else refused_since(x)
 
-    exported = torch.export.export(Results() if has_named_tuples else Calls(), (torch.tensor(X),))
+    exported = torch.export.export(Results() if "results" in name or "refused" in name else Calls(), (torch.tensor(X),))
     for node in exported.graph.nodes:
         node.meta.pop("stack_trace", None)  # it has the paths of the machine
     return exported
@@ -86,4 +101,4 @@ if __name__ == "__main__":
     else:
         import torch
 
-        torch.export.save(program("results" in path.name), path)
+        torch.export.save(program(path.name), path)

@@ -7,7 +7,7 @@ macro_rules! ambiguous_calls {
         use cluster_topk::Direction::Largest;
         use cluster_topk::merging::Accumulator;
         use cluster_topk::prelude::*;
-        use cluster_topk::sampling::{Draw, filter_logits, sample, sample_all};
+        use cluster_topk::sampling::{Draw, filter_logits, sample};
         use cluster_topk::sparsity::sparsify;
         use cluster_topk::{Error, MaskBits};
         let keys = $upload(&[1f32, 2., 3., 9., 9., 9., /*  */ 6., 5., 4., 9., 9., 9.][..]);
@@ -25,6 +25,9 @@ macro_rules! ambiguous_calls {
             let rows = Segments::rows(&keys, 2, DeferredSequence::new(&lengths));
             assert_eq!(max_keys(rows, 1, &mut best).run($env), missing(2 * length, 255));
         }
+        // A bound slightly above the true pitch.
+        let rows = Segments::rows(&keys, 2, DeferredSequence::new(&lengths).bounds(0..=7 + $spare));
+        assert_eq!(max_keys(rows, 1, &mut best).run($env), missing(12, 7 + $spare));
         let far_apart = Segments::rows(&keys, 2, DeferredSequence::new(&lengths).bounds(0..=100));
         assert_eq!(max_keys(far_apart, 1, &mut best).run($env), missing(12, 100));
         assert_eq!($download(&best), [0.0, 0.0]);
@@ -75,15 +78,24 @@ macro_rules! ambiguous_calls {
         assert_eq!(($download(&best), $download(&dense)), (vec![3.0, 9.0], vec![0.0; 12]));
 
         let rows = Segments::rows(&keys, 2, 6);
-        let (draw, one_number) = (Draw { seed: 7, position: 0 }, Err(Error::SharedDraw { rows: 2 }));
-        assert_eq!(sample_all(rows, draw, &mut tokens).run($env), one_number);
-        let deferred = Draw { seed: Deferred::new(&seeds), position: Deferred::new(&seeds) };
-        assert_eq!(sample(rows, 2, deferred, &mut tokens).run($env), one_number);
-        assert_eq!($download(&tokens), [7, 7]);
-        let own_positions = Draw { seed: 7, position: DeferredSequence::new(&seeds) };
-        sample_all(rows, own_positions, &mut tokens).run($env).unwrap();
-        sample_all(rows, draw, &mut tokens).temperature(0.0).run($env).unwrap();
-        assert_eq!($download(&tokens), [3, 3]);
+        let (all_ids, no_keys) = ($upload(&[9i64, 8, 7, 6, 5, 4][..]), Segments::rows(&keys, 2, 0));
+        for has_ids in [false, true] {
+            let mut accumulator = Accumulator::new(Largest, [2, 1], &mut best, &mut ids);
+            let mut add = |chunk, has_ids| {
+                let adding = accumulator.add(chunk).workspace(&mut space);
+                if has_ids { adding.ids(&all_ids) } else { adding }.run($env)
+            };
+            // Neither a refused chunk nor one without keys decides.
+            assert!(matches!(add(Segments::rows(&keys, 1, 6), !has_ids), Err(Error::OutOfBounds { .. })));
+            add(no_keys, !has_ids).unwrap();
+            add(Segments::rows(&keys, 2, 2), has_ids).unwrap();
+            assert_eq!(add(rows, !has_ids), Err(Error::MixedIds { has_ids: !has_ids }));
+            add(no_keys, !has_ids).unwrap();
+            assert_eq!(
+                ($download(&best), $download(&ids)),
+                (vec![2.0, 9.0], vec![if has_ids { 8 } else { 1 }; 2])
+            );
+        }
 
         let mut indices = $upload(&[0u32; 4][..]);
         let env = $env.clone().require((GpuToGpu, PreferLargerIndex)).require((SortedByIndex,));

@@ -9,6 +9,7 @@
 mod ambiguous;
 pub mod check;
 pub mod cover;
+mod defaults;
 mod every_job;
 pub mod expected;
 pub mod generators;

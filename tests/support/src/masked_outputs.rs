@@ -47,8 +47,11 @@ pub fn outputs_agree<E: Engine<HostMemory>>(env: &Env<E>) {
     run!(max_pairs(&payloads; &mut beside, &mut carried));
     assert_eq!(beside, best);
     for (slot, (&place, &payload)) in places.iter().zip(&carried).enumerate() {
-        let expected =
-            if place < u32::MAX { payloads[(offsets[slot / MOST] + place) as usize] } else { [0; 3] };
+        let expected = match place {
+            u32::MAX if slot % MOST < ks[slot / MOST] as usize => [u16::MAX; 3],
+            u32::MAX => [0; 3],
+            _ => payloads[(offsets[slot / MOST] + place) as usize],
+        };
         assert_eq!(payload, expected, "element {slot}");
     }
 }

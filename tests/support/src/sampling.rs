@@ -38,9 +38,10 @@ pub fn bits_of<K: Logit>(logits: &[K]) -> Vec<u32> {
 
 impl Case {
     /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row
-    /// has the largest `k`.
+    /// has the largest `k`. A `max_k` of 0 turns top-k off.
     #[must_use]
     pub fn random(seed: u64, rows: usize, length: usize, max_k: usize) -> Self {
+        let max_k = if max_k == 0 { length } else { max_k };
         let random = &mut rng(seed);
         let (steps, odd) = (random.random_range(1..128), pick(random, &[0.0, 0.0, 0.05, 0.9]));
         let special = [f32::NAN, -f32::NAN, f32::NEG_INFINITY, -0.0, pick(random, &[0.0, f32::INFINITY])];
@@ -214,7 +215,8 @@ impl Case {
 
     /// The candidates of a row with their weights, by a full sort and in `f64`.
     fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
-        let k = usize::try_from(self.ks[row]).map_or(self.max_k, |k| k.min(self.max_k));
+        let k =
+            usize::try_from(self.ks[row]).ok().filter(|&k| k > 0).map_or(self.max_k, |k| k.min(self.max_k));
         self.best(row, k, keeps_ties)
     }
 

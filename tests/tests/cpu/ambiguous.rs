@@ -9,10 +9,17 @@ fn are_refused() {
 }
 
 #[test]
-fn a_last_row_needs_no_padding() {
+fn the_defaults_are_safe() {
+    cluster_topk_tests::default_calls!(&Env::cpu(), <[_]>::to_vec, Vec::clone);
+}
+
+#[test]
+fn a_last_row_needs_no_padding_beside_a_pitch() {
     let mut best = [0; 2];
     let rows = Segments::rows(&[1, 2, 9, 3], 2, DeferredSequence::new(&[2, 1]).bounds(0..=3));
-    max_keys(rows, 1, &mut best).run(&Env::cpu()).unwrap();
+    let missing = Error::PitchMissing { elements: 4, rows: 2, bound: 3 };
+    assert_eq!(max_keys(rows, 1, &mut best).run(&Env::cpu()), Err(missing));
+    max_keys(rows.pitch(3), 1, &mut best).run(&Env::cpu()).unwrap();
     assert_eq!(best, [2, 3]);
 }
 
@@ -45,7 +52,7 @@ fn the_errors_say_what_to_write() {
             Error::MaskLength { segment: None, mask: 3, keys: 6 },
             "a row may have 6: make a `MaskBits` of that length",
         ),
-        (Error::SharedDraw { rows: 2 }, "`Draw { seed: DeferredSequence::new(&seeds), position }`"),
+        (Error::MixedIds { has_ids: true }, "all chunks must have ids, or none"),
     ] {
         assert!(error.to_string().contains(advice), "{error}");
     }

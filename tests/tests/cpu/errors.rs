@@ -266,10 +266,10 @@ fn nothing_to_do_is_no_error() {
     let offsets: [i64; 0] = [];
     let mut out = [-7; 4];
     max_keys(&KEYS, 0, &mut out).run(env).unwrap();
-    max_keys(&none, 4, &mut out).run(env).unwrap();
+    max_keys(&none, 4, &mut out).without_fill().run(env).unwrap();
     max_keys(Segments::rows(&KEYS, 0, 4), 4, &mut out).run(env).unwrap();
     max_keys(Segments::rows(&none, i32::MAX, 0), 4, &mut out).output_pitch(0).run(env).unwrap();
-    max_keys(Segments::rows(&none, 3, -1).pitch(usize::MAX), 4, &mut out).run(env).unwrap();
+    max_keys(Segments::rows(&none, 3, -1).pitch(usize::MAX), 4, &mut out).without_fill().run(env).unwrap();
     max_keys(Segments::ragged(&KEYS, &offsets), 4, &mut out).run(env).unwrap();
     max_keys(Segments::ragged(&KEYS, &[7]), 4, &mut out).run(env).unwrap();
     max_keys(Segments::ragged(&KEYS, &[7, 7, 7]).element_stride(1), 4, &mut out)

@@ -32,8 +32,8 @@ fn rows_of_a_page_table_exist_where_something_is_selected() {
     assert_eq!(best!(KEYS, paged(table.row_map(&[1]), 1)), too_short(BufferName::PageTableRowMap, 2, 1));
     let (table, keys) = (table.row_map(&[1, -1]), [1.0, 2.0, SKIPPED, SKIPPED]);
     assert_eq!(best!(keys, paged(table, 1)), outside(-1));
-    assert_eq!(best!(keys, paged(table, 1), mask(Mask::rows(&[3, 0], 1))), Ok([21, 9]));
-    assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity()), Ok([21, 9]));
+    assert_eq!(best!(keys, paged(table, 1), mask(Mask::rows(&[3, 0], 1))), Ok([21, -1]));
+    assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity()), Ok([21, -1]));
     assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity(), always_last(1)), outside(-1));
 }
 
@@ -42,7 +42,7 @@ fn each_form_of_mask_takes_a_row_map() {
     let argument = ArgumentName::MaskRow;
     let beyond = |hi| Err(Error::OutOfBounds { argument, segment: Some(1), lo: -1, hi, value: hi + 1 });
     let rows = Mask::rows(&[1, 2, 0], 1);
-    assert_eq!(best!(KEYS, mask(rows.row_map(&[i64::MIN, 2]))), Ok([1, 9]));
+    assert_eq!(best!(KEYS, mask(rows.row_map(&[i64::MIN, 2]))), Ok([1, -1]));
     assert_eq!(best!(KEYS, mask(rows.row_map(&[0, 3]))), beyond(2));
     assert_eq!(best!(KEYS, mask(rows.row_map(&[0]))), too_short(BufferName::MaskRowMap, 2, 1));
     assert_eq!(best!(KEYS, mask(Mask::rows(&[0; 0], 1).row_map(&[-1, -1]))), Ok([1, 0]));
@@ -91,7 +91,7 @@ fn raw_indices_and_counts_need_room() {
 
 #[test]
 fn rows_that_are_filled_to_their_pitch_are_whole() {
-    assert_eq!(best!(KEYS, fill_to_pitch()), Err(Error::FillMissing));
+    assert_eq!(best!(KEYS, without_fill(), fill_to_pitch()), Err(Error::FillMissing));
     let (mut best, mut carried) = ([9.0; 6], [[9u8; 3]; 5]);
     let mut run = |pitch| {
         let request = max_pairs(&KEYS, &[[1; 3], [2; 3], [4; 3], [3; 3]], 2, &mut best, &mut carried);

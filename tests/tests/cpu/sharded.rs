@@ -6,7 +6,7 @@ use cluster_topk::env::Cpu;
 use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 use cluster_topk::sharded::{Communicator, Place, Sharded, Threads};
-use cluster_topk::{ArgumentName, BufferName, Error, ShardError, ShardTerm};
+use cluster_topk::{ArgumentName, BufferName, Error, NanOrder, ShardError, ShardTerm};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, log_uniform, pick, rng};
 use cluster_topk_tests::harness::run;
@@ -14,7 +14,7 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::fill;
 use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::cpu::CpuRunner;
-use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner};
+use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner, as_described};
 use rand::RngExt;
 use std::cell::Cell;
 use std::thread;
@@ -102,10 +102,10 @@ fn call<'a, K: TestKey>(
     let Outputs { keys, payload, .. } = out;
     macro_rules! run {
         ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*)) => {{
-            let mut call = match request.direction {
+            let mut call = as_described(match request.direction {
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
-            };
+            });
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);
             }
@@ -295,6 +295,26 @@ fn ties_across_shards(portion: Portion) {
     }
 }
 in_two_portions!(ties_across_shards);
+
+#[test]
+fn ranks_agree_on_the_order_of_nans_and_fill_by_default() {
+    let shards = [[1.0, -f32::NAN], [3.0, 2.0]];
+    let select = |nans: [Option<NanOrder>; 2]| {
+        each_rank(2, |communicator| {
+            let (rank, env, mut best) = (communicator.place().rank, Env::cpu(), [0; 5]);
+            let mut request = max_indices(&shards[rank], 5, &mut best);
+            if let Some(nans) = nans[rank] {
+                request = request.nan_order(nans);
+            }
+            Sharded::agree(&communicator, &request, &env)?.run(request, &env).map(|()| best)
+        })
+    };
+    assert_eq!(select([None; 2]), vec![Ok([1, 2, 3, 0, -1]); 2]);
+    assert_eq!(select([Some(NanOrder::Last); 2]), vec![Ok([2, 3, 0, 1, -1]); 2]);
+    for found in select([None, Some(NanOrder::Last)]) {
+        assert!(found.unwrap_err().to_string().contains("the order of NaNs"));
+    }
+}
 
 #[test]
 fn an_agreement_serves_many_calls() {

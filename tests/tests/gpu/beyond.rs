@@ -94,7 +94,7 @@ fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, pl
     max_indices(Segments::rows(&keys, rows, len), 1, &mut out).run(&env).expect("it is served");
     check(&mut out, 0, "rows");
     let mut offsets: Vec<u64> = (0..=rows).map(|row| (row * len) as u64).collect();
-    // The first segment is empty, so nothing is written for it.
+    // The first segment is empty, so it has no index.
     offsets[0] = offsets[1];
     let offsets = stream.clone_htod(&offsets).expect("the GPU has room");
     let ragged = Segments::ragged(&keys, &offsets).max_length(len as i64);

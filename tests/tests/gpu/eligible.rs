@@ -129,7 +129,7 @@ fn the_largest_k(device: &'static Device) {
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).expect("the GPU has room");
     let request = max_indices(Segments::single(&keys), i32::MAX, &mut out).nan_order(NanOrder::Last);
     request.workspace(&mut workspace).run(&env).expect("it is in order");
-    assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, UNTOUCHED]);
+    assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, u32::MAX]);
 }
 
 /// Thirteen buffers that cudarc tracks.

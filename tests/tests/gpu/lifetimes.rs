@@ -339,7 +339,7 @@ fn staged() {
     stream.synchronize().expect("the GPU failed");
 
     slow(&stream, BUSY);
-    let given = max_indices(Segments::rows(keys, ROWS, ROW), 1 << 20, &mut out).run(&env);
+    let given = max_indices(Segments::rows(keys, ROWS, ROW), 1 << 20, &mut out).without_fill().run(&env);
     // SAFETY: the stream is the context's own.
     let idle = unsafe { sys::cuStreamQuery(stream.cu_stream()) };
     drop(taken);

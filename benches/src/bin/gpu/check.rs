@@ -68,10 +68,11 @@ impl<K: Key> Reference<K> {
             Segments::rows(host, segments, DeferredSequence::new(&lengths).bounds(0..=length)).pitch(length);
         let starts = extras::starts(shape, setting.lengths);
         let rows = if options.has(Extra::Starts) { rows.starts(&starts).ends(&lengths) } else { rows };
-        let request =
-            max_keys_and_indices(rows, k, &mut keys, &mut indices).fill_with(no_key(), NO_INDEX.into());
+        let request = max_keys_and_indices(rows, k, &mut keys, &mut indices);
         let env = Env::cpu().require_contract(Contract { pair, order: Order::Stable }.requirement())?;
-        extras::with_options(request, (options, shape), &mask, &mut kth, &mut better).run(&env)?;
+        extras::with_options(request, (options, shape), &mask, &mut kth, &mut better)
+            .fill_with(no_key(), NO_INDEX.into())
+            .run(&env)?;
         Ok(Self {
             shape,
             asked: (pair, options),
@@ -186,7 +187,11 @@ impl<K: Key> Reference<K> {
 
 /// The order of two keys in a call with these options.
 fn compared<K: Key>(options: Options, a: K, b: K) -> Ordering {
-    if options.has(Extra::Magnitude) { magnitude(a).cmp(&magnitude(b)) } else { a.key_cmp(b) }
+    if options.has(Extra::Magnitude) {
+        magnitude(a).cmp(&magnitude(b))
+    } else {
+        a.ordered().cmp(&b.ordered())
+    }
 }
 
 /// Bits that compare as the absolute value of a key does.

@@ -144,8 +144,11 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     if options.has(Extra::Mask) {
         request = request.mask(Mask::rows(mask, mask_pitch(shape)));
     }
-    if options.has(Extra::Nan) {
-        request = request.nan_order(NanOrder::Last);
+    // Unless an option says otherwise, a call does what the peers' calls do.
+    request =
+        request.nan_order(if options.has(Extra::Nan) { NanOrder::Last } else { NanOrder::BySignAndPayload });
+    if !options.has(Extra::Fill) {
+        request = request.without_fill();
     }
     if options.has(Extra::Skip) {
         request = request.skip_negative_infinity();

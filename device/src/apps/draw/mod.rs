@@ -99,6 +99,17 @@ unsafe fn of_row<T: Scalar>(of: &RowParameter, row: u32) -> T {
     if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
 }
 
+/// The random number of a row.
+///
+/// # Safety
+///
+/// `params` describes live device memory, and has that row.
+#[inline(always)]
+unsafe fn random_of(params: &DrawParams, row: u32) -> u64 {
+    let seed = DrawRule::seed_of_row(of_row(&params.seed, row), params.seed.step == 0, row);
+    DrawRule::random(seed, of_row(&params.position, row))
+}
+
 /// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take
 /// registers.
 #[inline(always)]

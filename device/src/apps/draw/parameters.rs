@@ -23,8 +23,7 @@ impl Parameters {
         let mut region = Region::new(SearchMemory::PARAMETERS, 4);
         if is_accountant() {
             let [temperature, min_p, top_p] = floats.map(|of| own::<u32>(of));
-            // A negative one means the bound, too.
-            let k = (read(k, group::row().into()) as u64).min(max_k.into()) as u32;
+            let k = DrawRule::top_k(read(k, group::row().into()), max_k);
             let words = region.get_mut();
             (0..).zip(&[temperature, min_p, top_p, k]).for_each(|(at, &word)| words.store(at, word));
         }

@@ -8,7 +8,7 @@
 
 use super::slots::BlockSlot;
 use super::vocabulary::Logits;
-use super::{NO_TOKEN, logit, own, write};
+use super::{NO_TOKEN, logit, own, random_of, write};
 use crate::arch::global::Global;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, thread};
@@ -36,19 +36,12 @@ impl<'p, K: Scalar> Row<'p, K> {
     unsafe fn of(params: &'p DrawParams) -> Self {
         let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
         let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
-        let (seed, position, k) = (own(&params.seed), own(&params.position), read(&params.k, number));
+        let (random, k) = (random_of(params, thread::block_index()), read(&params.k, number));
         let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
         let floats = [&params.temperature, &params.min_p, &params.top_p];
         let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
         let rule = DrawRule { best, temperature, min_p, top_p };
-        Self {
-            params,
-            number,
-            logits,
-            rule,
-            k: rule.candidates(k, params.max_k),
-            random: DrawRule::random(seed, position),
-        }
+        Self { params, number, logits, rule, k: rule.candidates(k, params.max_k), random }
     }
 
     /// The row's part of a buffer with a word for each candidate. One thread writes each.

@@ -6,10 +6,10 @@ use super::search::{Counted, Memory, NO_GUESS, Search, is_accountant, logit_at};
 use super::slots::GroupSlot;
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits, Tiles};
-use super::{NO_TOKEN, anew, apart, group, own, write};
+use super::{NO_TOKEN, anew, apart, group, random_of, write};
 use crate::arch::Scalar;
 use crate::primitives::region::Region;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Limit, SearchMemory};
+use cluster_topk_abi::params::{DrawParams, Limit, SearchMemory};
 
 /// # Safety
 ///
@@ -39,7 +39,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         return;
     }
     if is_accountant() {
-        random.get_mut().store(0, DrawRule::random(own(&params.seed), own(&params.position)));
+        random.get_mut().store(0, random_of(params, group::row()));
     }
 
     let filters = || {

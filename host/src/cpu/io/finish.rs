@@ -14,6 +14,8 @@ use core::ops::Range;
 pub(crate) struct Finish<'a, K> {
     /// What the keys are filled with, if the rows are filled.
     fill_key: K,
+    /// Whether a row with all its items needs a step, too.
+    has_every_row: bool,
     steps: Steps<'a>,
 }
 
@@ -29,14 +31,16 @@ impl<'a, K: Key> Finish<'a, K> {
     /// `None` if the call writes nothing but its items. `pitches` are those of the rows that are written.
     #[inline(always)]
     pub(crate) fn of(call: &Call<'a, '_, K, HostMemory>, pitches: Pitches) -> Option<Self> {
-        let is_needed = call.fill.is_some()
+        let fill = call.fill();
+        let has_every_row = call.fills_to_pitch
             || !call.index_map.is_none()
             || call.raw_indices.is_some()
             || call.item_counts.is_some();
-        is_needed.then(|| Self {
-            fill_key: call.fill.map_or(K::zeroed(), |fill| fill.key),
+        (has_every_row || fill.is_some()).then(|| Self {
+            fill_key: fill.map_or(K::zeroed(), |fill| fill.key),
+            has_every_row,
             steps: Steps {
-                fill: call.fill.map(|Fill { value, index, .. }| Fill { key: (), value, index }),
+                fill: fill.map(|fill| fill.with_key(())),
                 ends: call.fills_to_pitch.then_some(pitches),
                 index_map: call.index_map,
             },
@@ -44,9 +48,16 @@ impl<'a, K: Key> Finish<'a, K> {
     }
 
     /// Finishes the current row of `out`, which has the `items` items of segment `segment`.
-    #[inline(never)]
+    #[inline(always)]
     pub(crate) fn row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
-        let filled = if self.steps.fill.is_some() { k } else { items };
+        if self.has_every_row || items < k {
+            self.take_steps(segment, items, k, out);
+        }
+    }
+
+    #[inline(never)]
+    fn take_steps(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
+        let filled = self.steps.fill.map_or(items, |fill| k.min(fill.reach));
         let ends = self.steps.ends.unwrap_or(Pitches { keys: filled, payload: filled });
         if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
             keys[out.row.keys..][items..ends.keys].fill(self.fill_key);

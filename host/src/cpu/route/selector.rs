@@ -1,11 +1,11 @@
 //! The engine's own selection, as the router calls it.
 
 use crate::args::Argument;
-use crate::call::{Call, PayloadOut, Spec};
+use crate::call::{Call, Eligible, PayloadOut, Spec};
 use crate::cpu::engine::Cpu;
 use crate::cpu::runtime::parallel::Pool;
 use crate::error::Error;
-use crate::key::Direction;
+use crate::key::{Direction, NanOrder};
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
@@ -53,5 +53,7 @@ fn selection<'i, 'o, S>(
     k: usize,
 ) -> Selection<'i, 'o> {
     let (keys, form, element_stride) = rows.lower();
-    Call { element_stride, ..Call::new(keys, form, direction, k.lower()) }
+    // The experts of groups that are left out have a negative NaN, which must come last.
+    let eligible = Eligible::with_nans(NanOrder::BySignAndPayload);
+    Call { element_stride, eligible, ..Call::new(keys, form, direction, k.lower()) }
 }

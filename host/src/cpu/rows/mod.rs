@@ -64,7 +64,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
         }
         None => Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize },
     };
-    let finish = Finish::of(&call, pitches);
+    let (finish, is_filled) = (Finish::of(&call, pitches), call.fill().is_some());
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
     let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
@@ -80,8 +80,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let axis = axis_rows.map(|rows| {
         // A deferred `k` may be below its bound.
         let has_full_rows = shape.has_one_k() && shape.segment(0).k >= rows.payload;
-        let writes_all =
-            call.fills_to_pitch || (has_full_rows && (call.fill.is_some() || !eligibility.changes_keys()));
+        let writes_all = call.fills_to_pitch || (has_full_rows && (is_filled || !eligibility.changes_keys()));
         Box::new(AxisOut::take(&mut out, shape, writes_all))
     });
     let context = Context {

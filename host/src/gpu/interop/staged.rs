@@ -204,6 +204,8 @@ pub(crate) fn run<K: Key>(
         }
         return Ok(());
     }
+    // The copy has tighter bounds, which must not change what is filled.
+    let filling = call.fill().into();
     let mut staging = Staging { gpu, buffers: Vec::new(), outputs: Vec::new() };
     let mut call = Call {
         keys: staging.input(call.keys)?,
@@ -224,7 +226,7 @@ pub(crate) fn run<K: Key>(
         index_map: staging.index_map(call.index_map)?,
         pitch: call.pitch,
         keys_pitch: call.keys_pitch,
-        fill: call.fill,
+        filling,
         fills_to_pitch: call.fills_to_pitch,
         workspace: None,
     };

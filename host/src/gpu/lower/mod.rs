@@ -217,15 +217,12 @@ impl EligibleKeys {
         mask_fit: Ok(()),
         first: 0,
         last: 0,
-        nans: NanOrder::BySignAndPayload,
+        nans: NanOrder::Largest,
         skipped: 0,
         by_magnitude: false,
     };
 
     fn of<K: Key, M: Memory>(eligible: &Eligible<'_, M>, form: &Form<'_, M>) -> Self {
-        if eligible.is_all(K::TYPE) {
-            return Self::ALL;
-        }
         let (first, last) = eligible.ends();
         let mask = eligible.mask.as_ref().map(|mask| (integers(&mask.words), mask.rows));
         let skipped = eligible.skipped_bits(K::TYPE).unwrap_or(0);
@@ -250,16 +247,8 @@ pub(crate) struct PageTable {
     pub page_size: usize,
 }
 
-/// What the unused places of an output row are filled with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fill {
-    /// The bits of the key, in the low bits.
-    pub key: u64,
-    /// The bytes of the value, the unused ones 0.
-    pub value: [u8; 16],
-    /// The index.
-    pub index: i64,
-}
+/// What the unused places of an output row are filled with. The key is in the low bits.
+pub(crate) type Fill = crate::call::Fill<u64>;
 
 /// What an indexer of sparse attention adds to a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -413,10 +402,10 @@ impl DeviceCall {
                 output: Region::of_len(M::view_mut_len::<u8>(output)),
             },
         };
-        let fill = call.fill.map(|fill| {
+        let fill = call.fill().map(|fill| {
             let mut key = [0; 8];
             key[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&fill.key));
-            Fill { key: u64::from_le_bytes(key), value: fill.value, index: fill.index }
+            fill.with_key(u64::from_le_bytes(key))
         });
         Self {
             key_type: K::TYPE,

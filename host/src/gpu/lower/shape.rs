@@ -69,8 +69,8 @@ impl DeviceShape {
             Some((words, rows)) => mask_words((words.region.len, *rows), num_segments, known_size)?,
             None => 0,
         };
-        let filled = call.fill.is_some();
-        if call.indexer.fills_to_pitch && !filled {
+        let filled = call.fill.map_or(0, |fill| fill.reach);
+        if call.indexer.fills_to_pitch && call.fill.is_none() {
             return Err(Error::FillMissing);
         }
         let rows = |name, pitch| {
@@ -150,9 +150,7 @@ impl Extent {
         let row_pitch = match (pitch, size.source) {
             (Some(pitch), _) => pitch as u64,
             (None, NumberSource::Immediate(_)) => bound,
-            (None, NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths)) => {
-                implied_pitch(num_segments, bound, lengths.scalar.max(), call.keys.len)?
-            }
+            (None, _) => implied_pitch(num_segments, bound, call.keys.len)?,
         };
         let mut reached = 0;
         if let NumberSource::Immediate(_) = size.source {

@@ -269,7 +269,7 @@ fn the_workspace_is_as_long_as_needed() {
 #[test]
 fn what_fills_unused_places_is_passed_on() {
     let value = core::array::from_fn(|i| i as u8 + 1);
-    let fill = Some(Fill { key: 0xABCD, value, index: -3 });
+    let fill = Some(Fill { value, index: -3, ..Fill::of(0xABCD) });
     let params = lowered(&DeviceCall { fill, ..CALL }).unwrap();
     assert!(params.flags.contains(Flags::FILL));
     assert_eq!((params.fill_key, params.fill_index), (0xABCD, -3));
@@ -373,7 +373,7 @@ fn filled_items_count_as_written() {
         let call = DeviceCall { k: known(1000), contract, keys_out, payload, fill, ..CALL };
         DeviceShape::of(&call).unwrap().output_len
     };
-    assert_eq!([None, Some(Fill { key: 0, value: [0; 16], index: -1 })].map(written), [5, 1000]);
+    assert_eq!([None, Some(Fill { index: -1, ..Fill::of(0) })].map(written), [5, 1000]);
 }
 
 /// The changes that rule out both kernels of the fast path, each with the argument that a plan names.

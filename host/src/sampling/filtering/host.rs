@@ -43,7 +43,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
-        let sorted = sorted(&self.rule.ks(shape.rows)?);
+        let sorted = sorted(&self.rule.ks(shape.rows, shape.max_k)?);
         let (mut logits, mut tokens) =
             (filled(K::zeroed(), shape.rows * sorted)?, filled(0, shape.rows * sorted)?);
         with_candidates!(self, shape, all => env.engine.plan(&all.selection(sorted, &mut logits, &mut tokens), &SPEC))
@@ -92,7 +92,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         all: Candidates<'_, K, HostMemory>,
         Shape { rows, length, max_k, .. }: Shape,
     ) -> Result<Vec<(FilterRule, u64)>, Error> {
-        let ks = self.rule.ks(rows)?;
+        let ks = self.rule.ks(rows, max_k)?;
         let (sorted, needs_vocabulary) = (sorted(&ks), self.rule.needs_vocabulary());
         let (mut logits, mut tokens) = (filled(K::IMPOSSIBLE, rows * sorted)?, filled(-1, rows * sorted)?);
         engine.run(all.selection(sorted, &mut logits, &mut tokens), &SPEC)?;

@@ -17,7 +17,7 @@ use crate::validate::{long_enough, pitched_rows};
 /// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in
 /// [`sample`](super::sample).
 ///
-/// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the
+/// `logits` and `k` are as there, so a `k` of 0 turns top-k off. Survivors keep their bits: the
 /// temperature counts for min-p and top-p only. NaNs become −∞. No vocabulary is sorted. A GPU takes one
 /// launch, and no workspace.
 ///

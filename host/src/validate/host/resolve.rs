@@ -87,9 +87,7 @@ impl<'a> HostShape<'a> {
                 let pitch = match (*pitch, size.source) {
                     (Some(pitch), _) => pitch,
                     (None, Source::Immediate(_)) => bound as usize,
-                    (None, Source::Deferred(lengths) | Source::Sequence(lengths)) => {
-                        implied_pitch(segments as u64, bound, lengths.type_max(), keys)? as usize
-                    }
+                    (None, _) => implied_pitch(segments as u64, bound, keys)? as usize,
                 };
                 let layout = match *starts {
                     None => Layout::Rows { pitch, size: sizes },
@@ -127,10 +125,10 @@ impl<'a> HostShape<'a> {
         }
         // An immediate is known exactly; its static bounds say no more.
         let max_k = if let Source::Immediate(_) = call.k.source { k.get(0) as u64 } else { max_k };
-        let filled = call.fill.is_some();
+        let filled = call.fill().map(|fill| fill.reach);
         let rows = |name, pitch| match call.fills_to_pitch {
-            false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled),
-            true if filled => whole_rows(num_segments as u64, max_k, name, pitch),
+            false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled.unwrap_or(0)),
+            true if filled.is_some() => whole_rows(num_segments as u64, max_k, name, pitch),
             true => Err(Error::FillMissing),
         };
         let output = rows(ArgumentName::OutputPitch, call.pitch)?;

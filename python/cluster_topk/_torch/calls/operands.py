@@ -16,7 +16,6 @@ _check_value = private.CHECK_VALUE.get()
 # What a refusal of `k` adds, in the words of the native module.
 ROW_LIMIT = ", the length of a row"
 TOPK_LIMIT = f"{ROW_LIMIT}. select takes a larger k, and pads its results"
-_TO_TURN_OFF = ". None turns top-k off"
 
 
 @run_by_tracer
@@ -107,19 +106,13 @@ def expect_k(k: int, most: int, if_above: str = "") -> None:
     _check_value(k <= most, lambda: f"k is {k}: it must be at most {most}{if_above}")
 
 
-def fake_items(logits: Tensor, k: int | None, most_k: int | None = None) -> tuple[Tensor, Tensor]:
-    """Empty tensors for `k` tokens or experts of each row, and for their weights.
-
-    `k` may be `most_k` at most if it is a filter of sampling, and else the length of the rows.
-    """
+def expect_rows(logits: Tensor) -> None:
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
-    k = logits.shape[-1] if k is None else k
-    if most_k is None:
-        expect_k(k, logits.shape[-1], ROW_LIMIT)
-    else:
-        _check_value(k > 0, lambda: f"k is {k}: it must be positive{_TO_TURN_OFF}")
-        expect_k(k, most_k, _TO_TURN_OFF)
+
+
+def fake_items(logits: Tensor, k: Any) -> tuple[Tensor, Tensor]:
+    """Empty tensors for `k` tokens or experts of each row, and for their weights."""
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 

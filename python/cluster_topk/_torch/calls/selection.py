@@ -7,7 +7,6 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.direction import RECORDS, remember
 from ..._arguments.scalars import bits, flag, integer, number, word, wrong_class
 from ..framework import TORCH
 from .operands import (
@@ -109,10 +108,7 @@ def run_topk(
     if arrays:
         options.update(zip(TOPK_ARRAYS, arrays, strict=False))
     arguments: Any = x, k, dim, largest, sorted, options
-    results = _native.topk(TORCH, arguments, None)
-    if not largest or RECORDS or "nans" in options:
-        remember(results[0], largest, nans=options.get("nans"))
-    return results
+    return _native.topk(TORCH, arguments, None)
 
 
 def run_wanted(
@@ -140,8 +136,6 @@ def run_wanted(
     arguments: Any = x, k, dim, largest, sorted, options
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
     results = _native.select(TORCH, arguments, wanted)
-    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
-        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return [result for result in results if result is not None]
 
 
@@ -255,6 +249,4 @@ def select_by(
         if wanted["kth_values"]:
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
 
-    selected = written([found[name] if wanted[name] else None for name in RESULTS], out)
-    remember(selected[0], largest, given.get("by_magnitude"), given.get("nans"))
-    return selected
+    return written([found[name] if wanted[name] else None for name in RESULTS], out)

@@ -6,7 +6,6 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.direction import remember
 from ..._arguments.scalars import MOST_K, flag, integer, word
 from ..calls.operands import array, expect_k
 from ..calls.refusals import expect_no_gradient, refusing_gradient
@@ -26,7 +25,6 @@ def _merge(
     by_magnitude: bool = False,
 ) -> tuple[Tensor, Tensor]:
     best, their_ids = _native.merge(TORCH, values, locals())
-    remember(best, largest, by_magnitude, nans)
     return best, their_ids
 
 

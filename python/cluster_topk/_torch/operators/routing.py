@@ -7,7 +7,7 @@ from torch import Tensor
 
 from ... import _native
 from ..._arguments.scalars import flag, integer, number, word
-from ..calls.operands import array, computed, fake_items, varies
+from ..calls.operands import ROW_LIMIT, array, computed, expect_k, expect_rows, fake_items, varies
 from ..calls.routing import scaled_afterwards, written_to
 from ..derivatives.weights import computed_anew
 from ..framework import TORCH
@@ -43,6 +43,8 @@ def _route_padded(
 
 
 def _fake_route(logits: Tensor, k: int, *arrays: Any, **rule: Any) -> tuple[Tensor, Tensor]:
+    expect_rows(logits)
+    expect_k(k, logits.shape[-1], ROW_LIMIT)
     experts, weights = fake_items(logits, k)
     return weights, experts
 

@@ -1,5 +1,6 @@
 """The operators `sample` and `filter_logits`, and the calls that go through them."""
 
+import math
 from collections.abc import Iterable
 from typing import Any, List  # noqa: UP035
 
@@ -7,10 +8,9 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.parameters import seeds_of_rows
-from ..._arguments.scalars import MOST_K, bits, flag, integer, number, word, wrong_class
+from ..._arguments.scalars import MOST_K, bits, flag, number, word, wrong_class
 from .. import private
-from ..calls.operands import array, computed, expect_tensor, fake_items, is_array, varies, written
+from ..calls.operands import array, computed, expect_rows, expect_tensor, fake_items, is_array, varies, written
 from ..calls.refusals import expect_no_gradient, refuse_derivative, refusing_gradient
 from ..derivatives.kept import kept_logits
 from ..framework import TORCH
@@ -79,24 +79,23 @@ def _is_number_on_host(numbers: Tensor, logits: Tensor) -> Any:
     return logits.is_cuda and numbers.device.type == "cpu" and numbers.dim() == 0
 
 
-def _fake_survivors(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
-    # Without a `k` nothing may be asked of the vocabulary: an export could not leave its size open.
-    return fake_items(logits, k, None if k is None else MOST_K)
-
-
 def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
-    items = _fake_survivors(logits, k)
+    expect_rows(logits)
     rows = logits.shape[:-1]
     results = [logits.new_empty(rows, dtype=torch.int32)]
     if options.get("log_probabilities") is not None:
         results.append(logits.new_empty(rows, dtype=torch.float32))
     if survivors:
-        results.extend(items)
+        is_off = k is None or holds(k <= 0) or holds(k > MOST_K)
+        if not is_off:
+            # A `k` that depends on data cannot tell the shape otherwise.
+            TORCH.assume(k > 0)
+        results.extend(fake_items(logits, logits.shape[-1] if is_off else k))
     return results
 
 
 def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) -> Tensor:
-    _fake_survivors(logits, k)
+    expect_rows(logits)
     return logits.new_empty(logits.shape)
 
 
@@ -135,17 +134,18 @@ def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **optio
 
 
 def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
-    """As in a loop, the rows that share seed and position count from 0 in each item of the batch."""
+    """As in a loop, the rows that share a seed count from 0 in each item of the batch."""
     # torch leaves out trailing arguments that have their default.
-    missing = [None] * (6 - len(arguments))
+    missing = [None] * (5 - len(arguments))
     batched = batch_first(info.batch_size, in_dims, arguments) + missing
-    logits, _, _, _, seeds, positions = batched[:6]
-    are_shared = all(each is None or each.dim() == 1 for each in (seeds, positions))
+    logits, seeds = batched[0], batched[4]
+    if seeds is None:
+        seeds = logits.new_full(logits.shape[:1], options.get("seed", 0), dtype=torch.int64)
     # The call refuses seeds of any other dtype.
-    if are_shared and logits.dim() >= 2 and (seeds is None or "int" in str(seeds.dtype)):
-        if seeds is None:
-            seeds = logits.new_full(logits.shape[:1], options.get("seed", 0), dtype=torch.int64)
-        batched[4] = seeds_of_rows(TORCH, logits, seeds.to(logits.device), logits.shape[1:-1])
+    if seeds.dim() == 1 and logits.dim() >= 2 and "int" in str(seeds.dtype):
+        # The rule is `DrawRule::seed_of_row`.
+        of_rows = TORCH.counting(logits, math.prod(logits.shape[1:-1])) << 32
+        batched[4] = (seeds.to(logits.device, torch.int64)[:, None] + of_rows).reshape(logits.shape[:-1])
     dims = [0 if isinstance(each, Tensor) else None for each in batched]
     return _batched(operator, info, dims, *batched, **options)
 
@@ -208,7 +208,7 @@ def sample(
     if survivors or log_probabilities:
         expect_no_gradient("logits", logits, "the probabilities")
     if k is not None:
-        k = integer("k", k)
+        k = _with_sign(bits("k", k))
     options = {"survivors": survivors, "log_probabilities": log_probabilities, "top_p_among": word(top_p_among)}
     return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, **options, **numbers)
 
@@ -219,7 +219,7 @@ def filter_logits(
     arrays, numbers = _parameters(logits, parameters)
     mask = array("mask", mask, logits)
     if k is not None:
-        k = integer("k", k)
+        k = _with_sign(bits("k", k))
     ks = array("ks", ks, logits)
     options = {"keep_ties": flag("keep_ties", keep_ties), "top_p_among": word(top_p_among)}
     kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, **options, **numbers)

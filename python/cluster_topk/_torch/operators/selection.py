@@ -10,7 +10,6 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.direction import remember
 from ..._arguments.scalars import MOST_K
 from ..calls import selection as calls
 from ..calls.operands import ROW_LIMIT, TOPK_LIMIT, expect_k, expect_pair, from_front, length_along, varies, written
@@ -141,5 +140,4 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
         results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
     if out is not None:
         results = written(results, {"out[0]": out[0], "out[1]": out[1]})
-    remember(results[0], largest, given.get("by_magnitude"), given.get("nans"))
     return results

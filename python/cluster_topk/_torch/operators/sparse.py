@@ -5,7 +5,6 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.direction import remember
 from ..._arguments.scalars import flag, integer, word
 from ..._arguments.shapes import broadcasts
 from ..._frameworks.sparse_calls import run_sparsify, run_topk_packed
@@ -29,9 +28,7 @@ def _sparsify(x: Tensor, k: int, ks: Any, mask: Any = None, **options: Any) -> A
 
 
 def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, **options: Any) -> Any:
-    results = run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options})
-    remember(results[0], options["largest"], options["by_magnitude"], options["nans"])
-    return results
+    return run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options})
 
 
 def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:

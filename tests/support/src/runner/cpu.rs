@@ -2,7 +2,7 @@
 
 use super::arguments::{AnySegments, Arguments, Buffers};
 use super::numbers::Ints;
-use super::options::{assert_instance, with_options};
+use super::options::{as_described, assert_instance, with_options};
 use super::requirements::Spelling;
 use super::{Inputs, Outputs, PayloadOut, Runner};
 use crate::key::TestKey;
@@ -87,10 +87,10 @@ fn outputs<'a, K: TestKey, R: Spelling, S: Argument<'a, HostMemory>>(
     // Each `$more` adds to the call what only some outputs can have.
     macro_rules! run {
         ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $more:expr)*) => {{
-            let mut call = match request.direction {
+            let mut call = as_described(match request.direction {
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
-            };
+            });
             $(call = $more(call);)*
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);

@@ -9,6 +9,7 @@ mod options;
 pub(crate) mod requirements;
 
 pub use extra::Extra;
+pub use options::as_described;
 
 use crate::key::TestKey;
 use crate::layout::{Output, canary, value_of};

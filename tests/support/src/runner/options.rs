@@ -5,10 +5,18 @@ use crate::request::{IndexType, Options, Request, Written};
 use cluster_topk::args::Argument;
 use cluster_topk::memory::{Memory, Output};
 use cluster_topk::request::KeysAndIndices;
-use cluster_topk::{Key, Mask};
+use cluster_topk::{Key, Mask, NanOrder};
 
 /// The one call that gets options. An instance for each output would take long to compile.
 type Call<'a, K, M, S> = cluster_topk::Request<'a, 'a, K, M, S, KeysAndIndices<u32>>;
+
+/// A call that is as plain as a [`Request`] without options describes it: it fills no row, and orders NaNs by
+/// sign and payload. [`default_calls`](crate::default_calls) tests what the library does otherwise.
+pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
+    call: cluster_topk::Request<'i, 'o, K, M, S, O>,
+) -> cluster_topk::Request<'i, 'o, K, M, S, O> {
+    call.without_fill().nan_order(NanOrder::BySignAndPayload)
+}
 
 /// Fails for a request whose options would be ignored.
 pub(super) fn assert_instance(request: &Request) {
@@ -23,10 +31,6 @@ pub(super) fn with_options<'a, K: Key, M: Memory, S: Argument<'a, M>>(
     mask: Option<Mask<'a, M>>,
     extra: Extra<impl Output<'a, Elem = K, Memory = M>, impl Output<'a, Elem = u32, Memory = M>>,
 ) -> Call<'a, K, M, S> {
-    // A plain call tests the library's defaults.
-    if *options == Options::NONE {
-        return call;
-    }
     call = call.always_first(options.always_first).always_last(options.always_last).nan_order(options.nans);
     if let Some(mask) = mask {
         call = call.mask(mask);

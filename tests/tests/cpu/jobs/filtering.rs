@@ -1,4 +1,4 @@
-use super::{outside, too_short};
+use super::too_short;
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
@@ -64,7 +64,6 @@ fn rows_with_starts_and_a_stride() {
 fn wrong_calls_write_nothing() {
     let (logits, mut out, env) = ([1.0f32; 6], [7.0; 6], &Env::cpu());
     let rows = Segments::rows(&logits, 2, 3);
-    assert_eq!(filter_logits(rows, 4, &mut out).run(env), outside(ArgumentName::K, [0, 3], 4));
     assert_eq!(filter_logits(rows, 1, &mut out[1..]).run(env), too_short(BufferName::Filtered, 6, 5));
     assert_eq!(filter_logits_in_place(&mut out, [2, 4], 1).run(env), too_short(BufferName::Filtered, 8, 6));
     assert_eq!(

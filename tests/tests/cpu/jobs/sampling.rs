@@ -1,7 +1,7 @@
-use super::{outside, too_short};
+use super::too_short;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};
-use cluster_topk::{ArgumentName, BufferName, Error};
+use cluster_topk::{BufferName, Error};
 use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
@@ -262,7 +262,6 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     );
     let refused = sample(rows, 2, draw(), &mut tokens).min_p(Deferred::new(&[-0.5])).run(&env);
     assert_eq!(text(refused), "min-p is -0.5: it must be from 0 to 1");
-    assert_eq!(sample(rows, 4, draw(), &mut tokens).run(&env), outside(ArgumentName::K, [0, 3], 4));
     assert_eq!(sample(rows, 2, draw(), &mut tokens[..1]).run(&env), too_short(BufferName::Tokens, 2, 1));
     let one_seed = Draw { seed: DeferredSequence::new(&[1]), position: 0 };
     assert_eq!(sample(rows, 2, one_seed, &mut tokens).run(&env), too_short(BufferName::Seeds, 2, 1));

@@ -163,7 +163,8 @@ fn filters_in_a_graph(gpu: &Gpu, length: usize) {
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
     // it.
     let graph = captured(gpu, || unsafe { filtering.capture(&env) }.unwrap());
-    for (now, expected) in [(1, [gone, 2.0, 3.0, gone]), (0, [gone; 4]), (-1, [1.0, 2.0, 3.0, 3.0])] {
+    let both = [1.0, 2.0, 3.0, 3.0];
+    for (now, expected) in [(0, both), (1, [gone, 2.0, 3.0, gone]), (-1, both)] {
         gpu.stream().memcpy_htod(&[now], &mut k).unwrap();
         graph.launch().unwrap();
         assert_eq!(download(gpu, &out), stretched(&expected, length, gone));

@@ -59,21 +59,21 @@ fn merged<K: Key + DeviceRepr + Default + PartialEq>(gpu: &Gpu, case: &merging::
         check(&best, &|column| if has_ids { case.ids[column] } else { (1 << 40) + column as i64 });
     }
 
-    // Every other chunk has ids.
+    // A run of ids, or none.
+    let has_ids = case.k.is_multiple_of(2);
     let mut best = outputs();
     let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
-    for (nth, part) in case.parts.iter().enumerate() {
+    for part in &case.parts {
         let (keys, mask) = case.chunk(part);
         let (keys, words) = (upload(gpu, &widened(&keys)), upload(gpu, mask.words()));
         let ids = upload(gpu, &case.ids[part.clone()]);
         let adding =
             accumulator.add(Segments::rows(&keys, case.queries, part.len())).mask(mask.mask_in(&words));
-        let adding = if nth % 2 == 1 { adding.ids(&ids) } else { adding };
+        let adding = if has_ids { adding.ids(&ids) } else { adding };
         let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
         adding.workspace(&mut workspace).run(&env).unwrap();
     }
-    let has_ids = |column| case.parts.iter().skip(1).step_by(2).any(|part| part.contains(&column));
-    check(&best, &|column| if has_ids(column) { case.ids[column] } else { column as i64 });
+    check(&best, &|column| if has_ids { case.ids[column] } else { column as i64 });
 
     let (mut best, ids) = (outputs(), upload(gpu, &case.id_rows()));
     let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);

@@ -44,6 +44,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add("small::every_job", |device| every_job(device.runner.gpu()));
     tests.add("small::ambiguous_calls", |device| ambiguous_calls(device.runner.gpu()));
+    tests.add("small::default_calls", |device| default_calls(device.runner.gpu()));
     tests.add("small::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
 }
 
@@ -62,6 +63,15 @@ fn every_job(gpu: &Gpu) {
     cluster_topk_tests::every_job!(&env(gpu), serve, |elements| upload(gpu, elements), |buffer| download(
         gpu, buffer
     ));
+}
+
+fn default_calls(gpu: &Gpu) {
+    let stream = gpu.stream();
+    cluster_topk_tests::default_calls!(
+        &env(gpu),
+        |elements| stream.clone_htod(elements).unwrap(),
+        |buffer| stream.clone_dtoh(buffer).unwrap()
+    );
 }
 
 fn ambiguous_calls(gpu: &Gpu) {

@@ -13,7 +13,7 @@ mod team;
 
 use super::search::logit_at;
 use super::vocabulary::Logits;
-use super::{NO_TOKEN, of_row, write_row};
+use super::{NO_TOKEN, of_row, random_of, write_row};
 use crate::arch::Scalar;
 use crate::arch::global::Global;
 use crate::primitives::segment::read;
@@ -37,7 +37,7 @@ pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawPar
     let mut row = Row::load(&team, &logits_of::<K>(&team, &params.vocabulary, params.is_bf16));
     let given = rule_of(&team, [&params.temperature, &params.min_p, &params.top_p]);
     let k = read(&params.k, team.row().into());
-    let random = DrawRule::random(of_row(&params.seed, team.row()), of_row(&params.position, team.row()));
+    let random = random_of(params, team.row());
 
     let extremes = row.extremes();
     // That makes a greedy row one with a single candidate.

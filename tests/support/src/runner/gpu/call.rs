@@ -9,7 +9,7 @@ use crate::layout::fill;
 use crate::request::{Direction, Int, Request, Written};
 use crate::runner::arguments::{AnySegments, Arguments, Buffers};
 use crate::runner::numbers::{Ints, Stored, Typed};
-use crate::runner::options::{assert_instance, with_options};
+use crate::runner::options::{as_described, assert_instance, with_options};
 use crate::runner::{Extra, Inputs, Outputs, PayloadOut};
 use cluster_topk::args::Argument;
 use cluster_topk::cudarc::driver::CudaView;
@@ -170,7 +170,7 @@ macro_rules! run {
             Direction::Largest => $largest,
             Direction::Smallest => $smallest,
         };
-        let mut typed = entry($($argument),*);
+        let mut typed = as_described(entry($($argument),*));
         $(typed = $more(typed);)*
         if let Some(pitch) = $call.request.output_pitch {
             typed = typed.output_pitch(pitch);
