@@ -570,6 +570,10 @@ names! {
         MaskedIndex = "an index of the mask",
         /// The number of rows that share a size.
         NextN = "next_n",
+        /// Where a row begins.
+        Start = "the start",
+        /// Where a row ends.
+        End = "the end",
     }
 }
 

@@ -113,6 +113,8 @@ pub use plan::Plan;
 pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
+#[doc(hidden)]
+pub use validate::numbers;
 
 /// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask`, `PageTable` and `NanOrder` are in
 /// the crate's root.

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 from . import _native
 from ._arguments.scalars import expect_one_k
-from ._frameworks import Framework, looked_up
+from ._frameworks import looked_up
 from ._helpers.locks import lock_of
 from ._options import Nans
 from ._torch.probes import is_compiling
@@ -50,16 +50,6 @@ class Merged(NamedTuple):
     """Of shape `(*rows, k)`."""
     indices: Any
     """The ids, as int64. An empty place has -1."""
-
-
-def _with_signed_padding(framework: Framework, ids: Any) -> Any:
-    """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
-    if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
-        return ids
-    framework.expect_readable("ids", ids)
-    with framework.working(ids):
-        wide = framework.converted(ids, "int64")
-        return framework.module.where(wide != 2**32 - 1, wide, -1)
 
 
 def _copied(array: Any) -> Any:
@@ -136,7 +126,7 @@ class Accumulator:
         if framework.way(x, None) != "direct":
             framework.expect_readable("x", x)
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
-        arguments = {"ids": _with_signed_padding(framework, ids), "mask": mask, **self._arguments}
+        arguments = {"ids": ids, "mask": mask, **self._arguments}
         with lock_of(self):
             if self.best is not None:
                 _expect_like(self.best[0], x)

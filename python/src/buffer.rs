@@ -1,8 +1,10 @@
 //! The memory of an array, as the library takes it.
 
+use crate::dtype::with_type;
 use cluster_topk::KeyType;
 use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::{HostMemory, Input, Memory, Output};
+use cluster_topk::numbers::Integers;
 use std::{ptr, slice};
 
 /// The elements from the first of an array to its last. The address is a multiple of their size, and not null
@@ -26,6 +28,16 @@ impl Buffer {
         assert!(elements <= self.len);
         let address = self.address + elements * crate::dtype::size(self.dtype);
         Self { address, len: self.len - elements, ..self }
+    }
+
+    /// Its integers, for the library's check of numbers.
+    ///
+    /// # Safety
+    ///
+    /// It is as [`Addressed::read`] requires, in host memory.
+    pub(crate) unsafe fn integers<'a>(self) -> Integers<'a> {
+        // SAFETY: the caller's promise; the buffer has chosen the type.
+        with_type!(self.dtype, T in integers => Integers::known(unsafe { HostMemory::read::<T>(self) }.into_view()))
     }
 
     pub(crate) fn overlaps(self, other: Self) -> bool {

@@ -44,7 +44,7 @@ pub(crate) enum Limit {
     /// The bits of a float from 0 to 1.
     Share(u64),
     /// The rule for a job of several ranks whose program has set no share: room for one kernel of NCCL on
-    /// any GPU, and for more on a large one.
+    /// any GPU, and for more on a large one. Its blocks may leave no room for a cluster of 16.
     BesideNccl,
 }
 
@@ -64,10 +64,16 @@ impl Limit {
     /// The engine under this limit. It must have none yet.
     pub(crate) fn applied_to(self, gpu: Gpu) -> Gpu {
         let all = gpu.multiprocessors();
-        gpu.with_max_cooperative_multiprocessors(match self {
-            Self::Share(bits) => (f64::from_bits(bits) * f64::from(all)) as u32,
-            Self::BesideNccl => (all / 4).min(all.saturating_sub(MULTIPROCESSORS_OF_NCCL)),
-        })
+        match self {
+            Self::Share(bits) => {
+                gpu.with_max_cooperative_multiprocessors((f64::from_bits(bits) * f64::from(all)) as u32)
+            }
+            Self::BesideNccl => gpu
+                .with_max_cooperative_multiprocessors(
+                    (all / 4).min(all.saturating_sub(MULTIPROCESSORS_OF_NCCL)),
+                )
+                .without_wide_clusters(),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use pyo3::call::PyCallArgs;
 use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyString, PyTuple};
+use pyo3::types::{PyDict, PyString, PyTuple};
 
 /// What errors call an array that the framework has made for the call.
 const NEW: &str = "a new array";
@@ -200,6 +200,21 @@ impl<'py> Framework<'py> {
     pub(crate) fn converted(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
         let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
         self.import(array.name, copy, &[to])
+    }
+
+    /// Ids of uint32 as int64, with −1 for their empty places.
+    pub(crate) fn signed_ids(&self, ids: &Array<'py>) -> PyResult<Array<'py>> {
+        self.import(ids.name, self.call(intern!(self.py(), "signed_ids"), (&ids.object,))?, &[KeyType::I64])
+    }
+
+    /// What `rows_in_pages` of `_arguments/rows.py` returns.
+    pub(crate) fn rows_in_pages(
+        &self,
+        options: &Bound<'py, PyDict>,
+        rows: &[usize],
+        slots: usize,
+    ) -> PyResult<(Option<Object<'py>>, Object<'py>)> {
+        self.call(intern!(self.py(), "rows_in_pages"), (&self.first, options, rows, slots))?.extract()
     }
 
     /// An array of the numbers in a list.

@@ -6,6 +6,7 @@ use cluster_topk::cudarc::driver::DriverError;
 use cluster_topk::cudarc::driver::sys::{
     self, CUgraph, CUgraphNode, CUresult, CUstream, CUstreamCaptureStatus as Status,
 };
+use crossbeam_queue::SegQueue;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ffi::{c_int, c_void};
@@ -86,7 +87,8 @@ impl Capture {
 
 /// Keeps `owner` alive for as long as the graph that this stream of a framework is being captured into.
 #[pyfunction]
-pub(crate) fn keep_with_graph(stream: usize, owner: Py<PyAny>) -> PyResult<()> {
+pub(crate) fn keep_with_graph(py: Python<'_>, stream: usize, owner: Py<PyAny>) -> PyResult<()> {
+    drop_released(py);
     let keep = || {
         // SAFETY: `keeping_context` has found the driver, and the framework has just named the stream.
         let Some(capture) = unsafe { Capture::of(ptr::with_exposed_provenance_mut(stream)) }? else {
@@ -101,17 +103,24 @@ pub(crate) fn keep_with_graph(stream: usize, owner: Py<PyAny>) -> PyResult<()> {
     })
 }
 
-/// PyO3 puts such a reference off until a thread attaches to Python. Without the pending call that would be
-/// the package's next one.
+/// The owners of graphs that are gone.
+static RELEASED: SegQueue<Py<PyAny>> = SegQueue::new();
+
+/// Leaves the `owner` to Python's main thread. The driver may call back on a thread that is within one of our
+/// calls, and has let go of the GIL in a way that PyO3 does not know of: it would drop the object at once.
 fn release_without_the_gil(owner: Py<PyAny>) {
-    extern "C" fn attach(_: *mut c_void) -> c_int {
-        Python::try_attach(|_| ());
+    extern "C" fn pending(_: *mut c_void) -> c_int {
+        Python::try_attach(drop_released);
         0
     }
-    drop(owner);
+    RELEASED.push(owner);
     // SAFETY: it may be called at any time, on any thread.
     if unsafe { pyo3::ffi::Py_IsInitialized() } != 0 {
-        // SAFETY: it needs no GIL. If its queue is full, an earlier call or the package's next one serves.
-        unsafe { pyo3::ffi::Py_AddPendingCall(Some(attach), ptr::null_mut()) };
+        // SAFETY: it needs no GIL. If its queue is full, an earlier call or the next capture serves.
+        unsafe { pyo3::ffi::Py_AddPendingCall(Some(pending), ptr::null_mut()) };
     }
+}
+
+fn drop_released(py: Python<'_>) {
+    std::iter::from_fn(|| RELEASED.pop()).for_each(|owner| owner.drop_ref(py));
 }

@@ -208,19 +208,20 @@ impl<'f, 'py> Inputs<'f, 'py> {
         Ok(buffer)
     }
 
-    /// An array or a list, as an array that the engine reads.
-    pub(crate) fn array(&self, argument: &Argument<'py>, elements: Elements) -> PyResult<Array<'py>> {
+    /// An array, or that of a list. A broadcast is not copied yet, so that its shape can be refused first.
+    pub(crate) fn given(&self, argument: &Argument<'py>, elements: Elements) -> PyResult<Array<'py>> {
         let given = if is_list(&argument.value) {
             self.framework.listed(argument, elements.to)?
         } else {
             argument.value.clone()
         };
-        let array = self.framework.import(argument.name, given, elements.given)?;
-        if elements.read.contains(&array.dtype) {
-            Ok(array)
-        } else {
-            self.framework.converted(&array, elements.to)
-        }
+        self.framework.import(argument.name, given, elements.given)
+    }
+
+    /// Its elements as the engine reads them.
+    pub(crate) fn readable(&mut self, array: Array<'py>, elements: Elements) -> PyResult<Buffer> {
+        let is_read = elements.read.contains(&array.dtype);
+        self.contiguous(if is_read { array } else { self.framework.converted(&array, elements.to)? })
     }
 
     pub(crate) fn of_shape(
@@ -229,9 +230,9 @@ impl<'f, 'py> Inputs<'f, 'py> {
         shape: &[usize],
         elements: Elements,
     ) -> PyResult<Buffer> {
-        let array = self.array(&argument, elements)?;
+        let array = self.given(&argument, elements)?;
         array.expect_shape(shape)?;
-        self.contiguous(array)
+        self.readable(array, elements)
     }
 
     /// Booleans of the shape `rows`, as bytes.
@@ -249,10 +250,10 @@ impl<'f, 'py> Inputs<'f, 'py> {
         rows: &[usize],
         elements: Elements,
     ) -> PyResult<(Buffer, bool)> {
-        let array = self.array(&argument, elements)?;
+        let array = self.given(&argument, elements)?;
         let is_shared = array.shape.is_empty();
         array.expect_shape(if is_shared { &[] } else { rows })?;
-        Ok((self.contiguous(array)?, is_shared))
+        Ok((self.readable(array, elements)?, is_shared))
     }
 
     pub(crate) fn mask(
@@ -290,7 +291,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
         Ok((width == needed || keys.have_begins()?).then_some(words))
     }
 
-    /// The mask that `Overlapping` of `_arguments/masks.py` describes. A row of it begins at every word.
+    /// The mask that `Overlapping` of `_arguments/shifted.py` describes. A row of it begins at every word.
     fn overlapping(
         &mut self,
         (words, first_words, width): (Object<'py>, Object<'py>, usize),
@@ -306,7 +307,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
         (table, row_map): (Argument<'py>, Option<Argument<'py>>),
         rows: &[usize],
     ) -> PyResult<Table> {
-        let table = self.array(&table, Elements::INTEGERS)?;
+        let table = self.given(&table, Elements::INTEGERS)?;
         let row_map = self.row_map(&table, false, row_map, rows)?;
         let width = table.shape.last().copied().unwrap_or(1);
         Ok(Table { elements: self.contiguous(table)?, width, pitch: Some(width), row_map })

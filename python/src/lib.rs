@@ -7,6 +7,7 @@
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
 //! | `aten` | our selection as torch's own kernel of `topk` |
 //! | `masks` | masks from booleans and ids |
+//! | `numbers` | the library's check of the numbers in lists |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
@@ -41,6 +42,7 @@ mod graph;
 mod inputs;
 mod jobs;
 mod masks;
+mod numbers;
 mod outcome;
 mod storage;
 mod topk;
@@ -69,6 +71,8 @@ mod _native {
     use crate::jobs::{pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]
     use crate::masks::{pack_mask, pack_mask_on_gpu, token_mask};
+    #[pymodule_export]
+    use crate::numbers::check_numbers;
     #[pymodule_export]
     use crate::storage::Storages;
     #[pymodule_export]

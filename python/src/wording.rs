@@ -54,6 +54,8 @@ impl<'a> RowNames<'a> {
             }
             ArgumentName::PagedIndex => return format!("with its index_offsets, an index of {row}"),
             ArgumentName::Id => "an id with its offset",
+            ArgumentName::Start => "starts",
+            ArgumentName::End => "ends",
             ArgumentName::PageSize => "page_size",
             ArgumentName::Groups => "groups",
             ArgumentName::BestGroups => "best_groups",
@@ -87,6 +89,10 @@ pub(crate) fn message(error: &Error, rows: RowNames<'_>) -> String {
         }
         Error::BadParameter { argument, segment, required, ref value } => {
             format!("{} is {value}: it must {required}", rows.number(argument, segment))
+        }
+        // Only the `size` of `topk_packed` can make results too short.
+        Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => {
+            format!("size is {given}: it must be at least {required}, the number of items")
         }
         Error::BufferTooShort { buffer: BufferName::Mask, required, given } => short_mask(required, given),
         Error::PitchTooSmall { argument: ArgumentName::MaskPitch, required, given } => {

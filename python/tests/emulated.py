@@ -282,6 +282,9 @@ class ndarray:
     def __rsub__(self, other):
         return computed(np.subtract, other, self)
 
+    def sum(self):
+        return computed(np.sum, self)
+
     def max(self):
         return computed(np.max, self)
 
@@ -318,6 +321,14 @@ def arange(count, dtype):
 
 def take(x, places):
     return computed(lambda x, places: np.take(x, places % x.size), x, places)
+
+
+def cumsum(x, axis):
+    return computed(lambda x: np.cumsum(x, axis), x)
+
+
+def searchsorted(ascending, numbers, side):
+    return computed(lambda *arrays: np.searchsorted(*arrays, side=side), ascending, numbers)
 
 
 def indices(shape):

@@ -200,3 +200,21 @@ def test_a_tuning_table_counts_under_a_limit(tmp_path: Path) -> None:
     assert "the tuning table names" in limited
     assert "passed over" not in limited
     assert "at most 4 multiprocessors" in limited
+
+
+def test_several_ranks_leave_no_cluster_of_more_than_8_blocks() -> None:
+    program = r"""
+    import emulated, io, re
+    from cluster_topk import _native, plan, set_cooperative_share
+
+    def widest():
+        plans = [plan(emulated.empty((1, 151_936), "float32"), k, file=io.StringIO()) for k in (1, 50, 2048, 8192)]
+        return max(int(width) for width in re.findall(r"a cluster of (\d+)", "".join(plans)))
+
+    seen = [widest()]
+    _native.note_ranks_of_torch(True)
+    seen.append(widest())
+    set_cooperative_share(0.25)
+    seen.append(widest())
+    """
+    assert seen_by(program, EMULATED_GPU="H200") == [16, 8, 16]

@@ -81,3 +81,28 @@ def test_a_capture_refuses_one_row_of_words_for_ragged_rows(kind, words):
     x, offsets, mask = kind.put(keys((400,))), kind.put(np.array([0, 9, 400])), kind.put(np.ones(words, "int32"))
     with emulated.graph(), pytest.raises(ValueError, match="mask holds words"):
         topk(x, 1, offsets=offsets, mask=mask)
+
+
+def test_a_graph_may_be_destroyed_within_a_call():
+    """The collector may do so. The driver then calls back on a thread that has let go of the GIL."""
+    program = """
+import ctypes, emulated, numpy as np
+from cluster_topk import _native, topk
+
+class Owner:
+    def __del__(self):
+        print("released", ctypes.pythonapi.PyGILState_Check())
+
+class Destroying:
+    def __index__(self):
+        graphs.clear()
+        return 1
+
+with emulated.stream() as stream, emulated.graph(stream) as launch:
+    _native.keep_with_graph(stream, Owner())
+graphs = [launch]
+del launch
+print("captured")
+print(topk(np.float32([1, 3, 2]), Destroying()).indices)
+"""
+    assert run(program, EMULATED_CALLS_BACK_IN_PLACE="1").splitlines() == ["captured", "released 1", "[1]"]

@@ -1,11 +1,14 @@
 """The host has the numbers of a list, so beside an array on a GPU it gets the error or the result of the CPU."""
 
+import io
 import random
+import re
+from collections import Counter
 
 import numpy as np
 import pytest
 
-from cluster_topk import filter_logits, sample, select, sparsify, topk, topk_packed
+from cluster_topk import filter_logits, plan, sample, select, sparsify, topk, topk_packed
 
 pytestmark = pytest.mark.only("emulated", "torch-cuda", "cupy")
 X = np.arange(20, dtype="float32").reshape(2, 10)
@@ -34,6 +37,20 @@ BAD = {
     "offsets behind the pages": (topk, X, {**PAGES, "index_offsets": [2, 3]}),
     "an offset above int32": (topk, X, {"index_offsets": [0, 2**31 - 3], "index_dtype": "int32"}),
     "a page above int32": (topk, X, {"page_table": [[0], [2**27]], "page_size": 16, "index_dtype": "int32"}),
+    "offsets behind the pages, and a mask": (topk, X, {**PAGES, "index_offsets": 4, "mask": [False] * 10}),
+    "offsets behind the pages, and -inf": (topk, X, {**PAGES, "index_offsets": 4, "skip_negative_infinity": True}),
+    "a ragged row behind its pages": (
+        topk,
+        X[0],
+        {**PAGES, "offsets": [0, 1, 10], "index_offsets": 4, "mask": X[0] < 2},
+    ),
+    "an offset above int32, and a mask": (
+        topk,
+        X,
+        {"index_offsets": [0, 2**31 - 3], "index_dtype": "int32", "mask": X < 11},
+    ),
+    "too few words": (topk, np.zeros(80, "float32"), {"offsets": [0, 40, 80], "mask": WORDS}),
+    "too few words to pack": (topk_packed, np.zeros(80, "float32"), {"offsets": [0, 40, 80], "mask": WORDS}),
     "top_p": (sample, X, {"top_p": [95, 95], "seed": 0, "position": 0}),
     "min_p": (filter_logits, X, {"min_p": [0.5, 1.5]}),
     "temperature": (filter_logits, X, {"temperature": [1, -1]}),
@@ -70,14 +87,27 @@ def test_a_bad_list_beside_an_array(kind):
     for keys, options, entry in [
         (x, {"starts": [0, 11], "lengths": two}, "starts"),
         (x, {"starts": two, "ends": [3, 11]}, "ends"),
-        (x[0], {"begins": two, "ends": [3, 11]}, "ends"),
-        (x, {"lengths": two, "page_rows": [0, 2], **PAGES}, "page_rows"),
+        (x, {"starts": two, "lengths": [3, 11]}, "lengths"),
+        (x, {"lengths": two, "ks": [0, 3]}, "ks"),
     ]:
         with pytest.raises(ValueError, match=rf"^{entry}\[1\] is"):
             topk(keys, 2, **options)
 
 
+def test_a_list_beside_an_array_that_may_make_it_right(kind):
+    x, empty = kind.put(X), kind.put([1, 0])
+    for keys, options in [
+        (x[0], {"begins": kind.put([1, 2]), "ends": [3, -1]}),
+        (x[0], {"begins": kind.put([1, 12]), "ends": [3, 11]}),
+        (x, {"starts": kind.put([1, 2]), "ends": [3, -1]}),
+        (x, {"lengths": empty, "page_rows": [0, -1], **PAGES}),
+    ]:
+        assert kind.get(topk(keys, 1, **options).indices).tolist()[1] == [-1]
+
+
 def random_options(draw):
+    """The keys, and options whose numbers are in lists."""
+
     def numbers(least, most, count=2):
         return [draw.randint(least, most) for _ in range(count)]
 
@@ -91,31 +121,85 @@ def random_options(draw):
         "offsets": {"offsets": sorted(numbers(-1, 11, 3), reverse=draw.random() < 0.1)},
         "windows": {"begins": numbers(-1, 12), "ends": numbers(-1, 11)},
     }[form]
+    x = X[0] if form in ("offsets", "windows") else X
+    pages = {
+        "page_table": [[*numbers(0, 9, 2), draw.choice([1, 2**29])] for _ in range(2)],
+        "page_size": draw.randint(3, 4),
+    }
+    near = draw.choice([0, 0, 2**31 - 6])
     further = [
+        {"max_length": draw.randint(5, 10)} if options else {},
         {"ks": numbers(0, 2) if draw.random() < 0.8 else numbers(-1, 3)},
-        {"mask": np.int32([[0x155], [0x2AA]]), "mask_rows": numbers(-2, 2), **({"max_length": 10} if options else {})},
-        {"page_table": [numbers(0, 9, 3)] * 2, "page_size": draw.randint(3, 4), "page_rows": numbers(0, 2)},
-        {"index_offsets": numbers(-1, 3)},
+        draw.choice([{"mask": np.int32([[0x155], [0]]), "mask_rows": numbers(-2, 2)}, {"mask": (x % 3 == 0).tolist()}]),
+        {"skip_negative_infinity": True},
+        pages | ({"page_rows": numbers(0, 2)} if draw.random() < 0.5 else {}),
+        {"index_offsets": draw.choice([numbers(near - 1, near + 3), near + draw.randint(-1, 3)])},
+        {"index_dtype": "int32"},
     ]
     for each in further:
-        options |= each if draw.random() < 0.3 else {}
-    # The keys that a mask leaves out may lie outside the table, and only the GPU has its words.
-    if "mask" in options:
-        options = {name: value for name, value in options.items() if not name.startswith("page")}
-    return X[0] if form in ("offsets", "windows") else X, options
+        options |= each if draw.random() < 0.4 else {}
+    return x, options
 
 
-def test_random_lists_fare_as_on_the_cpu(kind):
-    def outcome(x, options):
-        try:
-            return topk(x, 2, **options).indices.tolist()
-        except ValueError:
-            return "refused"
+def outcome(x, options):
+    try:
+        return topk(x, 2, **options).indices.tolist()
+    except ValueError as refusal:
+        return str(refusal)
 
-    draw, refused = random.Random(0), 0
-    for _ in range(300):
+
+def test_random_calls_fare_as_on_the_cpu_wherever_the_host_has_the_numbers(kind):
+    draw, seen = random.Random(0), Counter()
+    for _ in range(1500):
         x, options = random_options(draw)
         wanted = outcome(x, options)
-        refused += wanted == "refused"
-        assert outcome(kind.put(x), on_kind(kind, options)) == wanted, options
-    assert 60 < refused < 240
+        arrays = {
+            name: np.array(each) for name, each in options.items() if isinstance(each, list) and draw.random() < 0.25
+        }
+        found = outcome(kind.put(x), on_kind(kind, options | arrays))
+        has_the_numbers, is_refused = set(arrays) <= {"mask"}, isinstance(wanted, str)
+        # Otherwise a GPU may clamp a number, or find another fault first.
+        if has_the_numbers or not is_refused:
+            assert found == wanted, (options, arrays)
+        seen[has_the_numbers, is_refused] += 1
+    assert len(seen) == 4
+    assert min(seen.values()) > 150
+
+
+# The options of two rows of 10 and of 9 keys, as arrays.
+FORMS = {
+    "lengths": (X, {"lengths": np.int32([10, 9])}),
+    "uint64": (X, {"lengths": np.uint64([2**64 - 1, 9])}),
+    "next_n": (X, {"lengths": np.int64([10]), "next_n": 2}),
+    "ends": (X, {"starts": np.int8([0, 1]), "ends": np.int64([10, 10])}),
+    "offsets": (X.ravel(), {"offsets": np.int32([0, 10, 19])}),
+    "windows": (X.ravel(), {"begins": np.int64([0, 10]), "ends": np.uint64([10, 19])}),
+    "whole": (X, {}),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("leaves_out", [{}, {"skip_negative_infinity": True}], ids=["all", "skips"])
+def test_a_row_is_cut_to_its_page_table_if_only_the_gpu_has_the_numbers(kind, form, leaves_out):
+    x, rows = FORMS[form]
+    options = {**rows, **leaves_out, "page_table": np.int32([[5, 7], [1, 0]]), "page_size": 4}
+    for offsets, wanted in [
+        (np.int32([6, 3]), [[31, 30, -1], [3, 2, 1]]),
+        (np.uint64([2**64 - 1, 7]), [[-1] * 3, [3, -1, -1]]),
+        (np.int64([-1, 8]), [[-1] * 3] * 2),
+        (np.array(6), [[31, 30, -1], [3, 2, -1]]),
+        *([(6, [[31, 30, -1], [3, 2, -1]]), (8, [[-1] * 3] * 2), (None, [[31, 30, 29], [3, 2, 1]])] if rows else []),
+    ]:
+        given = kind.put_all({**options, "index_offsets": offsets})
+        assert kind.get(topk(kind.put(x), 3, **given).indices).tolist() == wanted, offsets
+        assert "cut to" in plan(kind.put(x), 3, **given, file=io.StringIO())
+
+
+def test_a_plan_shows_the_groups_of_windows(kind):
+    x, begins = kind.put(np.zeros(30_000)), np.zeros(300, int)
+    ends = np.where(np.arange(300) == 150, 30_000, 9)
+    text = plan(x, 3, begins=kind.put(begins), ends=kind.put(ends), always_last=1, file=io.StringIO())
+    assert re.search(r"of up to 30000 keys(.|\n)*takes the rows in 3 groups", text)
+    assert "groups" not in plan(
+        x, 3, begins=kind.put(begins[:2]), ends=kind.put(ends[:2]), always_last=1, file=io.StringIO()
+    )

@@ -8,6 +8,7 @@ from oracle import expected, keys
 from process import run
 
 from cluster_topk import select, topk, topk_packed
+from cluster_topk._arguments import shifted
 
 
 def one_long_and_many_short(length):
@@ -24,6 +25,24 @@ def best_of_each(x, allowed, cuts, k):
     return [expected(x[row], k, allowed=allowed[row])[1].tolist() for row in rows]
 
 
+@pytest.fixture
+def small_pieces(monkeypatch):
+    """Few rows then take the layouts of many."""
+    monkeypatch.setattr(shifted, "_PIECE", 50)
+
+
+@pytest.mark.usefixtures("small_pieces")
+@pytest.mark.parametrize("bound", [{}, {"max_length": 701}], ids=["free", "bound"])
+@pytest.mark.parametrize("count", [9, 200])
+def test_booleans_of_windows_that_overlap(kind, count, bound):
+    rng, x = np.random.default_rng(0), keys(701, "float32")
+    allowed, begins, ends = rng.random(701) < 0.6, rng.integers(0, 400, count), rng.integers(300, 702, count)
+    found = topk(kind.put(x), 2, mask=kind.put(allowed), begins=kind.put(begins), ends=kind.put(ends), **bound)
+    wanted = [best_of_each(x, allowed, [begin, max(begin, end)], 2)[0] for begin, end in zip(begins, ends, strict=True)]
+    assert kind.get(found.indices).tolist() == wanted
+
+
+@pytest.mark.usefixtures("small_pieces")
 @pytest.mark.parametrize("form", ["offsets", "windows", "packed"])
 @pytest.mark.parametrize("dtype", ["float32", "float64"])
 def test_booleans_of_rows_of_very_different_lengths(kind, form, dtype):
@@ -37,15 +56,19 @@ def test_booleans_of_rows_of_very_different_lengths(kind, form, dtype):
 
 @pytest.mark.only("numpy")
 @pytest.mark.parametrize("form", ["offsets", "windows", "packed"])
-def test_their_memory_on_the_cpu(form):
-    x, rows = np.zeros(150_000, "float32"), rows_of(form, one_long_and_many_short(150_000))
-    tracemalloc.start()
-    try:
-        (topk_packed if form == "packed" else topk)(x, 2, mask=x == 0, **rows)
-        _, most = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert most < 64 * len(x)
+@pytest.mark.parametrize("every", [1, 10, 100_000])
+def test_their_memory_on_the_cpu(form, every):
+    def peak(**mask):
+        tracemalloc.start()
+        try:
+            (topk_packed if form == "packed" else topk)(x, 0, **mask, **rows)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    x = np.zeros(10_000_000, "float32")
+    rows = rows_of(form, one_long_and_many_short(len(x))[::every].copy())
+    assert peak(mask=x == 0) - peak() < 4 * len(x)
 
 
 @pytest.mark.only("emulated")
@@ -116,6 +139,12 @@ calls = [
     lambda: topk(zeros(2**20), 1, offsets=offsets, mask=zeros(2**20, dtype="bool")),
     lambda: topk_packed(zeros(2**20), 1, offsets=offsets, mask=zeros(2**20, dtype="bool")),
     lambda: topk(long, 1, offsets=[0, 2**31]),
+    lambda: topk(zeros(8), 1, offsets=zeros(2**33, dtype="int64")),
+    lambda: topk_packed(zeros(8), 1, offsets=zeros(2**33, dtype="int16")),
+    lambda: topk(zeros(8), 1, begins=[0], ends=zeros(2**33, dtype="int16")),
+    lambda: topk(zeros(2**33, 2), 1, mask=[True, False], index_offsets=3),
+    lambda: Accumulator(1).add(long, ids=zeros(2**31, dtype="uint32")),
+    lambda: Accumulator(1).add(zeros(8), ids=zeros(2**31, dtype="uint32")),
     lambda: topk(long, 1, begins=[0], ends=[2**31]),
     lambda: topk_packed(long, 1, offsets=[0, 2**31]),
     lambda: topk(zeros(2**30), 1, offsets=[5, 2], mask=zeros(2**30, dtype="bool")),
@@ -141,7 +170,7 @@ BROADCASTS = {
 
 @pytest.mark.only("numpy", "torch")
 def test_a_call_beyond_the_limits_is_refused_under_a_cap_on_memory(kind):
-    assert run(UNDER_A_CAP.format(broadcast=BROADCASTS[kind.name])).split() == ["ValueError"] * 26
+    assert run(UNDER_A_CAP.format(broadcast=BROADCASTS[kind.name])).split() == ["ValueError"] * 32
 
 
 @pytest.mark.only("numpy")

@@ -91,7 +91,7 @@ def test_a_series(kind: Kind, function: Call, name: str) -> None:
 
 
 @pytest.mark.only("numpy")
-@pytest.mark.parametrize(("function", "name"), [each for each in FIRSTS if each.values[0] is not merge])
+@pytest.mark.parametrize(("function", "name"), [each for each in FIRSTS if each.values[0] not in (merge, token_mask)])
 def test_a_list(kind: Kind, function: Call, name: str) -> None:
     with pytest.raises(TypeError, match=f"^{name} is of <class 'list'>: it must be an array of torch, NumPy or CuPy$"):
         called(kind, function, **{name: CALLS[function][name].tolist()})

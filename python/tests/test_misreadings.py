@@ -77,7 +77,7 @@ REFUSED = {
     "survivors": (
         lambda x: topk(x, 1, mask=sample(x, 3, survivors=True, **DRAW).survivors),
         ValueError,
-        "rows of 40 keys must have 2 each.*token_mask",
+        r"rows of 40 keys must have 2 each\. Of wider words pass the slice mask\[\.\.\., :2\]$",
     ),
     "words of a whole row": (lambda x: topk(x[:, 32:], 1, mask=pack_mask(x >= 0)), ValueError, "must have 1 each"),
     "words of a chunk": (
@@ -87,7 +87,7 @@ REFUSED = {
     ),
     "square": (lambda x: topk(x[:, :2], 1, **SQUARE), ValueError, r"\[2, 1\] to lie along dim, or \[1, 2\]"),
     "square of sparsify": (lambda x: sparsify(x[:, :2], 1, **SQUARE), ValueError, "fits both dim and the last"),
-    "axis and dim": (lambda x: topk(x, 1, 0, axis=None), TypeError, "dim and axis"),
+    "axis and dim": (lambda x: topk(x, 1, 0, axis=1), TypeError, "dim and axis"),
     "groups": (lambda x: route(x[0, :4], 2, activation="identity", groups=2), ValueError, "needs best_groups"),
     "ks": (lambda x: topk(x, 1, ks=[True, False]), TypeError, "ks is a list .* it holds a <class 'bool'>"),
     "lengths": (lambda x: topk(x, 1, lengths=[True, 3]), TypeError, "lengths is a list .*bool"),
@@ -147,6 +147,39 @@ def test_the_axis_none_flattens(kind):
             found = function(kind.put(x), 5, axis=None, mask=kind.put(mask)).indices
             assert kind.get(found).tolist() == expected(x.ravel(), 5, allowed=np.tile(allowed, 3))[1].tolist()
     assert "of up to 120 keys" in plan(kind.put(x), 5, axis=None)
+
+
+@pytest.mark.parametrize("function", [topk, select])
+def test_none_as_dim_flattens_and_as_axis_leaves_a_dim_alone(kind, function):
+    x = np.float32([[1, 9, 3], [7, 2, 8]])
+    assert kind.get(function(kind.put(x), 2, dim=None).indices).tolist() == [1, 5]
+    assert kind.get(function(kind.put(x), 2, None, mask=kind.put(x < 9)).indices).tolist() == [5, 3]
+    assert kind.get(function(kind.put(x), 1, dim=1, axis=None).indices).tolist() == [[1], [2]]
+    assert kind.get(function(kind.put(x), 1, dim=0, axis=None).indices).tolist() == [[1, 0, 1]]
+    assert "of up to 6 keys" in plan(kind.put(x), 2, dim=None)
+
+
+@pytest.mark.parametrize("allowed", [False, True])
+@pytest.mark.parametrize("length", [0, 31, 64, 70])
+def test_the_mask_of_a_list_of_tokens_serves_any_keys(kind, allowed, length):
+    tokens, x = [[0, 31, 69, -1], [np.int32(5), 63, 5, 99]], keys((2, length), "float32")
+    flags = np.array([np.isin(np.arange(length), row) for row in tokens]).reshape(2, length) == allowed
+    mask = token_mask(tokens, length, allowed=allowed)
+    assert mask == token_mask(np.array(tokens), length, allowed=allowed).tolist()
+    assert mask[1] == token_mask([5, 63], length, allowed=allowed)
+    found = select(kind.put(x), 3, mask=mask).indices
+    assert kind.get(found).tolist() == select(x, 3, mask=flags).indices.tolist()
+    with pytest.raises(ValueError, match="mask holds words"):
+        select(kind.put(x), 3, mask=mask, starts=[0, 0], lengths=[0, 0])
+
+
+def test_an_integer_of_numpy_is_a_dim_and_the_offset_0(kind):
+    square = kind.put([[0, 1], [2, 3]], "float32")
+    for function in (topk, sparsify):
+        with pytest.raises(ValueError, match="not the last dimension"):
+            function(square, 1, np.int64(0), mask=pack_mask(kind.put(np.eye(2) > 0)))
+    merged = merge([topk(square, 1)] * 2, 1, largest=True, id_offsets=np.int64(0))
+    assert kind.get(merged.indices).tolist() == [[1], [1]]
 
 
 def test_both_forms_of_a_mask_for_a_square_array(kind):

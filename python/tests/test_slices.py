@@ -58,10 +58,12 @@ def test_max_length_bounds_lengths(kind):
 
 
 @pytest.mark.only("numpy", "torch")
-@pytest.mark.parametrize("options", [{"ends": [21, 20]}, {"ends": [22], "next_n": 2}, {"lengths": [20], "next_n": 2}])
+@pytest.mark.parametrize("options", [{"ends": [21, 20]}, {"lengths": [20], "next_n": 2}])
 def test_a_row_must_end_within_its_view(kind, options):
     with pytest.raises(ValueError, match="row 0 begins at 2 and ends at 21: both must be from 0 to 20"):
         topk(kind.put(X)[:2, :20], 1, starts=[2, 0], **options)
+    with pytest.raises(ValueError, match="row 0 begins at 2 and ends at 21: both must be from 0 to 20"):
+        topk(kind.put(X)[:2, :20], 1, starts=[2, 2], ends=[22], next_n=2)
 
 
 @pytest.mark.parametrize(

@@ -51,6 +51,23 @@ def test_a_bad_list_in_every_way(kind, name):
 
 
 @pytest.mark.only("torch-cuda")
+@pytest.mark.parametrize("is_dynamic", [None, True])
+def test_numbers_that_compiled_code_leaves_open_are_checked_in_each_call(kind, is_dynamic):
+    def calls(x, lengths, top_p):
+        return topk(x, 2, lengths=lengths, ks=[1, 2]).indices, filter_logits(x, top_p=top_p)
+
+    graph = compiled(calls, fullgraph=True, dynamic=is_dynamic)
+    for length in range(5, 20):
+        arguments = distinct(kind, 2, length), [length - 1, length - 2], [1 / length, 2 / length]
+        assert_equal(graph(*arguments), calls(*arguments))
+    x = distinct(kind, 2, 10)
+    with pytest.raises(ValueError, match=r"lengths\[1\] is 11: it must be from 0 to 10"):
+        graph(x, [9, 11], [0.5, 0.6])
+    with pytest.raises(ValueError, match=r"top_p\[0\] is 1.5"):
+        graph(x, [9, 8], [1.5, 0.6])
+
+
+@pytest.mark.only("torch-cuda")
 def test_a_number_as_index_offsets_in_every_way(kind):
     x, pages = (
         kind.put([[*range(16)]], "float32"),

@@ -1,9 +1,13 @@
 """A training step with `route`: its operators, and logits that are NaNs."""
 
+from contextlib import nullcontext
+from functools import partial
+
 import pytest
 import torch
 from test_torch import distinct
 from test_torch_operators import ACTIVATIONS
+from torch.autograd import forward_ad
 from torch.testing import assert_close
 from torch.utils.flop_counter import FlopCounterMode
 
@@ -118,3 +122,71 @@ def test_a_transform_differentiates_a_backward_pass_whose_forward_pass_came_befo
 
     expected = derivative(ACTIVATIONS[activation](x).topk(2).values)
     assert_close(derivative(route(x, 2, activation=activation).weights), expected)
+
+
+def of_forward_mode(weight, x):
+    def tangent(direction):
+        with forward_ad.dual_level():
+            return forward_ad.unpack_dual(weight(forward_ad.make_dual(x, direction))).tangent
+
+    return torch.stack([tangent(direction) for direction in torch.eye(len(x), device=x.device)])
+
+
+def of_autograd(weight, x, **options):
+    x = x.clone().requires_grad_()
+    return torch.autograd.grad(weight(x), x, **options)[0]
+
+
+def of_compiled_code(weight, x):
+    torch.compiler.reset()
+    return of_autograd(torch.compile(weight, fullgraph=True, backend="aot_eager"), x)
+
+
+GRADIENTS = {
+    "autograd": of_autograd,
+    "differentiable": partial(of_autograd, create_graph=True),
+    "func.grad": lambda weight, x: torch.func.grad(weight)(x),
+    "jacfwd": lambda weight, x: torch.func.jacfwd(weight)(x),
+    "forward": of_forward_mode,
+    "compiled": of_compiled_code,
+    "second": lambda weight, x: torch.func.jacrev(torch.func.grad(weight))(x),
+}
+
+
+# Our formulas change at -20, torch's softplus at 20, and its logsigmoid at 0.
+@pytest.mark.parametrize("mode", GRADIENTS)
+@pytest.mark.parametrize("scale", [{}, {"weight_sum": 1.0}], ids=str)
+@pytest.mark.parametrize("activation", ["softmax", "sigmoid", "sqrt_softplus"])
+def test_derivatives_at_the_seams_of_the_formulas(kind, activation, scale, mode):
+    def ours(x):
+        return route(x.view(3, 2), 2, activation=activation, **scale).weights[:, 0].log().sum()
+
+    def exact(x):
+        powers = x.view(3, 2).exp()
+        scores = {"softmax": powers, "sigmoid": powers / (1 + powers), "sqrt_softplus": powers.log1p().sqrt()}[
+            activation
+        ]
+        is_normalized = scale or activation == "softmax"
+        return (scores[:, 0] / (scores.sum(-1) if is_normalized else 1)).log().sum()
+
+    x = kind.put([-20, -21, 0, -1, 20, 10], "float32")
+    wanted = GRADIENTS["second" if mode == "second" else "autograd"](exact, x.double())
+    assert_close(GRADIENTS[mode](ours, x), wanted.float(), rtol=1e-4, atol=1e-6)
+
+
+@pytest.mark.skipif(torch.__version__ < "2.7", reason="compiled autograd cannot take a whole graph")
+@pytest.mark.parametrize("scale", SCALES, ids=str)
+@pytest.mark.parametrize("activation", ACTIVATIONS)
+def test_compiled_autograd_takes_the_whole_backward_pass(kind, activation, scale):
+    from torch._dynamo import compiled_autograd
+
+    def gradient(context):
+        x = distinct(kind, 3, 8).div(8).requires_grad_()
+        loss = route(x, 2, activation=activation, **scale).weights.square().sum()
+        with context:
+            loss.backward()
+        return x.grad
+
+    torch.compiler.reset()
+    whole = compiled_autograd._enable(partial(torch.compile, backend="eager", fullgraph=True))
+    assert_close(gradient(whole), gradient(nullcontext()))

@@ -20,11 +20,15 @@ pub(crate) struct Callback(pub(crate) unsafe extern "C" fn(*mut c_void), pub(cra
 pub(crate) struct UserObject(pub(crate) Callback);
 
 impl Drop for UserObject {
-    /// On another thread, as CUDA has it. The driver stays locked, so a destructor that calls it hangs.
+    /// On another thread, as CUDA has it, unless a setting says otherwise. The driver stays
+    /// locked, so a destructor that calls it hangs.
     fn drop(&mut self) {
         let Callback(destructor, argument) = self.0;
         // SAFETY: what the program asked for, once.
         let call = move || unsafe { destructor(argument.0 as *mut c_void) };
+        if setting("EMULATED_CALLS_BACK_IN_PLACE", 0) != 0 {
+            return call();
+        }
         std::thread::spawn(call).join().expect("a destructor does not unwind");
     }
 }

@@ -20,6 +20,11 @@ impl<'a, M: Memory> Lowered<'a, M> {
     pub(crate) const fn any(source: Source<'a, M>) -> Self {
         Self { source, lo: i128::MIN, hi: i128::MAX }
     }
+
+    /// A count that the host knows.
+    pub(crate) const fn exactly(count: i128) -> Self {
+        Self { source: Source::Immediate(count), lo: 0, hi: count }
+    }
 }
 
 impl<M: Memory> sealed::Sealed for Lowered<'_, M> {}

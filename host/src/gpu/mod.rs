@@ -212,6 +212,14 @@ impl Gpu {
         self
     }
 
+    /// The same engine, whose clusters have at most 8 blocks. Unlike [caps](Self::with_cluster_caps), this
+    /// rules no other launch out. It is for the Python package's rule beside NCCL.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_wide_clusters(self) -> Self {
+        Self { planner: self.planner.without_wide_clusters(), ..self }
+    }
+
     /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster. It is
     /// the [limit](Self::with_max_cooperative_multiprocessors) 0. Results are the same; few long segments
     /// take longer, most of all before sm_90, where one block may have to read a whole segment.

@@ -88,8 +88,7 @@ impl MaskBits {
     /// The mask, for keys in host memory.
     #[must_use]
     pub fn mask(&self) -> Mask<'_, HostMemory> {
-        let row_lengths = if self.is_shared { &[][..] } else { &self.lengths };
-        Mask { row_lengths, ..self.mask_in(&self.words) }
+        self.mask_in(&self.words)
     }
 
     /// The words, to be copied to a GPU.
@@ -100,10 +99,11 @@ impl MaskBits {
 
     /// The mask whose [`words`](Self::words) have been copied to `copy`.
     #[must_use]
-    pub fn mask_in<'a, M: Memory>(&self, copy: impl Input<'a, Elem = u32, Memory = M>) -> Mask<'a, M> {
+    pub fn mask_in<'a, M: Memory>(&'a self, copy: impl Input<'a, Elem = u32, Memory = M>) -> Mask<'a, M> {
         let mask = if self.is_shared { Mask::shared(copy) } else { Mask::rows(copy, self.pitch()) };
         let ends = self.lengths.iter().min().zip(self.lengths.iter().max());
-        Mask { lengths: ends.map(|(&shortest, &longest)| MaskLengths { shortest, longest }), ..mask }
+        let lengths = ends.map(|(&shortest, &longest)| MaskLengths { shortest, longest });
+        Mask { lengths, row_lengths: if self.is_shared { &[] } else { &self.lengths }, ..mask }
     }
 
     fn pitch(&self) -> usize {

@@ -18,10 +18,8 @@ pub struct GpuPlan {
     /// Why this launch: by estimate, by a tuner's measurement, or because the backend is forced. The printed
     /// plan also has the estimate, and the next best launch with its own. Both times are fitted to an H200,
     /// and leave out copies through the workspace, and the kernels of a job such as a draw.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::stored_text"))]
     pub why: &'static str,
     /// Who works on a segment.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::stored_text"))]
     pub worker: &'static str,
     /// The entry point.
     pub kernel: &'static str,
@@ -110,7 +108,7 @@ pub struct OrderPlan {
 #[non_exhaustive]
 pub struct ClusterPlan {
     /// Why this width.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::stored_text"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::text"))]
     pub width_reason: WidthReason,
     /// The waves in which the segments are served; unknown if the driver was not asked: under
     /// [`ClusterSizing::Portable`](crate::gpu::ClusterSizing::Portable), and if blocks read the keys once

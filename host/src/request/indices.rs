@@ -37,10 +37,10 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// offsets. Selection, tie-break and output order do not change, nor does the index that
     /// [`fill_with`](Request::fill_with) writes.
     ///
-    /// If a key that may be selected would get an index that the output's type cannot hold, the call returns
-    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in device memory, the
-    /// index keeps its low 32 or 64 bits instead. But if lengths or `k` lie there, the call is checked as if
-    /// it selected at least one key, also against a [page table](Self::paged).
+    /// If any key of a segment, selected or not, would get an index that the output's type cannot hold, the
+    /// call returns [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in
+    /// device memory, the index keeps its low 32 or 64 bits instead. But if only the lengths lie there,
+    /// the call is checked as if a segment had one key.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -69,10 +69,13 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated. Neither the
     /// selection nor fill values change.
     ///
-    /// A row has at least one entry, and covers the keys of its segment that may be selected; the output's
-    /// type holds their translated indices. Otherwise the call returns an error. Numbers in device memory
-    /// are not checked: an index beyond the last page is mapped to key `i % page_size` of that page, a
-    /// negative one counts as 0, and the result keeps its low 32 or 64 bits.
+    /// A row has at least one entry, and covers all keys of its segment, whatever is selected; the output's
+    /// type holds their translated indices. Otherwise the call returns an error. Only a page whose keys are
+    /// all masked or skipped may have a negative entry beside unsigned indices.
+    ///
+    /// A segment whose length lies in device memory is cut to the table instead. Entries there are not
+    /// checked: an index keeps its low 32 or 64 bits. Nor are offsets there, so cut the lengths where you
+    /// compute those: a sum beyond the last page is mapped into that page, and a negative one counts as 0.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};

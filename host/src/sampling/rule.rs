@@ -3,10 +3,11 @@
 use super::Among;
 use super::parameter::{IntoParameter, Parameter};
 use crate::args::{Lowered, Source};
-use crate::error::{ArgumentName, BufferName, Error};
+use crate::error::{BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
+use crate::validate::filters::{RANGES, Range, within};
 use cluster_topk_abi::params::DrawRule;
 
 #[derive(Clone, Copy)]
@@ -17,9 +18,6 @@ pub(super) struct Rule<'i, M: Memory> {
     pub(super) top_p: Parameter<'i, f32, M>,
     pub(super) top_p_among: Among,
 }
-
-/// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
-type Range = (ArgumentName, f32, &'static str);
 
 impl<'i, M: Memory> Rule<'i, M> {
     /// Top-k alone.
@@ -39,11 +37,11 @@ impl<'i, M: Memory> Rule<'i, M> {
     }
 
     fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
-        let temperature = (ArgumentName::Temperature, f32::INFINITY, "be 0 or more");
+        let [temperature, min_p, top_p] = RANGES;
         [
             (self.temperature, BufferName::Temperatures, temperature),
-            (self.min_p, BufferName::MinPs, (ArgumentName::MinP, 1.0, "be from 0 to 1")),
-            (self.top_p, BufferName::TopPs, (ArgumentName::TopP, 1.0, "be from 0 to 1")),
+            (self.min_p, BufferName::MinPs, min_p),
+            (self.top_p, BufferName::TopPs, top_p),
         ]
     }
 
@@ -91,12 +89,4 @@ impl Rule<'_, HostMemory> {
 /// A `k` of `u64` keeps its bits, as in a kernel. No row has more than 2^31 − 1 logits.
 const fn top_k(k: i128, most: usize) -> usize {
     DrawRule::top_k(k as i64, most as u32) as usize
-}
-
-#[inline]
-fn within((argument, most, required): Range, segment: Option<usize>, value: f32) -> Result<(), Error> {
-    if (0.0..=most).contains(&value) {
-        return Ok(());
-    }
-    Err(Error::BadParameter { argument, segment, required, value: value.to_string() })
 }

@@ -29,8 +29,8 @@ impl<'a, M: Memory> PageTable<'a, M> {
     /// `map` may be of any integer type.
     ///
     /// The table then has as many rows as fit its buffer. A row outside it is
-    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment selects nothing. In a map in
-    /// device memory it counts as the nearest row.
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0.
+    /// In a map in device memory it counts as the nearest row.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};

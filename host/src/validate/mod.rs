@@ -3,11 +3,13 @@
 //! An engine calls them before it writes anything. Sums and products have 128 bits, so that no argument
 //! overflows them.
 
+pub(crate) mod filters;
 mod host;
 #[cfg(test)]
 mod host_tests;
 mod tables;
 
+pub use host::numbers;
 pub(crate) use host::{HostSegment, HostShape};
 pub(crate) use tables::{IndexRange, mask_words, pages_per_segment};
 

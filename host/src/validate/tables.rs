@@ -80,6 +80,16 @@ impl IndexRange {
             Err(Error::OutOfBounds { argument, segment, lo, hi, value })
         }
     }
+
+    /// The same for the indices of a segment of so many `keys`, which count from the `first`. It names the
+    /// least that is outside.
+    pub(crate) fn holds_run(&self, segment: usize, first: i128, keys: u64) -> Result<(), Error> {
+        if keys == 0 {
+            return Ok(());
+        }
+        self.holds(Some(segment), first)?;
+        self.holds(Some(segment), (first + i128::from(keys - 1)).min(self.range.end() + 1))
+    }
 }
 
 #[cfg(test)]

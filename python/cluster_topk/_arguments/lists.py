@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from .._torch.probes import is_symbol
+from .._torch.probes import is_symbol, is_traced_numpy_number
 from .scalars import expect_readable, has_bools, is_bool, wrong_class, wrong_dtype
 
 if TYPE_CHECKING:
@@ -13,6 +13,19 @@ if TYPE_CHECKING:
 
 # Of these arguments only the 64 bits count, so they may have a sign or not.
 _BIT_PATTERNS = ("seed", "position")
+# For the library's check: by its name, the shape of each argument, and its numbers if the host has them.
+Described = dict[str, tuple[list[int], list[Any] | None]]
+
+
+class Words(list[Any]):
+    """What `token_mask` makes of a list: nested lists of int32. Any other list is a mask only if it has booleans."""
+
+
+def shape_of(given: Any) -> list[int]:
+    """That of an array, or of nested lists by their first elements."""
+    if isinstance(given, (list, tuple)):
+        return [len(given), *(shape_of(given[0]) if given else [])]
+    return [] if isinstance(given, (int, float)) or is_traced_numpy_number(given) else list(getattr(given, "shape", ()))
 
 
 def leaves_of(numbers: Any) -> list[Any]:
@@ -22,7 +35,7 @@ def leaves_of(numbers: Any) -> list[Any]:
     return [leaf for each in numbers for leaf in leaves_of(each)]
 
 
-def _converts_to(dtype: str, leaf: Any) -> bool:
+def converts_to(dtype: str, leaf: Any) -> bool:
     """Stricter than the frameworks, which would cut off a fraction, and read a number from a text or a bool."""
     if dtype == "bool":
         return is_bool(leaf)
@@ -63,14 +76,16 @@ def _stacked_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
 
 def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
     """An array of the numbers in a list, on the device of `like`."""
-    leaves = leaves_of(numbers)
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
+    if isinstance(numbers, Words):
+        return framework.moved(framework.on_host(list(numbers), "int32"), like)
+    leaves = leaves_of(numbers)
     if dtype == "bool" and any(isinstance(leaf, framework.array) for leaf in leaves):
         return _stacked_flags(framework, like, name, numbers)
     for leaf in leaves:
         expect_readable(name, leaf)
-        if not _converts_to(dtype, leaf):
+        if not converts_to(dtype, leaf):
             raise wrong_leaf(name, dtype, type(leaf))
     if dtype == "int64":
         numbers = _signed(numbers, name in _BIT_PATTERNS)

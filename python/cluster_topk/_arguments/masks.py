@@ -4,25 +4,19 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from .. import _native
 from .._torch.probes import holds
-from .scalars import expect_readable, is_integer, wrong_class, wrong_dtype
+from .lists import Words, shape_of
+from .scalars import expect_readable, is_integer, plain_integer, wrong_class, wrong_dtype
 from .shapes import broadcasts
+from .shifted import from_begins
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
 
 _WORDS = ("int32", "uint32")
-
-
-class Overlapping(NamedTuple):
-    """A mask whose rows have `width` words each, and begin at their `first_words` in one array of `words`."""
-
-    words: Any
-    first_words: Any
-    width: int
 
 
 def words(framework: Framework, allowed: Any) -> Any:
@@ -71,16 +65,7 @@ def mask_words(
     if has_begins and has_row_map:
         raise TypeError("with starts or ragged rows, booleans belong to the keys of x: leave mask_rows out")
     packed = _whole_rows(framework, mask, shape, dim, has_row_map)
-    if not has_begins:
-        return packed
-    length = shape[dim]
-    with framework.working(mask):
-        begins, longest = _begins_and_bound(framework, mask, length, options)
-        begins = begins.clip(0, length)
-        longest = max(min(longest, length), 1)
-        if len(packed.shape) == 1 and math.prod(begins.shape) * longest > 32 * (length + longest):
-            return _overlapping(framework, packed, begins, longest)
-        return _from_begins(framework, packed, begins[..., None], longest)
+    return from_begins(framework, packed, shape[dim], options) if has_begins else packed
 
 
 def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
@@ -92,11 +77,19 @@ def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any)
     longest = length if max_length is None else min(int(max_length), length)
     if given and given[-1] in ((length + 31) // 32, (longest + 31) // 32):
         return
-    error = TypeError if given == shape or given[-1:] == [length] else ValueError
-    raise error(
-        f"mask has the shape {given}, and its integers are words of 32 keys: rows of {longest} keys must have "
-        f"{(longest + 31) // 32} each. A flag for each key must be a bool, and ids must be their token_mask"
+    needed, are_flags = (longest + 31) // 32, given == shape or given[-1:] == [length]
+    text = f"mask has the shape {given}, and its integers are words of 32 keys: "
+    text += f"rows of {longest} keys must have {needed} each"
+    if given and given[-1] > needed and not are_flags:
+        raise ValueError(f"{text}. Of wider words pass the slice mask[..., :{needed}]")
+    raise (TypeError if are_flags else ValueError)(
+        f"{text}. A flag for each key must be a bool, and ids their token_mask"
     )
+
+
+def has_words(framework: Framework, mask: Any) -> bool:
+    is_array = issubclass(type(mask), framework.array)
+    return framework.dtype_name(mask.dtype) in _WORDS if is_array else isinstance(mask, Words)
 
 
 def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
@@ -105,17 +98,15 @@ def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mappin
     Only the public functions do so. The operators take such words, since exported programs may have them.
     """
     mask: Any = options.get("mask")
-    if not issubclass(type(mask), framework.array) or options.get("mask_rows") is not None:
-        return
-    if framework.dtype_name(mask.dtype) not in _WORDS:
+    if options.get("mask_rows") is not None or not has_words(framework, mask):
         return
     is_ragged = options.get("offsets") is not None or options.get("begins") is not None
     if options.get("starts") is not None:
         cause, remedy = "they count from the start of each row", "mask_rows"
-    elif is_ragged and len(mask.shape) == 1:
+    elif is_ragged and len(shape_of(mask)) == 1:
         cause, remedy = "they count from where each row begins", "a row of words for each row, or mask_rows"
-    elif _could_lie_along_the_last(mask.shape, x.shape, dim):
-        cause, remedy = "they lie along dim, which is not the last dimension", "mask_rows"
+    elif _could_lie_along_the_last(shape_of(mask), x.shape, plain_integer(dim)):
+        cause, remedy = "they lie along dim, which is not the last dimension", "an x whose dim is moved to the end"
     else:
         return
     raise ValueError(f"mask holds words, and {cause}: pass booleans of the shape of x, or for such words {remedy}")
@@ -164,66 +155,6 @@ def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has
         mask = framework.module.broadcast_to(mask, tuple(distinct))
     packed = words(framework, framework.moved_last(mask, dim))
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
-
-
-def _integers(framework: Framework, like: Any, name: str, given: Any) -> Any:
-    """An option as int64."""
-    if isinstance(given, (list, tuple)):
-        return framework.listed(like, name, given, "int64")
-    wide = framework.converted(given, "int64")
-    if framework.dtype_name(given.dtype) != "uint64":
-        return wide
-    # A number that has wrapped around stays beyond all keys.
-    with framework.working(wide):
-        return framework.module.where(wide < 0, 2**62, wide)
-
-
-def _ragged_rows(framework: Framework, like: Any, options: dict[str, Any]) -> tuple[Any, Any]:
-    """Where they begin and end."""
-    if "offsets" in options:
-        offsets = _integers(framework, like, "offsets", options["offsets"])
-        return offsets[:-1], offsets[1:]
-    return _integers(framework, like, "begins", options["begins"]), _integers(framework, like, "ends", options["ends"])
-
-
-def _begins_and_bound(framework: Framework, like: Any, length: int, options: dict[str, Any]) -> tuple[Any, int]:
-    """Where each row begins, and a bound of their lengths."""
-    if "starts" in options:
-        return _integers(framework, like, "starts", options["starts"]), length
-    begins, ends = _ragged_rows(framework, like, options)
-    if "max_length" in options or not begins.shape[0]:
-        return begins, int(options.get("max_length", 0))
-    # A capture cannot wait for the lengths.
-    return begins, length if framework.is_capturing(like) else (ends - begins).max().tolist()
-
-
-def _overlapping(framework: Framework, packed: Any, begins: Any, length: int) -> Overlapping:
-    """As `_from_begins`, for rows that would have far more words than `packed`, if each had those of the longest.
-
-    A row begins at one of the 32 bits of a word. So all rows lie in 32 copies of `packed`, each shifted by one more.
-    """
-    width = (length + 31) // 32
-    words_of_a_copy = packed.shape[0] + width
-    copies = _from_begins(framework, packed, framework.counting(packed, 32)[:, None], 32 * words_of_a_copy)
-    return Overlapping(copies.reshape((-1,)), (begins & 31) * words_of_a_copy + (begins >> 5), width)
-
-
-def _from_begins(framework: Framework, packed: Any, begins: Any, length: int) -> Any:
-    """The words of rows of `length` keys that begin at these bits of `packed`, as the engines count them.
-
-    Such a word has bits of two adjacent words of `packed`. So these are joined to pairs of 64 bits, and shifted.
-    """
-    *rows, count = packed.shape
-    # Two words of zeros serve the rows that reach beyond the end.
-    wide = framework.allocate(packed, (*rows, count + 2), "int64", 0)
-    wide[..., :count] = packed
-    pairs = (wide[..., :-1] & 0xFFFFFFFF) | (wide[..., 1:] << 32)
-
-    first_words = begins >> 5
-    shifts = begins & 31
-    places_in_row = (first_words + framework.counting(packed, (length + 31) // 32)).clip(0, count)
-    row_starts = framework.counting(packed, math.prod(rows)).reshape((*rows, 1)) * (count + 1)
-    return framework.converted(framework.module.take(pairs, places_in_row + row_starts) >> shifts, "int32")
 
 
 def flattened(framework: Framework, x: Any, mask: Any) -> Any:

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Literal
 
 from .. import _native
-from .._arguments import lists, masks, scalars
+from .._arguments import lists, masks, rows, scalars
 from .._helpers.versions import require
 
 # The ways of a call to the native module. `_torch/__init__.py` shows them; other frameworks have only the first.
@@ -27,6 +27,13 @@ class Framework(ABC):
     listed = lists.listed
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
+    rows_in_pages = rows.rows_in_pages
+
+    def signed_ids(self, ids: Any) -> Any:
+        """Ids of uint32 as int64, with -1 for their empty places."""
+        with self.working(ids):
+            wide = self.converted(ids, "int64")
+            return self.module.where(wide != 2**32 - 1, wide, -1)
 
     @abstractmethod
     def stream(self, x: Any) -> int:

@@ -4,9 +4,9 @@ from functools import cache, partial
 from typing import Any
 
 from .. import _native
-from .._arguments.ranges import CHECKS
 from .._frameworks import way_of
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
+from .numbers import check_job, has_list
 
 # The other jobs are functions of the native module.
 _WRAPPED = {"sparsify": run_sparsify, "topk_packed": run_topk_packed}
@@ -27,8 +27,8 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     has given for results. One of floats comes first, since only that one is asked whether it needs a gradient.
     """
     way, framework = way_of(first_name, first, written)
-    if job in CHECKS and framework.is_on_gpu(first):
-        CHECKS[job](first.shape, arguments)
+    if framework.is_on_gpu(first) and has_list(arguments):
+        check_job(job, framework, first, arguments)
     if way == "gradient":
         return getattr(gradient(), job)(first, arguments)
     if way == "sharded":

@@ -3,6 +3,7 @@
 from typing import Any
 
 from .. import _native
+from .._arguments.lists import Words, converts_to, shape_of, wrong_leaf
 from .._arguments.masks import words
 from .._arguments.scalars import any_integer, expect_readable, wrong_dtype
 from .._frameworks import framework_of
@@ -13,7 +14,7 @@ def pack_mask(allowed: Any) -> Any:
     """The `mask` that allows the keys whose boolean in `allowed`, of shape `(*rows, length)`, is true.
 
     Its bits count from where each row begins, so a call with `starts` or ragged rows takes booleans of the shape of
-    `x` only as they are.
+    `x` only as they are. Words do not broadcast: give `allowed` the whole length of the rows.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)
@@ -24,20 +25,42 @@ def pack_mask(allowed: Any) -> Any:
     return words(framework, allowed)
 
 
+def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> list[Any]:
+    """Nested lists of words for those of tokens. Their rows may differ in length."""
+    if not isinstance(tokens, (list, tuple)) or (len(shape) > 1 and len(tokens) != shape[0]):
+        raise ValueError("tokens is a list whose parts differ in shape: only the last dimension may")
+    if len(shape) > 1:
+        return [_listed_words(row, shape[1:], length, allowed) for row in tokens]
+    others = 0 if allowed else 2**32 - 1
+    row = [others] * (length // 32) + ([others >> (32 - length % 32)] if length % 32 else [])
+    for token in tokens:
+        if not converts_to("int64", token):
+            raise wrong_leaf("tokens", "int64", type(token))
+        if 0 <= int(token) < length:
+            word, bit = divmod(int(token), 32)
+            row[word] = row[word] | 1 << bit if allowed else row[word] & ~(1 << bit)
+    return [word - 2**32 if word >= 2**31 else word for word in row]
+
+
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     """A `mask` for rows of `length` keys, made from a list of indices for each row.
 
     With `allowed=True` it allows only the `tokens`, and with `allowed=False` all but them. `tokens` are integers of
     shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
+    The mask of a list is a list, too, and so serves keys of any framework and device. Each call then converts it.
     """
+    expect_readable("allowed", allowed)
+    length = any_integer("length", length)
+    if holds(length < 0) or holds(length >= 2**31):
+        raise ValueError(f"length is {length}: it must be from 0 to 2147483647")
+    if isinstance(tokens, (list, tuple)):
+        return Words(_listed_words(tokens, shape_of(tokens), length, bool(allowed)))
     framework = framework_of("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise wrong_dtype("tokens", tokens, "an integer dtype")
-    expect_readable("allowed", allowed)
-    length = any_integer("length", length)
-    if not tokens.shape or holds(length < 0) or holds(length >= 2**31):
-        raise ValueError("tokens must have a dimension, and length must be from 0 to 2147483647")
+    if not tokens.shape:
+        raise ValueError("tokens has no dimensions: it must have at least one")
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
     framework.assume(length >= 0)

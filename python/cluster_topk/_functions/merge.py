@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, overload
 
-from .._arguments.scalars import expect_one_k, expect_within_limit, is_integer
+from .._arguments.scalars import expect_one_k, expect_within_limit, is_integer, plain_integer
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
 from .._options import REQUIRED, Nans
@@ -108,9 +108,11 @@ def merge(
     if ids is None or k is None:
         # A number in the place of `ids` was meant as `k`.
         missing = "ids" if k is not None or isinstance(ids, int) else "k"
-        raise TypeError(f"{missing} is missing: write merge(values, ids, k), or merge(results, k) for results of topk")
+        raise TypeError(f"{missing} is missing: write merge(values, ids, k, …), or merge(results, k, …) for results")
     expect_one_k(k)
     expect_within_limit("k", k)
+    if not isinstance(id_offsets, (list, tuple)) and getattr(id_offsets, "shape", None) == ():
+        id_offsets = plain_integer(id_offsets)
     if is_integer(id_offsets):
         if holds(id_offsets != 0):
             raise ValueError(f"id_offsets is {id_offsets}: it must have a number for each part, or be 0 for global ids")

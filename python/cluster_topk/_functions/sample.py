@@ -3,11 +3,11 @@
 from typing import Any, overload
 
 from .._arguments.parameters import Among, filter_arguments
-from .._arguments.ranges import FLOATS
 from .._arguments.scalars import flag
 from .._jobs import Sampled, Scored
 from .._torch.probes import is_tensor
 from .dispatch import run
+from .numbers import FLOATS
 
 
 @overload
@@ -107,6 +107,8 @@ def sample(
         "log_probabilities": log_probabilities,
         **filter_arguments(ks, temperature, min_p, top_p, top_p_among),
     }
+    if isinstance(arguments["log_probabilities"], bool):
+        raise ValueError(f"log_probabilities is '{log_probabilities}': it must be 'survivors', 'vocabulary' or None")
     if is_tensor(logits) and (log_probabilities is not None or flag("survivors", survivors)):
         from .._torch.calls.refusals import expect_constant
 

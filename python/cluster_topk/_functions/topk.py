@@ -5,15 +5,14 @@ from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
 from .._arguments.masks import expect_words_of_rows, flattened
-from .._arguments.pages import cut_to_pages
-from .._arguments.ranges import check_selection
-from .._arguments.scalars import expect_length, is_integer
+from .._arguments.scalars import expect_length
 from .._frameworks import Framework, framework_of, looked_up, way_of
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
 from .._torch.probes import is_tensor
 from .dispatch import gradient
+from .numbers import check_selection, has_list
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -24,38 +23,33 @@ _new_tuple = tuple.__new__
 _RESULTS = Selected._fields
 
 
-def _resolve_aliases(x: Any, dim: int, input: Any, axis: int | None, options: Any) -> tuple[Any, int]:
-    """`x` and `dim`, which the caller may have given as `input` and `axis`. The axis None also flattens the mask."""
+def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, options: Any) -> tuple[Any, int]:
+    """`x` and `dim`, which the caller may have given as `input` and `axis`. None for both flattens `x` and the mask."""
     if x is not None and input is not None:
         raise TypeError("x and input are the same argument: give one of them")
     x = x if input is None else input
-    if axis is UNSAID:
-        return x, dim
-    if dim != -1:
-        raise TypeError("dim and axis are the same argument: give one of them")
-    if axis is not None:
+    has_dim = dim is not None and dim != -1
+    if axis is not UNSAID and axis is not None:
+        if has_dim:
+            raise TypeError("dim and axis are the same argument: give one of them")
         return x, axis
+    if dim is not None and (axis is UNSAID or has_dim):
+        return x, dim
     framework = framework_of("x", x)
     if all(options.get(name) is None for name in ("offsets", "begins", "max_length")):
         expect_length(math.prod(x.shape))
     if options.get("mask") is not None and options.get("mask_rows") is None:
         options["mask"] = flattened(framework, x, options["mask"])
-    return framework.flattened("x", x), dim
+    return framework.flattened("x", x), -1
 
 
-def _check_options(
-    way: str, framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any
-) -> None:
+def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any) -> None:
     """What no way could do later. `values` and `indices` are True, False or the arrays for these results."""
     if "mask" in options:
         expect_words_of_rows(framework, x, dim, options)
-    if framework.is_on_gpu(x):
-        check_selection(x.shape, k, dim, options, indices, has_offset_as_array=way != "direct")
-        offsets = options.get("index_offsets")
-        # The native module cuts the rows without a launch if it knows the offset.
-        is_known = offsets is None or (way == "direct" and is_integer(offsets))
-        if not is_known and options.get("page_table") is not None and way != "sharded":
-            cut_to_pages(framework, x, options)
+    if framework.is_on_gpu(x) and has_list(options):
+        index_dtype = getattr(indices, "dtype", options.get("index_dtype"))
+        check_selection(framework, x, {**options, "k": k, "dim": dim}, index_dtype)
     if "fill_value" in options and values is not False and is_tensor(x) and is_tensor(options["fill_value"]):
         from .._torch.calls.refusals import expect_constant
 
@@ -66,7 +60,7 @@ def _check_options(
 def topk(
     x: Any,
     k: int,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     *,
@@ -79,7 +73,7 @@ def topk(
     *,
     input: Any,
     k: int,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     out: tuple[Any, Any] | None = None,
@@ -90,7 +84,7 @@ def topk(
 def topk(
     x: Any = REQUIRED,
     k: int = REQUIRED,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     *,
@@ -118,7 +112,8 @@ def topk(
             device, or are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a
             sharded `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
         k: The length of the results along `dim`; at most that of `x`.
-        dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
+        dim: The dimension to select along. Below, `rows` is the shape of `x` without it. With None, `x` and a mask of
+            booleans are flattened.
         largest: Whether the largest keys are selected, or the smallest.
         sorted: Whether the best comes first, or the order is unspecified. A call that records a derivative, or runs
             within a checkpoint or under `torch.use_deterministic_algorithms(True)`, repeats its items and their order
@@ -128,10 +123,10 @@ def topk(
             slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
             computed elsewhere and copied into the slices.
         input: Another name of `x`.
-        axis: Another name of `dim`; give only one. With None, `x` and a mask of booleans are flattened.
+        axis: Another name of `dim`; give only one. Beside a `dim`, None counts as not given.
         lengths: Integers of shape `rows`: only so many keys at the front of each row count. A length above its
             maximum is a ValueError. In an array on a GPU it is clamped, since a check would wait for the stream. Lists
-            are always checked, here and below.
+            are checked as on the CPU, here and below, unless that takes the numbers of such an array.
         starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
             mask count from there.
         next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
@@ -166,9 +161,8 @@ def topk(
         always_last: The same for the end of each row. They follow those of `always_first`.
         index_offsets: A number, or integers of shape `rows`, added to the indices before `page_table` translates them.
         page_table: Integers of shape `(*rows, pages)`. With `table` as that row of it, index `i` becomes
-            `table[i // page_size] * page_size + i % page_size`. A row that is longer than its table is a ValueError.
-            If only a GPU knows its length, it is cut to the table. Beside `index_offsets`, that needs `lengths` or
-            `ends` that int64 holds, and no `next_n`, unless the offset is a number and torch tracks nothing.
+            `table[i // page_size] * page_size + i % page_size`. A row that reaches beyond its table, with its offset,
+            is a ValueError, whatever is selected. If only a GPU has those numbers, the row is cut to the table.
         page_rows: Integers of shape `rows`: which row of a two-dimensional `page_table` each row uses.
         page_size: The number of keys in a page.
         fill_value: The value that pads a row with fewer than `k` items. By default the worst of the dtype,
@@ -194,11 +188,11 @@ def topk(
             been freed or shrunk.
         RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
-    if input is not None or axis is not UNSAID:
+    if input is not None or axis is not UNSAID or dim is None:
         x, dim = _resolve_aliases(x, dim, input, axis, options)
     way, framework = way_of("x", x, out)
     if options:
-        _check_options(way, framework, x, k, dim, options, True, out[-1] if isinstance(out, tuple) and out else True)
+        _check_options(framework, x, k, dim, options, True, out[-1] if isinstance(out, tuple) and out else True)
     if way == "direct":
         results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
         if out is not None:
@@ -220,7 +214,7 @@ def topk(
 def select(
     x: Any,
     k: int,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     *,
@@ -257,13 +251,13 @@ def select(
         better_counts: How many keys are better than the k-th.
         tie_counts: How many keys equal the k-th, which is counted too.
     """
-    if axis is not UNSAID:
+    if axis is not UNSAID or dim is None:
         x, dim = _resolve_aliases(x, dim, None, axis, options)
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
     are_values_given = type(values) is not bool
     way, framework = way_of("x", x, wanted if are_values_given else None)
     if options:
-        _check_options(way, framework, x, k, dim, options, kth_values if values is False else values, indices)
+        _check_options(framework, x, k, dim, options, kth_values if values is False else values, indices)
     if way == "direct":
         results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
         framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
@@ -285,7 +279,7 @@ def select(
 def plan(
     x: Any,
     k: int,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     *,
@@ -306,7 +300,7 @@ def plan(
     *,
     input: Any,
     k: int,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     out: tuple[Any, Any] | None = None,
@@ -325,7 +319,7 @@ def plan(
 def plan(
     x: Any = REQUIRED,
     k: int = REQUIRED,
-    dim: int = -1,
+    dim: int | None = -1,
     largest: bool = True,
     sorted: bool = True,
     *,
@@ -355,7 +349,7 @@ def plan(
         defaults = True, True, False, False, False, False, False
         wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
     framework = looked_up("x", x)
-    expect_words_of_rows(framework, x, dim, options)
+    _check_options(framework, x, k, dim, options, False, out[-1] if isinstance(out, tuple) and out else indices)
     text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

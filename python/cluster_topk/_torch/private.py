@@ -81,12 +81,12 @@ NAMED_CLASSES = Private("2.1", "torch.utils._pytree:SUPPORTED_SERIALIZED_TYPES")
 
 # Without these `torch.compile` fails. The first is the mark of `assume_constant_result`, which would import Dynamo.
 CONSTANT_MARK = Private("2.0", "torch:compiler.assume_constant_result._dynamo_marked_constant")
+ASSERT = Private("2.0", "torch:_assert_async")
 SPECIALIZES_FLOATS = Private("2.4", "torch._dynamo.config:specialize_float")
 INDUCTOR_CONFIG = Private("2.0", "torch._inductor:config")
 # Versions of libraries, for the key of the compile cache. Without it they go into the public tag of that key.
 CACHE_VERSIONS = Private("2.9", "torch._inductor:config.unsafe_marked_cacheable_functions")
-# It runs a function within the compiler. Without it a `numpy.uint64` gets torch's own error, which names no cause, and
-# compiled code does not notice how the parts of a `merge` were selected.
+# It runs a function within the compiler. Without it a `numpy.uint64` gets torch's own error, which names no cause.
 AT_COMPILE_TIME = Private("2.0", "torch._dynamo.comptime:comptime")
 
 # Without these a `DTensor` raises. `sharded/strided.py` says why nothing public will do.

@@ -9,8 +9,9 @@ use super::threads;
 use crate::array::Dims;
 use crate::buffer::Buffer;
 use crate::topk::plain::Plain;
-use crate::topk::rows::{Reading, Rows, around, within_limits};
+use crate::topk::rows::{Reading, Rows, around};
 use crate::topk::uneven::{Demand, Uneven};
+use cluster_topk::numbers::within_limits;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 

@@ -9,9 +9,9 @@ use crate::framework::{Framework, Held};
 use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::topk::keys::{LargeK, checked};
 use crate::topk::options::nan_order;
-use crate::topk::rows::within_limits;
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::merging::{self, Accumulator, Adding, Lists, Merging};
+use cluster_topk::numbers::within_limits;
 use cluster_topk::{Direction, Key, KeyType, NanOrder};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -125,7 +125,10 @@ pub(crate) fn accumulate<'py>(
         let so_far: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
         // A first chunk may have been counted, and its results lost to an interrupt.
         let (next_id, had_ids): (u64, Option<bool>) = match so_far {
-            Some(_) => (accumulator.getattr("_columns_so_far")?.extract()?, accumulator.getattr("_has_ids")?.extract()?),
+            Some(_) => (
+                accumulator.getattr("_columns_so_far")?.extract()?,
+                accumulator.getattr("_has_ids")?.extract()?,
+            ),
             None => (0, None),
         };
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
@@ -134,11 +137,12 @@ pub(crate) fn accumulate<'py>(
         let dtype = x.dtype;
         let inputs = &mut Inputs::new(&framework);
         let ids = arguments.optional("ids", |given| {
-            let ids = inputs.array(&given, Elements::INT64)?;
+            let ids = inputs.given(&given, Elements::INT64)?;
             let is_shared = ids.shape.len() < 2;
             let shape = with_last(if is_shared { &[] } else { &rows }, length);
             ids.expect_shape(&shape)?;
-            Ok((inputs.contiguous(ids)?, if is_shared { 0 } else { length }))
+            let ids = if ids.dtype == KeyType::U32 { framework.signed_ids(&ids)? } else { ids };
+            Ok((inputs.readable(ids, Elements::INT64)?, if is_shared { 0 } else { length }))
         })?;
         let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
         let shape = with_last(&rows, k);
@@ -161,8 +165,13 @@ pub(crate) fn accumulate<'py>(
         if results[0].buffer.overlaps(results[1].buffer) {
             return Err(PyValueError::new_err("best.values and best.indices share memory"));
         }
-        let call =
-            Add { goal: Goal::new(k, arguments, &results)?, chunk, ids, next_id: resumes.then_some(next_id), had_ids };
+        let call = Add {
+            goal: Goal::new(k, arguments, &results)?,
+            chunk,
+            ids,
+            next_id: resumes.then_some(next_id),
+            had_ids,
+        };
         with_type!(dtype, K => {
             run!(
                 &[],
@@ -201,7 +210,11 @@ impl Add {
         let (values, ids) = (unsafe { M::written(values) }, unsafe { M::written(ids) });
         let new = Accumulator::new(direction, [self.chunk.count, k], values, ids).nan_order(nans);
         let new = if by_magnitude { new.by_magnitude() } else { new };
-        if let Some(next_id) = self.next_id { new.resume(next_id).after_chunks_with_ids(self.had_ids) } else { new }
+        if let Some(next_id) = self.next_id {
+            new.resume(next_id).after_chunks_with_ids(self.had_ids)
+        } else {
+            new
+        }
     }
 
     /// # Safety

@@ -13,9 +13,8 @@ use crate::topk::ragged::Ragged;
 use crate::wording::RowNames;
 use cluster_topk::packing::Packing;
 use cluster_topk::requirement::{Contract, OutputOrdering};
-use cluster_topk::{BufferName, Error, Key, KeyType};
+use cluster_topk::{Key, KeyType};
 use pyo3::IntoPyObjectExt;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -61,19 +60,9 @@ pub(crate) fn topk_packed<'py>(
             // results are new.
             attempt!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under contract)
         });
-        outcome.map_err(|error| explained(&error, ragged.count()))?;
+        outcome.map_err(|error| raised_for(&error, RowNames::of(&[ragged.count()])))?;
         Ok(results.map(|held| held.array.object))
     })
-}
-
-/// Only a `size` can make the results too short.
-fn explained(error: &Error, rows: usize) -> PyErr {
-    match error {
-        Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => PyValueError::new_err(
-            format!("size is {given}: it must be at least {required}, the number of items"),
-        ),
-        other => raised_for(other, RowNames::of(&[rows])),
-    }
 }
 
 struct Call {

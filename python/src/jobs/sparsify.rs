@@ -10,7 +10,7 @@ use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, Masked, Table, bounded, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
 use crate::topk::keys::{LargeK, checked};
-use crate::topk::rows::within_limits;
+use cluster_topk::numbers::within_limits;
 use cluster_topk::sparsity::{self, Sparsifying};
 use cluster_topk::{Key, KeyType};
 use pyo3::prelude::*;

@@ -1,15 +1,17 @@
 //! The keys of a call, and the shapes of its results.
 
-use super::options::{Lengths, Options, Tables};
+use super::options::{IndexOffsets, Lengths, Options, Tables};
 use super::ragged::Ragged;
-use super::rows::{Reading, Rows, around, check_starts, within_limits};
+use super::rows::{Reading, Rows, around};
 use super::uneven::{Cover, Demand, Uneven};
+use crate::argument::Argument;
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
 use crate::error::{raised, raised_for};
-use crate::inputs::{Inputs, Table, element_count};
+use crate::inputs::{Elements, Inputs, Table, element_count};
 use crate::wording::RowNames;
 use cluster_topk::args::LIMIT;
+use cluster_topk::numbers::{self, Cut, within_limits};
 use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;
 
@@ -35,6 +37,10 @@ pub(super) struct Keys<'py> {
     pub(super) may_be_short: bool,
     /// Whether the engine writes `dim` as the last dimension, which it is not.
     pub(super) is_moved: bool,
+    /// Whether the caller has given the rows lengths, in any form.
+    pub(super) has_lengths: bool,
+    /// Whether the framework's kernels have cut the rows to their page table.
+    pub(super) is_cut_first: bool,
 }
 
 /// What the function and its results mean for the keys.
@@ -77,26 +83,25 @@ impl<'py> Keys<'py> {
         };
         within_limits(element_count(&of_rows), longest).map_err(raised)?;
         let mut tables = options.tables(inputs, &of_rows, (&x.shape, dim), ragged.is_some())?;
-        // The CPU refuses a row that leaves its page table or its mask. A GPU would give its further keys the
-        // slots of the last page again.
-        let covered = [tables.paged_keys(), tables.mask.map(Table::masked_keys)].into_iter().flatten().min();
-        if let Some(keys) = covered.filter(|_| x.device != Device::Cpu) {
-            tables.lengths = tables.lengths.map(|all| Lengths { most: all.most.min(keys), ..all });
-            ragged = ragged.map(|rows| rows.cut_to(keys));
+        let has_lengths = tables.lengths.is_some() || ragged.is_some();
+        let [_, length, inner] = around(&x.shape, dim);
+        let mut is_cut_first = false;
+        if x.device == Device::Cpu {
+            // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
+            unsafe { check_starts(&tables, &of_rows, length) }?;
+        } else {
+            is_cut_first = cut_to_pages(inputs, options, &of_rows, (&mut tables, &mut ragged))?;
+            // The CPU refuses a row that leaves its mask.
+            if let Some(keys) = tables.mask.map(Table::masked_keys) {
+                tables.lengths = tables.lengths.map(|all| Lengths { most: all.most.min(keys), ..all });
+                ragged = ragged.map(|rows| rows.cut_to(keys));
+            }
         }
         let reading = match (tables.starts, tables.lengths) {
             (Some(_), _) => Reading::FromStarts,
             (_, Some(_)) => Reading::Rows,
             _ => Reading::Any,
         };
-        let [_, length, inner] = around(&x.shape, dim);
-        if let (Some(starts), Some(lengths), Device::Cpu) =
-            (tables.starts, tables.lengths, inputs.framework.device)
-        {
-            // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
-            unsafe { check_starts(starts, lengths, length) }
-                .map_err(|error| raised_for(&error, RowNames::of(&of_rows)))?;
-        }
         let may_be_short = tables.lengths.is_some()
             || tables.ks.is_some()
             || tables.mask.is_some()
@@ -135,18 +140,62 @@ impl<'py> Keys<'py> {
             of_rows,
             may_be_short,
             is_moved,
+            has_lengths,
+            is_cut_first,
         })
     }
 
     pub(super) fn row_names(&self) -> RowNames<'_> {
-        let are_lengths_given =
-            self.tables.lengths.is_some_and(|lengths| !lengths.are_ends && lengths.next_n == 1);
-        RowNames { shape: &self.of_rows, are_lengths_given }
+        self.tables.row_names(&self.of_rows)
     }
 
     pub(super) fn cover(&self) -> Option<&Cover> {
         self.uneven.as_ref()?.cover()
     }
+}
+
+/// Refuses a row that leaves the `length` of the array. The selection knows only the pitch, which for a view
+/// may be more.
+///
+/// # Safety
+///
+/// The buffers are those of live arrays in host memory, which nothing writes meanwhile.
+unsafe fn check_starts(tables: &Tables, rows: &[usize], length: usize) -> PyResult<()> {
+    let (Some(starts), Some(Lengths { sizes, are_ends, next_n, most })) = (tables.starts, tables.lengths)
+    else {
+        return Ok(());
+    };
+    // SAFETY: the caller's promise.
+    let [starts, sizes] = [starts, sizes].map(|each| unsafe { each.integers() });
+    let cut = Cut::Padded { sizes, starts: Some(starts), are_ends, next_n };
+    let checked = numbers::Rows { count: element_count(rows), length, max_length: Some(most), cut }.check();
+    checked.map_err(|error| raised_for(&error, tables.row_names(rows)))
+}
+
+/// Ends each row where its page table does, if an array has its offset, and says whether that is so. The
+/// library cuts all other rows itself, without a launch.
+fn cut_to_pages<'py>(
+    inputs: &mut Inputs<'_, 'py>,
+    options: &Options<'py>,
+    rows: &[usize],
+    (tables, ragged): (&mut Tables, &mut Option<Ragged>),
+) -> PyResult<bool> {
+    let (Some((table, page_size)), Some(IndexOffsets::Shared(_) | IndexOffsets::Rows(_)), Some(given)) =
+        (tables.pages, tables.index_offsets, &options.given)
+    else {
+        return Ok(false);
+    };
+    let slots = table.width().saturating_mul(page_size).min(i64::MAX as usize);
+    let (begins, sizes) = inputs.framework.rows_in_pages(given, rows, slots)?;
+    let mut imported = |each| inputs.of_shape(Argument::new("lengths", each), rows, Elements::PLACES);
+    let sizes = imported(sizes)?;
+    if let (Some(ragged), Some(begins)) = (ragged, begins) {
+        *ragged = ragged.between(imported(begins)?, sizes);
+    } else {
+        let most = tables.lengths.map_or(usize::MAX, |lengths| lengths.most);
+        tables.lengths = Some(Lengths { sizes, are_ends: false, next_n: 1, most });
+    }
+    Ok(true)
 }
 
 /// What a function makes of a `k` above the length of the rows.

@@ -83,12 +83,12 @@ pub(crate) fn plan<'py>(
         None => (Outputs::of_pair(out)?, Function::TopK),
     };
     with_call(adapter, arguments, wanted, of, |call| {
-        let Answer::Plan(plan) = call.run(Goal::Plan, None)? else { unreachable!("it was the goal") };
-        let note = match (&call.keys.copy, &call.keys.uneven) {
-            (Some(_), _) => "\nx is copied first, for its layout".into(),
-            (_, Some(uneven)) => uneven.note(),
-            _ => String::new(),
+        let (plan, groups) = match call.run(Goal::Plan, None)? {
+            Answer::Plan(plan) => (plan, 0),
+            Answer::PlanOfGroups(plan, groups) => (plan, groups),
+            _ => unreachable!("it was the goal"),
         };
+        let note = call.notes(plan.max_segment_size, groups);
         // The first line ends in the type of the keys.
         let key_type = plan.key_type;
         let text =
@@ -181,6 +181,28 @@ impl<'py> Call<'_, 'py> {
         }
     }
 
+    /// The lines of a plan that tell what the binding does around the library's call. The plan is for rows of at
+    /// most so many `keys`, and for one of so many `groups` of windows, if there are any.
+    fn notes(&self, keys: u64, groups: usize) -> String {
+        let mut notes = match (&self.keys.copy, &self.keys.uneven) {
+            (Some(_), _) => "\nx is copied first, for its layout".into(),
+            (_, Some(uneven)) => uneven.note(),
+            _ => String::new(),
+        };
+        let may_be_cut = self.framework.device != Device::Cpu && self.keys.tables.pages.is_some();
+        if self.keys.is_cut_first {
+            notes += "\neach row is cut to its page_table first, by further launches, since index_offsets is an array";
+        } else if may_be_cut && groups == 0 && keys < self.selection.most_keys_of_a_row() as u64 {
+            notes += &format!("\nrows are cut to the {keys} keys that page_table covers");
+        }
+        if groups > 0 {
+            notes += &format!(
+                "\nthe call waits for the lengths, and takes the rows in {groups} groups: this is the plan of the longest row's"
+            );
+        }
+        notes
+    }
+
     fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {
         outcome.as_ref().map(|outcome| outcome.finish(self.framework)).transpose()
     }
@@ -242,8 +264,7 @@ fn with_call<'py, T>(
 /// `_torch/calls/repeating.py` has the same rule.
 fn cheapest_fixed_order(keys: &Keys<'_>) -> OutputOrdering {
     const MOST_ASCENDING: usize = 4096;
-    let has_lengths = keys.tables.lengths.is_some() || keys.ragged.is_some();
-    if has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MOST_ASCENDING {
+    if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MOST_ASCENDING {
         OutputOrdering::SortedByIndex
     } else {
         OutputOrdering::StableSorted

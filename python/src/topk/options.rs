@@ -4,8 +4,8 @@ use crate::argument::Argument;
 use crate::array::Dims;
 use crate::buffer::Buffer;
 use crate::inputs::{Elements, Inputs, Masked, Table, is_array};
+use crate::wording::RowNames;
 use cluster_topk::NanOrder;
-use cluster_topk::args::LIMIT;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -18,7 +18,7 @@ macro_rules! options {
         pub(super) struct Options<'py> {
             $(pub(super) $name: Option<Argument<'py>>,)*
             /// All of them, if there are any.
-            given: Option<Bound<'py, PyDict>>,
+            pub(super) given: Option<Bound<'py, PyDict>>,
         }
 
         impl<'py> Options<'py> {
@@ -80,18 +80,10 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// How many keys of a row have a place in the page table, if there is one.
-    pub(super) fn paged_keys(&self) -> Option<usize> {
-        let (table, page_size) = self.pages?;
-        let offset = match self.index_offsets {
-            Some(IndexOffsets::Number(offset)) => offset,
-            // Only the device knows these. One may be negative if the first keys of its row are left out.
-            Some(_) if self.mask.is_some() || self.skips_negative_infinity => return None,
-            _ => 0,
-        };
-        let keys = table.width() as i128 * page_size as i128 - i128::from(offset);
-        // The library refuses a call without a place for any key.
-        (keys > 0).then(|| keys.min(LIMIT.into()) as usize)
+    /// For rows of this `shape`.
+    pub(super) fn row_names<'a>(&self, shape: &'a [usize]) -> RowNames<'a> {
+        let are_lengths_given = self.lengths.is_some_and(|lengths| !lengths.are_ends && lengths.next_n == 1);
+        RowNames { shape, are_lengths_given }
     }
 
     /// Those of ragged rows, behind so many of the `rows`.
@@ -211,7 +203,7 @@ impl<'py> Options<'py> {
         (shape, dim): (&[usize], usize),
         is_ragged: bool,
     ) -> PyResult<Tables> {
-        let Some(given) = self.given.take() else { return Ok(Tables::default()) };
+        let Some(given) = self.given.clone() else { return Ok(Tables::default()) };
         needs(&self.lengths, !is_ragged, "rows: offsets, or begins and ends, give the lengths already")?;
         needs(&self.mask_rows, self.mask.is_some(), "a mask")?;
         needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;

@@ -1,22 +1,19 @@
 //! Rows of any length in an array of one dimension.
 
 use super::options::{Options, needs};
-use super::rows::{number, within_limits};
 use crate::argument::Argument;
 use crate::array::{Array, Device};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use crate::error::raised_for;
+use crate::error::{raised, raised_for};
 use crate::inputs::{Elements, Inputs};
 use crate::wording::RowNames;
+use cluster_topk::numbers::{self, Cut, within_limits};
 use cluster_topk::segments::WholeBuffer;
-use cluster_topk::{Error, Key, Segments};
+use cluster_topk::{Key, Segments};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use std::ops::Range;
-
-/// The rows of so many keys are checked before anything is allocated.
-const CHECKED_FIRST: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Ragged {
@@ -53,41 +50,38 @@ impl Ragged {
         if x.shape.len() != 1 {
             return Err(PyValueError::new_err(format!("{name} needs an x of one dimension")));
         }
-        let begins = inputs.array(&begins, Elements::PLACES)?;
+        let begins = inputs.given(&begins, Elements::PLACES)?;
         let [count] = begins.shape[..] else {
             let shape = &begins.shape;
             return Err(PyValueError::new_err(format!(
                 "{name} has the shape {shape:?}: it must have one dimension"
             )));
         };
+        within_limits(count.saturating_sub(ends.is_none().into()), 0).map_err(raised)?;
         let ragged = Self {
-            begins: inputs.contiguous(begins)?,
+            begins: inputs.readable(begins, Elements::PLACES)?,
             ends: ends.map(|ends| inputs.of_shape(ends, &[count], Elements::PLACES)).transpose()?,
             max_length: max_length.map(|most| most.count()).transpose()?,
         };
-        if x.device == Device::Cpu && x.shape[0] >= CHECKED_FIRST {
+        // The selection would refuse them, too, but only after a broadcast had been copied, a mask packed, and
+        // the results allocated.
+        if x.device == Device::Cpu {
             // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
-            unsafe { ragged.check() }.map_err(|error| raised_for(&error, RowNames::of(&[ragged.count()])))?;
+            let integers = |each: Buffer| unsafe { each.integers() };
+            let (begins, count) = (integers(ragged.begins), ragged.count());
+            let cut = ragged.ends.map_or(Cut::Ragged { offsets: begins }, |ends| Cut::Windows {
+                begins,
+                ends: integers(ends),
+            });
+            let rows = numbers::Rows { count, length: x.shape[0], max_length: ragged.max_length, cut };
+            rows.check().map_err(|error| raised_for(&error, RowNames::of(&[count])))?;
         }
         Ok(ragged)
     }
 
-    /// Refuses offsets that decrease, and rows beyond the limit. The library would do so itself, but only after a
-    /// broadcast had been copied, a mask packed, and the results allocated.
-    ///
-    /// # Safety
-    ///
-    /// The buffers are as [`Addressed::read`] requires, in host memory.
-    unsafe fn check(self) -> Result<(), Error> {
-        let ends = self.ends.unwrap_or_else(|| self.begins.skip(self.begins.len.min(1)));
-        (0..self.count()).try_for_each(|segment| {
-            // SAFETY: the caller's promise.
-            let [start, end] = [self.begins, ends].map(|each| unsafe { number(each, segment) });
-            if end < start && self.ends.is_none() {
-                return Err(Error::OffsetsNotMonotone { segment, start, end });
-            }
-            within_limits(1, usize::try_from(end - start).unwrap_or(0))
-        })
+    /// Other rows under the same bound.
+    pub(super) const fn between(self, begins: Buffer, ends: Buffer) -> Self {
+        Self { begins, ends: Some(ends), ..self }
     }
 
     /// The same rows, each cut to so many `keys`.

@@ -1,14 +1,9 @@
 //! Where the rows of `x` are, in a form that the library takes.
 
-use super::options::Lengths;
 use crate::array::{Array, View};
-use crate::buffer::{Addressed, Buffer};
-use crate::dtype::with_type;
+use crate::buffer::Buffer;
 use crate::framework::{Framework, Held};
 use crate::inputs::element_count;
-use cluster_topk::args::LIMIT;
-use cluster_topk::memory::{HostMemory, Input};
-use cluster_topk::{ArgumentName, Error};
 use pyo3::PyResult;
 
 #[derive(Clone, Copy)]
@@ -69,49 +64,6 @@ impl Rows {
         (reading != Reading::FromStarts || pitch >= row)
             .then_some((Self::Pitched { count, length, pitch, stride }, buffer))
     }
-}
-
-/// Refuses more rows or longer ones than the library takes. It would do so itself, but only after a broadcast
-/// had been copied, and the results allocated.
-pub(crate) fn within_limits(count: usize, length: usize) -> Result<(), Error> {
-    if length > LIMIT as usize {
-        return Err(Error::BadBounds { argument: ArgumentName::SegmentSize, lo: 0, hi: length as i128 });
-    }
-    if count > LIMIT as usize {
-        return Err(Error::TooManySegments { given: count as u128, limit: LIMIT as u64, cluster_width: 1 });
-    }
-    Ok(())
-}
-
-/// Refuses a row that leaves the `length` of the array. The library knows only the pitch, which for a view
-/// may be more.
-///
-/// # Safety
-///
-/// The buffers lie in host memory, and are as [`Addressed::read`] requires.
-pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usize) -> Result<(), Error> {
-    // SAFETY: the caller's promise.
-    let number = |each, row| unsafe { number(each, row) };
-    let Lengths { sizes, are_ends, next_n, .. } = lengths;
-    (0..starts.len).try_for_each(|segment| {
-        let begin = number(starts, segment);
-        let fewer = next_n - 1 - segment % next_n;
-        let end = number(sizes, segment / next_n) - fewer as i128 + if are_ends { 0 } else { begin };
-        if end > begin && end > length as i128 {
-            return Err(Error::WindowOutOfRange { segment, begin, end, limit: length as u64 });
-        }
-        Ok(())
-    })
-}
-
-/// The integer of a `row`.
-///
-/// # Safety
-///
-/// The buffer is as [`Addressed::read`] requires, in host memory.
-pub(super) unsafe fn number(each: Buffer, row: usize) -> i128 {
-    // SAFETY: the caller's promise; the buffer has chosen the type.
-    with_type!(each.dtype, T in integers => i128::from(unsafe { HostMemory::read::<T>(each) }.into_view()[row]))
 }
 
 /// The number of elements before, along and behind a dimension. An array without dimensions is one row of

@@ -36,6 +36,8 @@ pub(super) enum Goal<'t> {
 pub(super) enum Answer {
     None,
     Plan(Box<Plan>),
+    /// That of the group with the longest row, and the number of groups.
+    PlanOfGroups(Box<Plan>, usize),
     Variants(Vec<Variant>),
     Status(Box<Status>),
     Report(Box<Report>),
@@ -92,18 +94,24 @@ pub(super) unsafe fn run(
                 return tuner.keep(*status, *report).map(|()| Answer::None);
             }
             // SAFETY: the caller's promise; nothing is accessed.
-            let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)?;
+            let bytes =
+                unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(|error| raised_for(&error, rows))?;
             let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
-            if goal == Goal::Results && selection.needs_groups(bytes) && !is_capturing(env.engine()) {
-                // This call may be the warm-up of a capture, which cannot wait, and so takes all rows at once.
-                reach(Goal::Kernels, Some(unused)).map_err(raised)?;
+            let may_group = goal == Goal::Results || goal == Goal::Plan && variant.is_none();
+            if may_group && selection.needs_groups(bytes) && !is_capturing(env.engine()) {
                 // SAFETY: the caller's promise, and a group's buffers lie within those of the whole.
                 let one = |each: &Selection<'_>| unsafe { run(framework, (each, rows), goal, variant) };
                 // SAFETY: the caller's promise.
-                for group in unsafe { selection.groups(py, env.engine()) }? {
-                    selection.with_group(&group, one)?;
+                let groups = unsafe { selection.groups(py, env.engine()) }?;
+                if goal == Goal::Plan
+                    && let Some(longest) = groups.iter().max_by_key(|group| group.longest)
+                    && let Answer::Plan(plan) = selection.with_group(longest, one)?
+                {
+                    return Ok(Answer::PlanOfGroups(plan, groups.len()));
                 }
-                return Ok(Answer::None);
+                // This call may be the warm-up of a capture, which cannot wait, and so takes all rows at once.
+                reach(Goal::Kernels, Some(unused)).map_err(raised)?;
+                return groups.iter().try_fold(Answer::None, |_, group| selection.with_group(group, one));
             }
             let held = (bytes > 0 && goal == Goal::Results)
                 .then(|| framework.allocate(&[bytes], KeyType::U8, None))

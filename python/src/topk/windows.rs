@@ -4,6 +4,7 @@
 //! allowed. These calls wait for the lengths, and take the rows in groups, each with its own longest row.
 
 use super::ragged::Ragged;
+use super::rows::Rows;
 use super::selection::Selection;
 use crate::buffer::Buffer;
 use crate::dtype::with_type;
@@ -40,8 +41,11 @@ impl Selection<'_> {
         all_keys > self.room() && workspace / BYTES_OF_A_KEY > self.room()
     }
 
-    fn most_keys_of_a_row(&self) -> usize {
-        self.ragged.and_then(Ragged::max_length).unwrap_or(usize::MAX).min(self.keys.len)
+    /// As the call states it.
+    pub(super) fn most_keys_of_a_row(&self) -> usize {
+        let (Rows::Pitched { length, .. } | Rows::Axis { shape: [_, length, _], .. }) = self.rows;
+        let bound = self.ragged.map_or(self.tables.lengths.map(|lengths| lengths.most), Ragged::max_length);
+        bound.unwrap_or(length).min(length)
     }
 
     /// The groups of a call that [needs them](Self::needs_groups). It waits for the engine's stream.

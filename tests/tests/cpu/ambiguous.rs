@@ -37,6 +37,9 @@ fn each_row_of_a_mask_reaches_the_end_of_its_segment() {
         let (segments, mut best, mut packed) = (Segments::ragged(&keys, &offsets), [0; 2], [0; 2]);
         let selected = max_keys(segments, 1, &mut best).mask(bits.mask()).run(&env);
         assert_eq!(selected.map(|()| best), expected);
+        let copy = bits.words().to_vec();
+        let selected = max_keys(segments, 1, &mut best).mask(bits.mask_in(&copy)).run(&env);
+        assert_eq!(selected.map(|()| best), expected);
         let (mut indices, mut ends) = ([0i64; 2], [0; 3]);
         let request = select(cluster_topk::Direction::Largest, segments, 1);
         let selected = request.packed(&mut packed, &mut indices, &mut ends).mask(bits.mask()).run(&env);

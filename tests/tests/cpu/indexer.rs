@@ -22,7 +22,7 @@ fn too_short<T>(buffer: BufferName, required: u128, given: u128) -> Result<T, Er
 }
 
 #[test]
-fn rows_of_a_page_table_exist_where_something_is_selected() {
+fn rows_of_a_page_table_exist_whatever_is_left_out() {
     // Two rows and a half.
     let table = PageTable::rows(&[10, 11, 20, 21, 30], 2);
     let argument = ArgumentName::PageTableRow;
@@ -32,8 +32,8 @@ fn rows_of_a_page_table_exist_where_something_is_selected() {
     assert_eq!(best!(KEYS, paged(table.row_map(&[1]), 1)), too_short(BufferName::PageTableRowMap, 2, 1));
     let (table, keys) = (table.row_map(&[1, -1]), [1.0, 2.0, SKIPPED, SKIPPED]);
     assert_eq!(best!(keys, paged(table, 1)), outside(-1));
-    assert_eq!(best!(keys, paged(table, 1), mask(Mask::rows(&[3, 0], 1))), Ok([21, -1]));
-    assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity()), Ok([21, -1]));
+    assert_eq!(best!(keys, paged(table, 1), mask(Mask::rows(&[3, 0], 1))), outside(-1));
+    assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity()), outside(-1));
     assert_eq!(best!(keys, paged(table, 1), skip_negative_infinity(), always_last(1)), outside(-1));
 }
 

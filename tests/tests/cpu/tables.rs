@@ -51,15 +51,13 @@ fn offsets_keep_indices_within_their_type() {
         max_indices(Segments::rows(&KEYS, 2, 2), 1, &mut best).index_offsets(-1).run(&env),
         outside(name, 0, range, -1)
     );
-    // Key 0 is masked out, and the second segment has no item.
-    let (ks, offsets) = (DeferredSequence::new(&[1u8, 0]).bounds(0..=1), DeferredSequence::new(&[-1, -7]));
-    max_indices(Segments::rows(&KEYS, 2, 2), ks, &mut best)
-        .output_pitch(1)
-        .mask(Mask::shared(&[2u32]))
-        .index_offsets(offsets)
-        .run(&env)
-        .unwrap();
-    assert_eq!(best, [0, 9]);
+    // Whatever is selected: key 0 is masked out, and the second segment has no item.
+    for (offsets, segment, value) in [([-1, 0], 0, -1), ([0, -7], 1, -7)] {
+        let ks = DeferredSequence::new(&[1u8, 0]).bounds(0..=1);
+        let request = max_indices(Segments::rows(&KEYS, 2, 2), ks, &mut best).mask(Mask::shared(&[2u32]));
+        let refused = request.index_offsets(DeferredSequence::new(&offsets)).run(&env);
+        assert_eq!(refused, outside(name, segment, range, value));
+    }
 }
 
 #[test]
@@ -82,4 +80,8 @@ fn pages_keep_indices_within_their_type() {
     assert_eq!(run([4, 5, 6], 2, !0, 0), (Ok(()), 13));
     assert_eq!(run([4, 5, 6], 3, !0, 0), unpaged(6));
     assert_eq!(run([4, 5, 6], -1, !0, 0), unpaged(-1));
+    // The keys that a mask leaves out have slots, too.
+    assert_eq!(run([4, 5, 6], 3, 0b0011, 0), unpaged(6));
+    assert_eq!(run([4, 5, 6], -1, 0b1100, 0), unpaged(-1));
+    assert_eq!(run([0, 1 << 31, -1], 0, 0b0011, 0), unfit(1 << 32));
 }

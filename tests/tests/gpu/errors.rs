@@ -311,7 +311,7 @@ fn offsets(device: &'static Device) {
             Error::OutOfBounds { argument: ArgumentName::OutputIndex, .. }
         );
     }
-    for offset in [1i64 << 32, -12] {
+    for offset in [1i64 << 32, i64::from(u32::MAX) - 10, -1] {
         refused!(
             buffers,
             &env,
@@ -325,23 +325,16 @@ fn offsets(device: &'static Device) {
         with_offset!(1).paged(PageTable::rows(&pages, 2), 6),
         Error::OutOfBounds { argument: ArgumentName::PagedIndex, .. }
     );
-    // The host cannot know that the row is empty, and no key would have a page.
-    let empty = stream.clone_htod(&[0u32]).unwrap();
-    macro_rules! of_an_empty_row {
-        ($offset:expr) => {{
-            let row = Segments::rows(&buffers.keys, 1, DeferredSequence::new(&empty).bounds(0..=12));
-            let request = max_indices(row, 1, &mut buffers.indices_out);
-            request.index_offsets($offset).paged(PageTable::rows(&pages, 2), 6)
-        }};
+    // A row whose length only the device knows is cut to its page table. Its best key is the sixth.
+    let whole = stream.clone_htod(&[12u32]).unwrap();
+    for (offset, keys, slot) in [(0, 12, 35), (6, 6, 41), (11, 1, 41), (12, 0, u32::MAX), (-1, 0, u32::MAX)] {
+        let row = Segments::rows(&buffers.keys, 1, DeferredSequence::new(&whole).bounds(0..=12));
+        let request = max_indices(row, 1, &mut buffers.indices_out);
+        let request = request.index_offsets(offset).paged(PageTable::rows(&pages, 2), 6);
+        assert_eq!(request.plan(&env).unwrap().max_segment_size, keys);
+        request.run(&env).unwrap();
+        assert_eq!(stream.clone_dtoh(&buffers.indices_out).unwrap()[0], slot, "{offset}");
     }
-    refused!(
-        buffers,
-        &env,
-        of_an_empty_row!(12),
-        Error::OutOfBounds { argument: ArgumentName::PagedIndex, .. }
-    );
-    assert!(of_an_empty_row!(11).plan(&env).is_ok());
-    assert!(with_offset!(-11).mask(Mask::shared(&last_key)).plan(&env).is_ok());
 
     with_offset!(u32::MAX - 11).run(&env).unwrap();
     assert_eq!(stream.clone_dtoh(&buffers.indices_out).unwrap()[0], u32::MAX - 6);

@@ -99,7 +99,9 @@ fn obstacles() {
     assert_eq!(obstacle(of!(rows(), K, paged(PageTable::rows(&words, 2000), 48))), "the page size");
     let of_any_length =
         Segments::rows(&keys, ROWS, DeferredSequence::new(&words).bounds(0..=LENGTH)).pitch(LENGTH);
-    assert_eq!(obstacle(of!(of_any_length, K, paged(PageTable::rows(&words, 8), 64))), "the page table");
+    let cut = of!(of_any_length, K, paged(PageTable::rows(&words, 128), 64));
+    assert_eq!(cut.as_ref().map(|plan| plan.max_segment_size), Ok(128 * 64));
+    assert!(path(cut).is_fast());
     assert_eq!(obstacle(of!(rows(), DeferredSequence::new(&words).bounds(0..=K))), "`ks`");
     let one = zeros::<u32>(1);
     assert_eq!(obstacle(of!(rows(), Deferred::new(&one).bounds(0..=K))), "`k`");

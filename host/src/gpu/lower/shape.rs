@@ -46,13 +46,13 @@ impl DeviceShape {
     ///
     /// [`Error`] names the argument or the buffer, what was required and what was given.
     pub(crate) fn of(call: &DeviceCall) -> Result<Self, Error> {
-        let Extent { num_segments, max_size, row_pitch, axis, reached } = Extent::of(call)?;
+        let Extent { num_segments, mut max_size, row_pitch, axis, reached } = Extent::of(call)?;
         let max_k = upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
             one_or_each(BufferName::IndexOffsets, offset, num_segments)?;
         }
         let known_size = if reached > 0 { max_size } else { 0 };
-        let pages = match &call.page_table {
+        let covered = match &call.page_table {
             Some(PageTable { entries, rows, page_size }) => {
                 let length = if call.index_offset.is_none() { known_size } else { 0 };
                 let pages = pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?;
@@ -60,9 +60,13 @@ impl DeviceShape {
                 if num_segments > 0 && max_k > 0 && max_size > 0 {
                     long_enough(BufferName::PageTable, pages.into(), entries.region.len)?;
                 }
-                pages
+                let covered = IndexRange::of_pages(pages, *page_size);
+                if reached == 0 {
+                    max_size = max_size.min(keys_with_a_slot(call, &covered));
+                }
+                Some(covered)
             }
-            None => 0,
+            None => None,
         };
         call.eligible.mask_fit?;
         let mask_words = match &call.eligible.mask {
@@ -86,8 +90,8 @@ impl DeviceShape {
             long_enough(BufferName::KeysOut, keys_out.elements, out.len)?;
         }
         let values = check_buffers(call, num_segments, reached, elements)?;
-        if num_segments > 0 && max_k > 0 && max_size > 0 {
-            check_offset(call, pages, known_size, max_size)?;
+        if num_segments > 0 && max_size > 0 {
+            check_offset(call, covered, known_size)?;
         }
         Ok(Self {
             num_segments,
@@ -168,28 +172,30 @@ impl Extent {
     }
 }
 
-/// Refuses an offset that the host knows, if a key which may be selected has no place in the page table, or
-/// gets an index that the output cannot hold. `known_size` is 0 where only the device knows the lengths. The
-/// first key of a segment then counts, though all segments may be empty.
-fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -> Result<(), Error> {
-    let Some(Number { source: NumberSource::Immediate(offset), .. }) = call.index_offset else {
-        return Ok(());
-    };
-    let sums = match (&call.page_table, &call.payload) {
-        (Some(table), _) => IndexRange::of_pages(pages, table.page_size),
-        (None, PayloadRegions::Index { kind: ValueKind::IndexU32, .. }) => IndexRange::U32,
-        (None, PayloadRegions::Index { kind: ValueKind::IndexI32, .. }) => IndexRange::I32,
-        (None, _) if call.has_unsigned_indices => IndexRange::U64,
-        (None, _) => IndexRange::I64,
-    };
-    if call.eligible.mask.is_some() || call.eligible.skipped != 0 {
-        // The mask may leave any key: it is enough if one has an index.
-        let last = offset + i128::from(max_size - 1);
-        let nearest_to_range = (*sums.range.start()).clamp(offset, last);
-        return sums.holds(None, nearest_to_range);
-    }
-    sums.holds(None, offset)?;
-    sums.holds(None, offset + i128::from(known_size.saturating_sub(1)))
+/// The most keys of a segment that a page table has slots for. A kernel would give further ones those of
+/// the last page again. An offset in device memory counts as 0.
+fn keys_with_a_slot(call: &DeviceCall, covered: &IndexRange) -> u64 {
+    let offset = known_offset(call).unwrap_or(0);
+    let keys = if covered.range.contains(&offset) { covered.range.end() + 1 - offset } else { 0 };
+    keys as u64
+}
+
+fn known_offset(call: &DeviceCall) -> Option<i128> {
+    if let NumberSource::Immediate(offset) = call.index_offset?.source { Some(offset) } else { None }
+}
+
+/// Refuses an offset that the host knows, if a key has no place in the page table, or gets an index that the
+/// output cannot hold. `known_size` is 0 where only the device knows the lengths. The first key of a segment
+/// then counts, though all segments may be empty.
+fn check_offset(call: &DeviceCall, covered: Option<IndexRange>, known_size: u64) -> Result<(), Error> {
+    let Some(offset) = known_offset(call) else { return Ok(()) };
+    let sums = covered.unwrap_or(match &call.payload {
+        PayloadRegions::Index { kind: ValueKind::IndexU32, .. } => IndexRange::U32,
+        PayloadRegions::Index { kind: ValueKind::IndexI32, .. } => IndexRange::I32,
+        _ if call.has_unsigned_indices => IndexRange::U64,
+        _ => IndexRange::I64,
+    });
+    sums.holds_run(0, offset, known_size.max(1))
 }
 
 /// Checks the lengths of values and of outputs other than keys, and returns the number of values, or

@@ -1,8 +1,8 @@
 //! Checks that offsets and page tables lead to indices that the output holds.
 
 use super::{HostSegment, HostShape};
-use crate::args::IntView;
-use crate::call::{Call, Eligible, IndexMap, Pages, PayloadOut};
+use crate::args::{IntView, Source};
+use crate::call::{Call, Pages, PayloadOut};
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -11,101 +11,110 @@ use crate::table::row_of;
 use crate::validate::IndexRange;
 use cluster_topk_abi::key_order::KeyBits;
 
-/// What becomes of the indices of one segment.
-struct Mapping<'a> {
-    segment: usize,
-    offset: i128,
-    row: Option<PageRow<'a>>,
-    output: IndexRange,
+/// What becomes of the indices of a call, as far as the host has the numbers.
+pub(super) struct Mapping<'a> {
+    pub(super) offsets: Option<Source<'a, HostMemory>>,
+    pub(super) pages: Option<PageRows<'a>>,
+    pub(super) output: IndexRange,
 }
 
-/// Row `number` of a page table of `rows` rows. It may be outside the table.
-struct PageRow<'a> {
-    entries: IntView<'a, HostMemory>,
-    number: i128,
-    rows: usize,
-    pitch: usize,
-    page_size: i128,
-    covered: IndexRange,
+/// A page table of `rows` rows with `pitch` entries each.
+pub(super) struct PageRows<'a> {
+    /// None unless the host has them, and knows the row of each segment.
+    pub(super) entries: Option<IntView<'a, HostMemory>>,
+    pub(super) row_map: Option<IntView<'a, HostMemory>>,
+    pub(super) rows: usize,
+    pub(super) pitch: usize,
+    pub(super) page_size: usize,
 }
 
-impl Mapping<'_> {
-    /// Checks the keys from `first` to `last`. For one key the answer is exact; for more, an error may
-    /// concern an index that none of them gets.
-    fn check(&self, first: usize, last: usize) -> Result<(), Error> {
-        let holds = |range: &IndexRange, ends: [i128; 2]| {
-            ends.iter().try_for_each(|&end| range.holds(Some(self.segment), end))
-        };
-        let sums = [first, last].map(|index| self.offset + index as i128);
-        let Some(PageRow { entries, number, rows, pitch, page_size, covered }) = &self.row else {
-            return holds(&self.output, sums);
-        };
-        let (argument, segment, hi) = (ArgumentName::PageTableRow, Some(self.segment), *rows as i128 - 1);
-        if !(0..=hi).contains(number) {
-            return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value: *number });
+impl PageRows<'_> {
+    /// Checks the slots of `keys` keys from the `first` on, all of which the row of the `segment` covers.
+    fn check_slots(
+        &self,
+        segment: usize,
+        [first, keys]: [usize; 2],
+        output: &IndexRange,
+        may_select: impl Fn(usize) -> bool,
+    ) -> Result<(), Error> {
+        let Some(entries) = self.entries else { return Ok(()) };
+        let row = row_of(&self.row_map, segment) as usize * self.pitch;
+        let (place, size) = (|key: usize| row + (first + key) / self.page_size, self.page_size as i128);
+        let [least, greatest] = entries.extremes(place(0)..=place(keys - 1));
+        if output.range.contains(&(least * size)) && output.range.contains(&(greatest * size + size - 1)) {
+            return Ok(());
         }
-        holds(covered, sums)?;
-        let [from, to] = sums.map(|sum| *number as usize * pitch + (sum / page_size) as usize);
-        let [least, greatest] = entries.extremes(from..=to);
-        let within = if from == to { sums.map(|sum| sum % page_size) } else { [0, page_size - 1] };
-        holds(&self.output, [least * page_size + within[0], greatest * page_size + within[1]])
+        (0..keys).try_for_each(|key| {
+            let slot = entries.get(place(key)).unwrap_or(0) * size + ((first + key) % self.page_size) as i128;
+            // Caches mark a page that they have freed by a negative entry, and mask its keys.
+            if slot < 0 && !may_select(key) { Ok(()) } else { output.holds(Some(segment), slot) }
+        })
     }
 }
 
 impl HostShape<'_> {
-    /// Refuses a call in which a key that may be selected has no place in the page table, or gets an index
-    /// that the output cannot hold.
+    /// Refuses a call in which a key has no place in the page table, or gets an index that the output cannot
+    /// hold.
     pub(super) fn check_indices<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
+        let (map, eligible) = (&call.index_map, &call.eligible);
         let output = match &call.payload {
-            // Empty segments may be billions.
-            _ if call.index_map.is_none() || self.max_size == 0 || self.max_k == 0 => return Ok(()),
+            _ if map.is_none() => return Ok(()),
             PayloadOut::Index(IndexOut::U32(_)) => IndexRange::U32,
             PayloadOut::Index(IndexOut::I32(_)) => IndexRange::I32,
-            _ if call.index_map.is_unsigned => IndexRange::U64,
+            _ if map.is_unsigned => IndexRange::U64,
             _ => IndexRange::I64,
         };
-        let skipped = call.eligible.skipped_bits(K::TYPE);
-        let is_skipped = |start: usize, index: usize| {
-            let key: K::Ordered = bytemuck::cast(call.keys[start + index * call.element_stride]);
-            skipped == Some(key.to_u64())
-        };
-        self.check_mapped(&call.index_map, output, &call.eligible, &is_skipped)
+        let pages = map.pages.map(|Pages { table, page_size }| PageRows {
+            entries: Some(table.entries),
+            row_map: table.row_map,
+            rows: table.rows.count(table.entries.len(), self.num_segments),
+            pitch: table.rows.pitch(),
+            page_size,
+        });
+        let offsets = Some(map.offset.map_or(Source::Immediate(0), |offset| offset.source));
+        let skipped = eligible.skipped_bits(K::TYPE);
+        self.check_mapping(&Mapping { offsets, pages, output }, &|segment, key| {
+            let HostSegment { start, len, .. } = self.segment(segment);
+            let words = eligible.mask.and_then(|mask| mask.row(segment));
+            let bits: K::Ordered = bytemuck::cast(call.keys[start + key * call.element_stride]);
+            let is_allowed = words.is_none_or(|words| words[key / 32] >> (key % 32) & 1 == 1);
+            key < eligible.first || len - key <= eligible.last || is_allowed && skipped != Some(bits.to_u64())
+        })
     }
 
-    /// The part that is compiled once for all key types. `is_skipped` gets the start of a segment and the
-    /// index of a key.
-    fn check_mapped(
+    /// The part that is compiled once for all key types. `may_select` gets a segment and the index of a key.
+    pub(super) fn check_mapping(
         &self,
-        map: &IndexMap<'_, HostMemory>,
-        output: IndexRange,
-        &Eligible { mask, first, last, .. }: &Eligible<'_, HostMemory>,
-        is_skipped: &dyn Fn(usize, usize) -> bool,
+        Mapping { offsets, pages, output }: &Mapping<'_>,
+        may_select: &dyn Fn(usize, usize) -> bool,
     ) -> Result<(), Error> {
-        for segment in 0..self.num_segments {
-            let HostSegment { start, len, k } = self.segment(segment);
-            let row = map.pages.map(|Pages { table, page_size }| {
-                let pitch = table.rows.pitch();
-                PageRow {
-                    entries: table.entries,
-                    number: row_of(&table.row_map, segment),
-                    rows: table.rows.count(table.entries.len(), self.num_segments),
-                    pitch,
-                    page_size: page_size as i128,
-                    covered: IndexRange::of_pages(pitch as u64, page_size),
+        // Segments that are empty, or all alike, may be billions.
+        let has_tables = pages.as_ref().is_some_and(|pages| pages.entries.or(pages.row_map).is_some());
+        let are_alike = self.is_uniform() && !has_tables && !matches!(offsets, Some(Source::Sequence(_)));
+        let segments = if self.max_size == 0 {
+            0
+        } else if are_alike {
+            1
+        } else {
+            self.num_segments
+        };
+        let covered = pages.as_ref().map(|pages| IndexRange::of_pages(pages.pitch as u64, pages.page_size));
+        for segment in 0..segments.min(self.num_segments) {
+            let HostSegment { len, k, .. } = self.segment(segment);
+            let offset = offsets.and_then(|offsets| offsets.get(segment));
+            if let Some(offset) = offset {
+                covered.as_ref().unwrap_or(output).holds_run(segment, offset, len as u64)?;
+            }
+            let Some(pages) = pages.as_ref().filter(|_| len > 0 && k > 0) else { continue };
+            if let Some(value) = pages.row_map.and_then(|map| map.get(segment)) {
+                let (argument, segment, hi) =
+                    (ArgumentName::PageTableRow, Some(segment), pages.rows as i128 - 1);
+                if !(0..=hi).contains(&value) {
+                    return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value });
                 }
-            });
-            let offset = map.offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
-            let mapping = Mapping { segment, offset, row, output: output.clone() };
-            // Pages whose keys are masked or skipped may have any entry, such as −1.
-            if len > 0 && k > 0 && mapping.check(0, len - 1).is_err() {
-                let words = mask.and_then(|mask| mask.row(segment));
-                let is_allowed =
-                    |key: usize| words.is_none_or(|words| words[key / 32] >> (key % 32) & 1 == 1);
-                (0..len)
-                    .filter(|&key| {
-                        key < first || len - key <= last || (is_allowed(key) && !is_skipped(start, key))
-                    })
-                    .try_for_each(|key| mapping.check(key, key))?;
+            }
+            if let Some(offset) = offset {
+                pages.check_slots(segment, [offset as usize, len], output, |key| may_select(segment, key))?;
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 mod grid;
 mod indices;
+pub mod numbers;
 mod resolve;
 
 use super::OutputRows;

@@ -8,8 +8,9 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::table::{Mask, Stated};
 use crate::validate::{
-    along_axis, declared_length, elements_along, implied_pitch, known_k, known_size, long_enough, mask_words,
-    output_along, pages_per_segment, row_elements, segment_count, shared_sizes, usable_bounds, whole_rows,
+    OutputRows, along_axis, declared_length, elements_along, implied_pitch, known_k, known_size, long_enough,
+    mask_words, output_along, pages_per_segment, row_elements, segment_count, shared_sizes, usable_bounds,
+    whole_rows,
 };
 use cluster_topk_abi::params::Axis;
 
@@ -56,21 +57,25 @@ fn resolve_sizes<'a>(
 }
 
 impl<'a> HostShape<'a> {
-    /// Checks everything there is to check about a call in host memory.
-    pub(crate) fn resolve<K: Key>(call: &Call<'a, '_, K, HostMemory>) -> Result<Self, Error> {
-        let stride = call.element_stride;
+    /// Checks where the segments lie among so many `keys`, and their `k`. The shape has no output rows yet.
+    /// It comes with the keys that a segment may hold as declared: by these the outputs are measured, so that
+    /// their lengths do not depend on the data.
+    #[inline]
+    pub(super) fn of_rows(
+        form: &Form<'a, HostMemory>,
+        k: &Lowered<'a, HostMemory>,
+        keys: usize,
+        stride: usize,
+    ) -> Result<(Self, u64), Error> {
         if stride == 0 {
             return Err(Error::ZeroStride);
         }
-        let keys = call.keys.len();
         // The keys there are when every `stride`-th element is one.
         let strided_keys = keys.div_ceil(stride) as u64;
 
-        let max_k = usable_bounds(ArgumentName::K, call.k.lo, call.k.hi)?;
-        // The keys that a segment may hold as declared: by these the outputs are measured, so that their
-        // lengths do not depend on the data.
+        let max_k = usable_bounds(ArgumentName::K, k.lo, k.hi)?;
         let (mut axis, mut longest) = (Axis::NONE, None);
-        let (num_segments, bound, layout) = match &call.form {
+        let (num_segments, bound, layout) = match form {
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 let lines;
                 (lines, axis) = along_axis([*outer, *length, *inner], *element_stride, *max_length)?;
@@ -113,7 +118,22 @@ impl<'a> HostShape<'a> {
                 (segments, bound.min(strided_keys), layout)
             }
         };
-        let k = resolve(&call.k, num_segments, BufferName::Ks, known_k)?;
+        let is_immediate = matches!(k.source, Source::Immediate(_));
+        let k = resolve(k, num_segments, BufferName::Ks, known_k)?;
+        // An immediate is known exactly; its static bounds say no more.
+        let max_k = if is_immediate { k.get(0) as u64 } else { max_k };
+        let none = OutputRows { len: 0, pitch: 0, elements: 0 };
+        let (output, keys_output) = (none, none);
+        let mut shape =
+            Self { num_segments, max_size: 0, max_k, total_keys: 0, output, keys_output, axis, layout, k };
+        shape.max_size = longest.unwrap_or_else(|| shape.longest()) as u64;
+        Ok((shape, bound))
+    }
+
+    /// Checks everything there is to check about a call in host memory.
+    pub(crate) fn resolve<K: Key>(call: &Call<'a, '_, K, HostMemory>) -> Result<Self, Error> {
+        let (mut shape, bound) = Self::of_rows(&call.form, &call.k, call.keys.len(), call.element_stride)?;
+        let Self { num_segments, max_k, axis, .. } = shape;
         match call.index_map.offset.map(|offset| offset.source) {
             None | Some(Source::Immediate(_)) => {}
             Some(Source::Deferred(one)) => {
@@ -123,21 +143,16 @@ impl<'a> HostShape<'a> {
                 long_enough(BufferName::IndexOffsets, num_segments as u128, each.len())?;
             }
         }
-        // An immediate is known exactly; its static bounds say no more.
-        let max_k = if let Source::Immediate(_) = call.k.source { k.get(0) as u64 } else { max_k };
         let filled = call.fill().map(|fill| fill.reach);
         let rows = |name, pitch| match call.fills_to_pitch {
             false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled.unwrap_or(0)),
             true if filled.is_some() => whole_rows(num_segments as u64, max_k, name, pitch),
             true => Err(Error::FillMissing),
         };
-        let output = rows(ArgumentName::OutputPitch, call.pitch)?;
-        let keys_output =
-            call.keys_pitch.map_or(Ok(output), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
+        shape.output = rows(ArgumentName::OutputPitch, call.pitch)?;
+        shape.keys_output =
+            call.keys_pitch.map_or(Ok(shape.output), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
 
-        let mut shape =
-            Self { num_segments, max_size: 0, max_k, total_keys: 0, output, keys_output, axis, layout, k };
-        shape.max_size = longest.unwrap_or_else(|| shape.longest()) as u64;
         if let Some(Pages { table, page_size }) = &call.index_map.pages {
             // With an offset the indices may lie anywhere.
             let length = if call.index_map.offset.is_none() { shape.max_size } else { 0 };
@@ -245,7 +260,7 @@ impl<'a> HostShape<'a> {
     }
 
     /// Checks that no segment which may select a key has a row beyond the `rows` of the mask.
-    fn check_mask_rows(&self, map: &IntView<'_, HostMemory>, rows: usize) -> Result<(), Error> {
+    pub(super) fn check_mask_rows(&self, map: &IntView<'_, HostMemory>, rows: usize) -> Result<(), Error> {
         long_enough(BufferName::MaskRowMap, self.num_segments as u128, map.len())?;
         map.try_for_each(0..self.num_segments, |segment, value| {
             let (HostSegment { len, k, .. }, hi) = (self.segment(segment), rows as i128 - 1);

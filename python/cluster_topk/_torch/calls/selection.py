@@ -49,6 +49,8 @@ OLDER_SELECT_KEYWORDS = {
 # Exported programs need newer parameters to follow all older ones, so these stand behind the flags of the results.
 NEWER_SELECT_KEYWORDS = {"next_n": "SymInt", "by_magnitude": "bool"}
 _SELECT_KEYWORDS = OLDER_SELECT_KEYWORDS | NEWER_SELECT_KEYWORDS
+# The last keyword is `index_offsets` as a number. Only if the native module gets that can it check the indices.
+OFFSET = "index_offset"
 
 # The results of `select`. Its operator has a flag for each, and returns an empty tensor for one that is not wanted.
 RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
@@ -126,11 +128,14 @@ def run_wanted(
     better_counts: bool = False,
     tie_counts: bool = False,
     as_topk: bool = False,
+    index_offset: int | None = None,
     **options: Any,
 ) -> list[Tensor]:
     """Those results of `select` that are wanted."""
     if arrays:
         options.update(zip(SELECT_ARRAYS, arrays, strict=False))
+    if index_offset is not None:
+        options["index_offsets"] = index_offset
     if as_topk:
         expect_k(k, length_along(x, dim), TOPK_LIMIT if x.dim() else ROW_LIMIT)
     arguments: Any = x, k, dim, largest, sorted, options
@@ -196,7 +201,7 @@ def checked_options(x: Tensor, options: Mapping[str, Any]) -> dict[str, Any]:
         if value is None:
             continue
         if name == "index_offsets" and not is_array(value):
-            checked[name] = torch.full((), integer(name, value), dtype=torch.int64, device=x.device)
+            checked[name] = integer(name, value)
         elif name in SELECT_ARRAYS:
             checked[name] = array(name, value, x)
         else:
@@ -231,6 +236,8 @@ def select_by(
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
             given.setdefault("index_dtype", index_dtype_of(name, out[name]))
+    if not is_array(given.get("index_offsets", [])):
+        given[OFFSET] = given.pop("index_offsets")
     if wanted["kth_values"]:
         expect_no_gradient("x", x, "kth_values")
 

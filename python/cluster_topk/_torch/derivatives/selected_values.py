@@ -9,13 +9,13 @@ from torch import Tensor
 from ..calls.operands import from_front
 from ..calls.refusals import refusing_gradient
 from ..calls.repeating import repeating
-from ..calls.selection import RESULTS, call_of, is_item, items_dim, ragged_begins
+from ..calls.selection import OFFSET, RESULTS, call_of, is_item, items_dim, ragged_begins
 from .items import read_anew
 
 # With only these options, a row that has `k` elements gives `k` items.
 _WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
 # With any of these, an index may differ from the place of its item in `x`, or that of padding from -1.
-_SHIFTING_OPTIONS = frozenset(("starts", "offsets", "begins", "index_offsets", "page_table", "fill_index"))
+_SHIFTING_OPTIONS = frozenset(("starts", "offsets", "begins", "index_offsets", OFFSET, "page_table", "fill_index"))
 
 
 def indices_are_places(options: Mapping[str, Any]) -> bool:

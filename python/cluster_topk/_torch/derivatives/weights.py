@@ -86,7 +86,9 @@ def _unscaled(logits: Tensor, rule: dict[str, Any]) -> Tensor:
     if rule["activation"] == "sigmoid":
         logits = logsigmoid(logits)
     elif rule["activation"] == "sqrt_softplus":
-        logits = logits.where(logits < _LEAST, softplus(logits.clamp(min=_LEAST)).log()) / 2
+        # `clamp` has no derivative at its bound in every mode.
+        is_small = logits < _LEAST
+        logits = logits.where(is_small, softplus(logits.masked_fill(is_small, 0)).log()) / 2
     if not _is_normalized(rule):
         return logits.exp()
     # The tangent of torch's own softmax has no gradient.
@@ -127,8 +129,8 @@ def _scattered(logits: Tensor, places: Tensor, numbers: Tensor) -> Tensor:
     others = logits.clamp(0, 0)
     if numbers.dtype != others.dtype:
         numbers = numbers.to(others.dtype)
-    # A batch or a subclass cannot be written to a plain tensor.
-    if type(numbers) is not Tensor or is_wrapped(numbers) or _is_batched(numbers):
+    # A batch or a subclass cannot be written to a plain tensor. Compiled autograd cannot ask, and needs no saving.
+    if torch.compiler.is_compiling() or type(numbers) is not Tensor or is_wrapped(numbers) or _is_batched(numbers):
         return others.scatter_add(-1, places, numbers)
     return others.scatter_add_(-1, places, numbers)
 

@@ -87,7 +87,7 @@ def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = 
         results.append(logits.new_empty(rows, dtype=torch.float32))
     if survivors:
         is_off = k is None or holds(k <= 0) or holds(k > MOST_K)
-        if not is_off:
+        if k is not None and not is_off:
             # A `k` that depends on data cannot tell the shape otherwise.
             TORCH.assume(k > 0)
         results.extend(fake_items(logits, logits.shape[-1] if is_off else k))

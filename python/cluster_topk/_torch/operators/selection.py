@@ -40,7 +40,9 @@ _RESULT_FLAGS = [f"bool {name}={name in calls.DEFAULT_RESULTS}" for name in call
 # With `only_copies` the results are a copy of `x` and an empty tensor. `checkpoints.py` says what that is for.
 _TOPK_SCHEMA = _schema(calls.TOPK_ARRAYS, [*_optional(calls.TOPK_KEYWORDS), "bool only_copies=False"], result_count=2)
 _KEYWORDS = [*_optional(calls.OLDER_SELECT_KEYWORDS), *_RESULT_FLAGS, *_optional(calls.NEWER_SELECT_KEYWORDS)]
-_SELECT_SCHEMA = _schema(calls.SELECT_ARRAYS, [*_KEYWORDS, "bool as_topk=False"], len(calls.RESULTS))
+_SELECT_SCHEMA = _schema(
+    calls.SELECT_ARRAYS, [*_KEYWORDS, "bool as_topk=False", f"SymInt? {calls.OFFSET}=None"], len(calls.RESULTS)
+)
 
 
 def _fake_select(*arguments: Any, **keywords: Any) -> Any:

@@ -1,0 +1,36 @@
+//! The ranges of the filters of a draw.
+
+use crate::error::{ArgumentName, Error};
+
+/// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
+pub(crate) type Range = (ArgumentName, f32, &'static str);
+
+/// Those of temperature, min-p and top-p.
+pub(crate) const RANGES: [Range; 3] = [
+    (ArgumentName::Temperature, f32::INFINITY, "be 0 or more"),
+    (ArgumentName::MinP, 1.0, "be from 0 to 1"),
+    (ArgumentName::TopP, 1.0, "be from 0 to 1"),
+];
+
+/// Checks the temperatures, min-ps and top-ps of the rows.
+///
+/// # Errors
+///
+/// [`Error::BadParameter`].
+pub fn check_filters(parameters: [&[f32]; 3]) -> Result<(), Error> {
+    parameters.into_iter().zip(RANGES).try_for_each(|(each, range)| {
+        each.iter().enumerate().try_for_each(|(row, &value)| within(range, Some(row), value))
+    })
+}
+
+#[inline]
+pub(crate) fn within(
+    (argument, most, required): Range,
+    segment: Option<usize>,
+    value: f32,
+) -> Result<(), Error> {
+    if (0.0..=most).contains(&value) {
+        return Ok(());
+    }
+    Err(Error::BadParameter { argument, segment, required, value: value.to_string() })
+}

@@ -1,0 +1,89 @@
+"""Describes a call with lists to the library's check of numbers, before the lists become arrays on a GPU.
+
+The CPU engine refuses a number outside its range. A kernel cannot, and clamps it.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from .. import _native
+from .._arguments.lists import Described, leaves_of, shape_of
+from .._arguments.masks import has_words
+from .._arguments.scalars import is_bool, is_integer, is_readable, plain_integer
+from .._frameworks import Framework
+from .._torch.probes import is_compiling, is_plain_tensor_on_cpu, is_symbol, is_tensor
+
+FLOATS = ("temperature", "min_p", "top_p")
+_INTEGERS = ("k", "dim", "next_n", "max_length", "page_size", "size")
+_ARRAYS = (
+    *("lengths", "starts", "offsets", "begins", "ends", "ks"),
+    *("mask", "mask_rows", "index_offsets", "page_table", "page_rows"),
+)
+
+
+def has_list(arguments: Mapping[str, Any]) -> bool:
+    for name in arguments:  # noqa: SIM110  Every call with options passes here, and a generator shows in its time.
+        if isinstance(arguments[name], (list, tuple)):
+            return True
+    return False
+
+
+def _is_on_host(leaf: Any) -> bool:
+    return (is_plain_tensor_on_cpu(leaf) if is_tensor(leaf) else hasattr(leaf, "__array_interface__")) and is_readable(
+        leaf
+    )
+
+
+def _numbers(given: Sequence[Any]) -> list[Any] | None:
+    """The elements of a list, flat, and those of the arrays in it. Compiled code cannot read the latter."""
+    leaves = leaves_of(given)
+    if all(isinstance(leaf, (int, float)) or is_symbol(leaf) for leaf in leaves):
+        return leaves
+    if is_compiling() or not all(isinstance(leaf, (int, float)) or _is_on_host(leaf) for leaf in leaves):
+        return None
+    return leaves_of([leaf if isinstance(leaf, (int, float)) else leaf.tolist() for leaf in leaves])
+
+
+def _array(name: str, given: Any) -> tuple[list[int], list[Any] | None]:
+    if not isinstance(given, (list, tuple)):
+        return shape_of(given), [given] if is_integer(given) else None
+    # The check does not look at the bits of a mask.
+    return shape_of(given), None if name == "mask" else _numbers(given)
+
+
+def _check(framework: Framework, x: Any, index_dtype: str, described: Described) -> None:
+    if is_tensor(x) and (is_compiling() or framework.way(x, None) == "operator"):
+        from .._torch.operators import check_in_trace
+
+        check_in_trace(list(x.shape), index_dtype, described)
+    else:
+        _native.check_numbers(list(x.shape), index_dtype, described)
+
+
+def check_selection(framework: Framework, x: Any, arguments: Mapping[str, Any], index_dtype: Any = None) -> None:
+    """For a call with a list. The `arguments` have its `k` and `dim`."""
+    described: Described = {name: _array(name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None}
+    for name in _INTEGERS:
+        if arguments.get(name) is not None:
+            described[name] = _array(name, plain_integer(arguments[name]))
+    skips = arguments.get("skip_negative_infinity")
+    described["mask has words"] = [], [int(has_words(framework, arguments.get("mask")))]
+    described["skip_negative_infinity"] = [], [int(is_bool(skips) and bool(skips))]
+    text = str(index_dtype)
+    _check(framework, x, "uint32" if "uint32" in text else "int32" if "int32" in text else "int64", described)
+
+
+def check_filters(framework: Framework, logits: Any, arguments: Mapping[str, Any]) -> None:
+    lists = [name for name in FLOATS if isinstance(arguments[name], (list, tuple))]
+    if lists:
+        _check(framework, logits, "", {name: _array(name, arguments[name]) for name in lists})
+
+
+def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:
+    """For a call with a list."""
+    if job in ("sample", "filter_logits"):
+        check_filters(framework, first, arguments)
+    elif job == "topk_packed":
+        check_selection(framework, first, {**arguments, "dim": 0})
+    elif job == "sparsify" and arguments["dim"] is not None:
+        check_selection(framework, first, arguments)

@@ -1,0 +1,127 @@
+//! Hands the numbers of a call's lists to the library's check, before they are copied to a GPU.
+//! `_functions/numbers.py` describes the call. What has a wrong type or shape counts as unknown here, and is
+//! refused when it is imported.
+
+use crate::argument::Object;
+use crate::dtype::{self, INDICES};
+use crate::error::{raised_for, without_panic};
+use crate::inputs::element_count;
+use crate::topk::keys::{LargeK, checked};
+use crate::wording::RowNames;
+use cluster_topk::KeyType;
+use cluster_topk::args::LIMIT;
+use cluster_topk::numbers::{Cut, Integers, Numbers, Rows, Table, check_filters};
+use pyo3::prelude::*;
+use std::collections::HashMap;
+
+/// By its name, the shape of each argument, and its numbers if the host has them.
+type Described<T> = HashMap<String, (Vec<usize>, Option<T>)>;
+
+/// Raises what the CPU engine would for keys of this `shape`. Only a selection has a `k` among its arguments.
+#[pyfunction]
+pub(crate) fn check_numbers(
+    shape: Vec<usize>,
+    index_dtype: &str,
+    arguments: Described<Object<'_>>,
+) -> PyResult<()> {
+    without_panic(|| {
+        if !arguments.contains_key("k") {
+            return check_logits(&shape[..shape.len().saturating_sub(1)], &arguments);
+        }
+        let given = arguments.into_iter().map(|(name, (shape, numbers))| {
+            (name, (shape, numbers.and_then(|numbers| numbers.extract().ok())))
+        });
+        let given = Given(given.collect());
+        let indices = INDICES.iter().copied().find(|&each| dtype::name(each) == index_dtype);
+        let Some((numbers, rows)) = given.selection(shape, indices.unwrap_or(KeyType::I64)) else {
+            return Ok(());
+        };
+        let are_lengths_given = matches!(numbers.rows.cut, Cut::Padded { are_ends: false, next_n: 1, .. });
+        numbers.check().map_err(|error| raised_for(&error, RowNames { shape: &rows, are_lengths_given }))
+    })
+}
+
+fn check_logits(rows: &[usize], arguments: &Described<Object<'_>>) -> PyResult<()> {
+    let floats = ["temperature", "min_p", "top_p"].map(|name| {
+        let given = arguments.get(name).filter(|(shape, _)| shape == rows);
+        given.and_then(|(_, numbers)| numbers.as_ref()?.extract::<Vec<f32>>().ok()).unwrap_or_default()
+    });
+    check_filters(floats.each_ref().map(Vec::as_slice))
+        .map_err(|error| raised_for(&error, RowNames::of(rows)))
+}
+
+struct Given(Described<Vec<i64>>);
+
+impl Given {
+    fn number(&self, name: &str) -> Option<i64> {
+        let (shape, numbers) = self.0.get(name)?;
+        numbers.as_ref().filter(|_| shape.is_empty())?.first().copied()
+    }
+
+    fn count(&self, name: &str) -> Option<usize> {
+        self.number(name)?.try_into().ok()
+    }
+
+    /// Those of an argument that is given, and should have so many.
+    fn integers(&self, name: &str, count: usize) -> Option<Integers<'_>> {
+        let numbers = self.0.get(name)?.1.as_deref().filter(|numbers| numbers.len() == count);
+        Some(numbers.map_or(Integers::UNKNOWN, Integers::known))
+    }
+
+    fn table(&self, name: &str, row_map: &str, rows: usize) -> Option<Table<'_>> {
+        let (&width, of_rows) = self.0.get(name)?.0.split_last()?;
+        Some(Table { rows: element_count(of_rows), width, row_map: self.integers(row_map, rows) })
+    }
+
+    /// Where the rows lie, and their shape.
+    fn rows(&self, mut shape: Vec<usize>, dim: usize) -> Option<(Rows<'_>, Vec<usize>)> {
+        let length = if shape.is_empty() { 1 } else { shape.remove(dim) };
+        let elements = |name| self.0.get(name).map(|(shape, _)| element_count(shape));
+        let cut = if let Some(count) = elements("offsets") {
+            shape.is_empty().then(|| shape.push(count.saturating_sub(1)))?;
+            Cut::Ragged { offsets: self.integers("offsets", count)? }
+        } else if let Some(count) = elements("begins") {
+            shape.is_empty().then(|| shape.push(count))?;
+            Cut::Windows { begins: self.integers("begins", count)?, ends: self.integers("ends", count)? }
+        } else {
+            let (count, are_ends) = (element_count(&shape), !self.0.contains_key("lengths"));
+            let next_n = self.count("next_n").unwrap_or(1);
+            let sizes = self.integers(if are_ends { "ends" } else { "lengths" }, count.checked_div(next_n)?);
+            let starts = self.integers("starts", count);
+            count.is_multiple_of(next_n).then_some(())?;
+            sizes.map_or(Cut::Whole, |sizes| Cut::Padded { sizes, starts, are_ends, next_n })
+        };
+        Some((
+            Rows { count: element_count(&shape), length, max_length: self.count("max_length"), cut },
+            shape,
+        ))
+    }
+
+    /// The call, and the shape of its rows.
+    fn selection(&self, shape: Vec<usize>, indices: KeyType) -> Option<(Numbers<'_>, Vec<usize>)> {
+        let [dim, k] = [self.number("dim")?, self.number("k")?].map(i128::from);
+        let (dim, k) = checked(&shape, dim, k, LargeK::Padded).ok()?;
+        let (rows, shape) = self.rows(shape, dim)?;
+        // Only the words of rows that begin elsewhere may be too few. Others are refused for their shape.
+        let has_begins = !matches!(rows.cut, Cut::Whole | Cut::Padded { starts: None, .. });
+        let is_bound = has_begins && self.number("mask has words") == Some(1);
+        let mask = self.table("mask", "mask_rows", rows.count);
+        let pages = self.table("page_table", "page_rows", rows.count).zip(self.count("page_size"));
+        let pages = pages.filter(|(table, _)| table.row_map.is_some() || table.rows == rows.count);
+        let offsets = if self.number("index_offsets").is_some() { 1 } else { rows.count };
+        let numbers = Numbers {
+            rows,
+            k,
+            ks: self.integers("ks", rows.count),
+            mask: mask.map(|mask| if is_bound { mask } else { Table { width: LIMIT as usize, ..mask } }),
+            skips_keys: self.number("skip_negative_infinity") == Some(1),
+            index_offsets: self.integers("index_offsets", offsets),
+            pages: pages.and_then(|(table, page_size)| {
+                Some((table, self.integers("page_table", table.rows.checked_mul(table.width)?)?, page_size))
+            }),
+            indices,
+            packed_size: self.count("size"),
+        };
+        Some((numbers, shape))
+    }
+}
