@@ -3,7 +3,7 @@
 
 mod fill;
 
-pub(crate) use fill::{Fill, Filling};
+pub(crate) use fill::{Fill, Filling, worst_key};
 
 use crate::args::{IntView, LIMIT, Lowered, Source};
 use crate::error::BufferName;

@@ -1,6 +1,7 @@
 //! The types that logits may have.
 
 use crate::key::{Key, KeyType};
+use cluster_topk_abi::logits::widened;
 use half::slice::HalfFloatSliceExt;
 use half::{bf16, f16};
 
@@ -26,10 +27,16 @@ impl Logit for bf16 {
 }
 
 /// Converts the bytes of logits of a type, as many as `to` has room for.
+#[inline(always)]
 pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
     match of {
         KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(to),
-        KeyType::BF16 => bytemuck::cast_slice::<_, bf16>(logits).convert_to_f32_slice(to),
+        // That of `half` is not compiled for the caller's vector unit.
+        KeyType::BF16 => {
+            for (to, &bits) in to.iter_mut().zip(bytemuck::cast_slice::<_, u16>(logits)) {
+                *to = widened(bits.into(), 2, true);
+            }
+        }
         _ => to.copy_from_slice(bytemuck::cast_slice(logits)),
     }
 }

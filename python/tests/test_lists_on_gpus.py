@@ -49,6 +49,7 @@ BAD = {
         X,
         {"index_offsets": [0, 2**31 - 3], "index_dtype": "int32", "mask": X < 11},
     ),
+    "an offset of NumPy": (topk, X, {**PAGES, "lengths": [10, 10], "index_offsets": np.int64(4)}),
     "too few words": (topk, np.zeros(80, "float32"), {"offsets": [0, 40, 80], "mask": WORDS}),
     "too few words to pack": (topk_packed, np.zeros(80, "float32"), {"offsets": [0, 40, 80], "mask": WORDS}),
     "top_p": (sample, X, {"top_p": [95, 95], "seed": 0, "position": 0}),
@@ -92,6 +93,11 @@ def test_a_bad_list_beside_an_array(kind):
     ]:
         with pytest.raises(ValueError, match=rf"^{entry}\[1\] is"):
             topk(keys, 2, **options)
+
+
+def test_raw_indices_give_the_indices_their_dtype(kind):
+    with pytest.raises(ValueError, match="which the dtype of the indices holds"):
+        select(kind.put(X), 1, index_offsets=[0, 2**31 - 3], raw_indices=kind.put([[0], [0]], "int32"))
 
 
 def test_a_list_beside_an_array_that_may_make_it_right(kind):
@@ -179,10 +185,11 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-@pytest.mark.parametrize("leaves_out", [{}, {"skip_negative_infinity": True}], ids=["all", "skips"])
-def test_a_row_is_cut_to_its_page_table_if_only_the_gpu_has_the_numbers(kind, form, leaves_out):
-    x, rows = FORMS[form]
-    options = {**rows, **leaves_out, "page_table": np.int32([[5, 7], [1, 0]]), "page_size": 4}
+@pytest.mark.parametrize("dtype", ["float32", "float64"])
+@pytest.mark.parametrize("more", [{}, {"skip_negative_infinity": True}, {"order": "sorted_by_index"}], ids=str)
+def test_a_row_is_cut_to_its_page_table_if_only_the_gpu_has_the_numbers(kind, form, dtype, more):
+    x, rows = FORMS[form][0].astype(dtype), FORMS[form][1]
+    options = {**rows, **more, "page_table": np.int32([[5, 7], [1, 0]]), "page_size": 4}
     for offsets, wanted in [
         (np.int32([6, 3]), [[31, 30, -1], [3, 2, 1]]),
         (np.uint64([2**64 - 1, 7]), [[-1] * 3, [3, -1, -1]]),
@@ -191,7 +198,8 @@ def test_a_row_is_cut_to_its_page_table_if_only_the_gpu_has_the_numbers(kind, fo
         *([(6, [[31, 30, -1], [3, 2, -1]]), (8, [[-1] * 3] * 2), (None, [[31, 30, 29], [3, 2, 1]])] if rows else []),
     ]:
         given = kind.put_all({**options, "index_offsets": offsets})
-        assert kind.get(topk(kind.put(x), 3, **given).indices).tolist() == wanted, offsets
+        found = kind.get(topk(kind.put(x), 3, **given).indices)
+        assert (np.sort(found)[:, ::-1] if "order" in more else found).tolist() == wanted, offsets
         assert "cut to" in plan(kind.put(x), 3, **given, file=io.StringIO())
 
 

@@ -85,6 +85,7 @@ impl<'a> Lowered<'a, HostMemory> {
 
 impl Source<'_, HostMemory> {
     /// The number of segment `i`; `None` where its buffer is too short.
+    #[inline]
     pub(crate) fn get(&self, i: usize) -> Option<i128> {
         match self {
             Self::Immediate(value) => Some(*value),

@@ -29,7 +29,7 @@ mod runtime;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use draw::{Vocabulary, keep_survivors};
+pub(crate) use draw::{Search, Vocabulary, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;

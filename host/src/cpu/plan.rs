@@ -19,7 +19,7 @@ pub(crate) fn plan<K: Key>(
     reason: &str,
 ) -> Result<Plan, Error> {
     let shape = HostShape::resolve(call)?;
-    let eligibility = Eligibility::of(&call.eligible, K::TYPE, shape.num_segments);
+    let eligibility = Eligibility::of(call, K::TYPE, shape.num_segments);
     let rules = Rules::new(call.needed(spec.contract));
     let path = Path::of(call, &shape, &eligibility, rules, threads(cpu, &shape));
     let Needs { strategy, filled, .. } = Needs::of::<K>(&shape, path, &eligibility);
@@ -65,7 +65,7 @@ mod tests {
         let selection = scratch(segments, false);
         // 63 cache lines of keys, padding, and a cache line for alignment.
         assert_eq!(scratch(segments.element_stride(2), false), selection + 63 * 64 + 256 + 64);
-        // 32 words and two of padding, each with its ranks, and a cache line for alignment.
-        assert_eq!(scratch(segments, true), selection + 34 * (8 + 32 * 4) + 64);
+        // 32 words, each with its ranks, and a cache line for alignment.
+        assert_eq!(scratch(segments, true), selection + 32 * (8 + 32 * 4) + 64);
     }
 }

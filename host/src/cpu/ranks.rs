@@ -93,6 +93,13 @@ impl<R: Ranked> Order<R> {
         })
     }
 
+    /// The key of the least rank. The zeros of a float share a rank, so one rank has no key: it may be 0.
+    #[inline(always)]
+    pub(super) fn worst<K: Key<Ordered = R>>(self) -> K {
+        let of_zero = self.key::<K>(R::ZERO);
+        if self.rank(of_zero) == R::ZERO { of_zero } else { self.key(R::from_u64(1)) }
+    }
+
     /// Whether each rank above `rank`, and `rank` itself, belongs to one bit pattern of `K` only.
     pub(super) fn names_keys<K: Key<Ordered = R>>(self, rank: R) -> bool {
         !is_float::<K>() || rank > self.rank(K::zeroed())
@@ -231,6 +238,7 @@ mod tests {
                 assert_eq!(order.rank(worse) == order.rank(better), are_zeros);
                 assert!(order.rank(worse) <= order.rank(better), "{worse}, {better}");
             }
+            assert_eq!(order.worst::<f16>().to_bits(), keys[0].to_bits());
             for &key in &keys {
                 let rank = order.rank(key);
                 assert_eq!(

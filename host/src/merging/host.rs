@@ -2,6 +2,7 @@
 
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
+use super::sorted::Selected;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::{Call, Spec};
 use crate::cpu::filled;
@@ -12,6 +13,7 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::request::select;
+use crate::requirement::Contract;
 use crate::segments::Segments;
 use crate::table::Mask;
 use crate::validate::HostShape;
@@ -76,8 +78,29 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let k = goal.k.min(length);
         let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
         chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
-        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
-        join(&env.engine, &spec, goal, &mut accumulator.best, held, lists)?;
+        let best = &mut accumulator.best;
+        // `join` names an id that is wrong.
+        let are_ids_right = match chunk.ids {
+            None => checked_id(i128::from(chunk.first_id) + length as i128).is_ok(),
+            Some((ids, pitch)) => (0..).zip(columns.chunks(k.max(1))).all(|(query, columns)| {
+                columns.iter().all(|&column| column < 0 || ids[query * pitch + column as usize] >= 0)
+            }),
+        };
+        let are_sorted =
+            spec.contract == Contract::DEFAULT && !goal.is_empty() && (held == 0 || best.is_sorted(goal));
+        if are_sorted && are_ids_right {
+            let (selected, first_id) =
+                (Selected { keys: &keys, columns: &columns, length: k }, chunk.first_id as i64);
+            best.add_sorted((&env.engine.cpu(), goal, held > 0), &selected, |query, column| {
+                match chunk.ids {
+                    None => first_id + i64::from(column),
+                    Some((ids, pitch)) => ids[query * pitch + column as usize],
+                }
+            });
+        } else {
+            let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+            join(&env.engine, &spec, goal, best, held, lists)?;
+        }
         accumulator.advance(length, chunk.ids.is_some());
         Ok(())
     }

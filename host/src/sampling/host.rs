@@ -1,9 +1,8 @@
 //! Sampling from logits in host memory.
 
-use super::{Candidates, SPEC, Sampling, Shape, Survivors};
-use crate::args::Source;
-use crate::call::Form;
-use crate::cpu::{Vocabulary, filled};
+use super::best::Best;
+use super::{Sampling, Shape, Survivors};
+use crate::cpu::{Search, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -12,9 +11,6 @@ use crate::memory::HostMemory;
 use crate::plan::Plan;
 use cluster_topk_abi::params::{DrawRule, Mass};
 use std::sync::OnceLock;
-
-/// Whole rows of up to so many logits are sorted, many at a time.
-const LONGEST_SORTED_ROW: usize = 12;
 
 /// What a row has drawn.
 #[derive(Clone, Copy)]
@@ -37,12 +33,10 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     ///
     /// # Errors
     ///
-    /// Those of `run`, except those about parameters in buffers.
+    /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.checked_for_host()?;
-        let all = shape.rows * shape.selected();
-        let (mut logits, mut candidates) = (filled(K::zeroed(), all)?, filled(0, all)?);
-        env.engine.plan(&self.candidates.selection(shape.selected(), &mut logits, &mut candidates), &SPEC)
+        let shape = self.checked()?;
+        self.best(shape, &self.rule.ks(shape.rows, shape.max_k)?)?.plan(&env.engine, self.candidates)
     }
 
     /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and
@@ -53,55 +47,19 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run).
     /// Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
-        let shape @ Shape { rows, length, max_k, is_sorted } = self.checked_for_host()?;
+        let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         let ks = self.rule.ks(rows, max_k)?;
-        let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
-        let (mut logits, mut candidates) =
-            (filled(K::IMPOSSIBLE, rows * selected)?, filled(-1, rows * selected)?);
-        env.engine.run(self.candidates.selection(selected, &mut logits, &mut candidates), &SPEC)?;
+        let best = self.best(shape, &ks)?.selected(&env.engine, self.candidates)?;
 
-        let of_row =
-            |row: usize| (&logits[row * selected..][..selected], &candidates[row * selected..][..selected]);
-        let rule_of = |row: usize| self.rule.of_row(row, of_row(row).0);
-        let (mut drawn, wants_log_softmax) = (filled(Drawn::NOTHING, rows)?, self.wants_log_softmax());
-        let needs_vocabulary = self.rule.needs_vocabulary();
-        let copied = if is_sorted && !wants_log_softmax && !needs_vocabulary { 0 } else { length };
-        let (cpu, read, refused) = (env.engine.cpu(), copied.max(selected), OnceLock::new());
-        cpu.share(&mut drawn, (rows * read) as u64, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
-            let (mut units, mut vocabulary) = match filled(Mass::default(), selected)
-                .and_then(|units| Ok((units, Vocabulary::new(copied)?)))
-            {
-                Ok(scratch) => scratch,
-                Err(error) => return drop(refused.set(error)),
-            };
+        let reads_all = self.wants_log_softmax() || self.rule.needs_vocabulary();
+        let work = if reads_all { (rows * length) as u64 } else { best.work(&ks, length) };
+        let (cpu, mut drawn, refused) = (env.engine.cpu(), filled(Drawn::NOTHING, rows)?, OnceLock::new());
+        cpu.share(&mut drawn, work, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
+            let mut scratch = Scratch::default();
             for (row, drawn) in (first..).zip(drawn) {
-                let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
-                let k = rule.candidates(ks[row] as i64, max_k as u32);
-                let seed = DrawRule::seed_of_row(self.seed.of(row), !self.seed.is_per_row(), row as u32);
-                let random = DrawRule::random(seed, self.position.of(row));
-                if k == 0 {
-                    continue;
-                }
-                let is_sorted = is_sorted || k == 1;
-                let weighs_vocabulary = needs_vocabulary && rule.top_p < 1.0 && k > 1;
-                if !is_sorted || wants_log_softmax || weighs_vocabulary {
-                    vocabulary.load(self.candidates.row(row, length));
-                }
-                let mask = self.candidates.mask.and_then(|mask| mask.row(row));
-                let of_vocabulary = weighs_vocabulary.then(|| vocabulary.units(rule, mask));
-                if is_sorted {
-                    let total = survive(rule, &logits[..k as usize], of_vocabulary, &mut units);
-                    let unit = total.share(random);
-                    let rank = units.partition_point(|&up_to| !up_to.exceeds(unit));
-                    let log_probability = rule.log_probability(logits[rank].into(), total);
-                    *drawn =
-                        Drawn { token: candidates[rank], log_probability, survivors: (units.len(), total) };
-                } else {
-                    let (token, log_probability) = vocabulary.draw((rule, k, of_vocabulary), mask, random);
-                    *drawn = Drawn { token: token as i32, log_probability, ..Drawn::NOTHING };
-                }
-                if wants_log_softmax {
-                    drawn.log_probability = vocabulary.log_softmax(drawn.token as usize);
+                match self.draw((row, ks[row]), shape, &best, &mut scratch) {
+                    Ok(own) => *drawn = own,
+                    Err(error) => return drop(refused.set(error)),
                 }
             }
         });
@@ -113,7 +71,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                 out[row] = log_probability;
             }
             if let Some(Survivors { tokens, probabilities }) = &mut self.survivors {
-                let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
+                let rule = self.rule.of_row(row, best.logit(row));
+                let (logits, candidates) = best.sorted(row, count as u32).expect("survivors are sorted");
                 for rank in 0..max_k {
                     (tokens[row * max_k + rank], probabilities[row * max_k + rank]) = match rank < count {
                         true => (candidates[rank], rule.probability(logits[rank].into(), total)),
@@ -125,34 +84,70 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
         Ok(())
     }
 
-    /// The CPU searches a whole row faster than it sorts one, unless that is very short. With min-p it still
-    /// sorts: a search would keep a token whose rounded weight is above that of a better one that is removed.
-    fn checked_for_host(&self) -> Result<Shape, Error> {
-        let shape = self.checked()?;
-        let takes_all = shape.max_k == shape.length && matches!(self.rule.k.source, Source::Immediate(_));
-        let is_searched = takes_all
-            && shape.length > LONGEST_SORTED_ROW
-            && self.rule.min_p.immediate() == Some(0.0)
-            && self.survivors.is_none();
-        Ok(Shape { is_sorted: shape.is_sorted && !is_searched, ..shape })
+    /// Where a GPU sorts, a row with min-p is sorted here, too: see [`ends_clearly`].
+    fn best(&self, Shape { length, is_sorted, .. }: Shape, ks: &[usize]) -> Result<Best<K>, Error> {
+        Best::new(&self.rule, (ks, length), |rule| self.survivors.is_some() || is_sorted && rule.min_p > 0.0)
+    }
+
+    fn draw(
+        &self,
+        (row, k): (usize, usize),
+        shape: Shape,
+        best: &Best<K>,
+        Scratch { units, search }: &mut Scratch,
+    ) -> Result<Drawn, Error> {
+        let rule = self.rule.of_row(row, best.logit(row));
+        let k = rule.candidates(k as i64, shape.max_k as u32);
+        if k == 0 {
+            return Ok(Drawn::NOTHING);
+        }
+        let seed = DrawRule::seed_of_row(self.seed.of(row), !self.seed.is_per_row(), row as u32);
+        let random = DrawRule::random(seed, self.position.of(row));
+        let vocabulary = || self.candidates.row(row, shape.length);
+        let weighs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0 && k > 1;
+        let of_vocabulary = weighs_vocabulary.then(|| vocabulary().units(rule));
+        let sorted = best.sorted(row, k).filter(|(logits, _)| shape.is_sorted || ends_clearly(rule, logits));
+        let mut drawn = if let Some((logits, tokens)) = sorted {
+            units.clear();
+            units.try_reserve(logits.len()).map_err(|_| Error::OutOfMemory { bytes: 16 * u64::from(k) })?;
+            let total = survive(rule, logits, of_vocabulary, units);
+            let unit = total.share(random);
+            let rank = units.partition_point(|&up_to| !up_to.exceeds(unit));
+            let log_probability = rule.log_probability(logits[rank].into(), total);
+            Drawn { token: tokens[rank], log_probability, survivors: (units.len(), total) }
+        } else {
+            let search = Search::kept_in(search, shape.length)?;
+            let (token, log_probability) = search.draw(vocabulary(), (rule, k, of_vocabulary), random);
+            Drawn { token: token as i32, log_probability, ..Drawn::NOTHING }
+        };
+        if self.wants_log_softmax() {
+            drawn.log_probability = vocabulary().log_softmax(drawn.token as usize, rule.best);
+        }
+        Ok(drawn)
     }
 }
 
-impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
-    /// The elements from the first logit of a row on, and their stride. The selection has checked the row.
-    pub(super) fn row(&self, row: usize, length: usize) -> (&'i [K], usize) {
-        let (logits, Form::Rows { pitch, starts, .. }, stride) = self.logits.lower() else { return (&[], 1) };
-        let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
-        (&logits[row * pitch.unwrap_or(length) + start * stride..], stride)
-    }
+/// That of a thread.
+#[derive(Default)]
+struct Scratch {
+    units: Vec<Mass>,
+    search: Option<Search>,
 }
 
-/// Leaves in `units`, for each survivor, those of it and all before it, and returns the last of these sums.
+/// Whether a search would find the same survivors as these sorted candidates give. It keeps a token whose
+/// rounded weight is above that of a better one that min-p removes, and a sort does not.
+fn ends_clearly<K: Logit>(rule: DrawRule, logits: &[K]) -> bool {
+    /// Far more than the error of a weight.
+    const MARGIN: f32 = 1.0 / 1024.0;
+    let doubtful = rule.min_p * (1.0 - MARGIN)..rule.min_p;
+    rule.min_p == 0.0 || !logits.iter().any(|&logit| doubtful.contains(&rule.weight(logit.into())))
+}
+
+/// Adds to `units`, for each survivor, those of it and all before it, and returns the last of these sums.
 /// Top-p is a share of the units of the `vocabulary`, if they are given.
 fn survive<K: Logit>(rule: DrawRule, logits: &[K], vocabulary: Option<Mass>, units: &mut Vec<Mass>) -> Mass {
     let logits = (0..).zip(logits.iter().map(|&logit| logit.into()));
     let mut total = Mass::default();
-    units.clear();
     units.extend(logits.take_while(|&(rank, logit)| rule.admits(rank, logit)).map(|(_, logit)| {
         total = total.and(Mass::of(rule.units(logit)));
         total

@@ -41,6 +41,7 @@
 //! the sort. So it needs a workspace only for the survivors.
 //! The CPU also searches shorter rows that have neither a top-k nor a min-p.
 
+mod best;
 #[cfg(feature = "gpu")]
 mod device;
 mod filtering;
@@ -194,13 +195,6 @@ struct Shape {
     /// Whether the candidates are selected, unless a GPU must weigh the whole row anyway. Otherwise the row
     /// is searched, in host memory behind a selection of its best token.
     is_sorted: bool,
-}
-
-impl Shape {
-    /// The items that are selected from a row.
-    const fn selected(self) -> usize {
-        if self.is_sorted { self.max_k } else { 1 }
-    }
 }
 
 /// What the selection gets.

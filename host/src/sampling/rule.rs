@@ -4,7 +4,6 @@ use super::Among;
 use super::parameter::{IntoParameter, Parameter};
 use crate::args::{Lowered, Source};
 use crate::error::{BufferName, Error};
-use crate::logit::Logit;
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
 use crate::validate::filters::{RANGES, Range, within};
@@ -75,10 +74,10 @@ impl Rule<'_, HostMemory> {
         Ok((0..rows).map(|row| top_k(self.k.source.get(row).unwrap_or(0), max_k)).collect())
     }
 
-    /// That of a row whose largest logits are `sorted`.
-    pub(super) fn of_row<K: Logit>(&self, row: usize, sorted: &[K]) -> DrawRule {
+    /// That of a row whose largest logit is `best`.
+    pub(super) fn of_row(&self, row: usize, best: f32) -> DrawRule {
         DrawRule {
-            best: sorted.first().map_or(f32::NEG_INFINITY, |&best| best.into()),
+            best,
             temperature: self.temperature.of(row),
             min_p: self.min_p.of(row),
             top_p: self.top_p.of(row),

@@ -64,6 +64,7 @@ impl From<Misfit> for Error {
 
 impl<'a> Mask<'a, HostMemory> {
     /// The words.
+    #[inline]
     pub(crate) fn words(&self) -> &'a [u32] {
         match self.words {
             IntView::U32(words) => words,
@@ -74,6 +75,7 @@ impl<'a> Mask<'a, HostMemory> {
     }
 
     /// The words from the row of a segment on, unless it has no mask. The row was checked.
+    #[inline]
     pub(crate) fn row(&self, segment: usize) -> Option<&'a [u32]> {
         let (words, row) = (self.words(), usize::try_from(row_of(&self.row_map, segment)).ok()?);
         Some(&words[row * self.rows.pitch()..])

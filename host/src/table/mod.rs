@@ -70,6 +70,7 @@ impl TableRows {
 }
 
 /// The number of a segment's row, which may be outside the table.
+#[inline]
 pub(crate) fn row_of(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
     row_map.and_then(|map| map.get(segment)).unwrap_or(segment as i128)
 }

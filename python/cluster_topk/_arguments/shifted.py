@@ -32,7 +32,8 @@ def from_begins(framework: Framework, packed: Any, length: int, options: Mapping
         begins, ends = ragged_rows(framework, packed, options)
         rows, count = begins.shape[0], packed.shape[0]
         # A capture cannot wait for the lengths.
-        waits = rows and "max_length" not in options and not framework.is_capturing(packed)
+        is_bounded = "max_length" in options and framework.is_on_gpu(packed)
+        waits = rows and not is_bounded and not framework.is_capturing(packed)
         longest = (ends - begins).max().tolist() if waits else int(options.get("max_length", length))
         longest = max(min(longest, length), 1)
         width = (longest + 31) // 32

@@ -25,12 +25,12 @@ def pack_mask(allowed: Any) -> Any:
     return words(framework, allowed)
 
 
-def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> list[Any]:
+def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> Words:
     """Nested lists of words for those of tokens. Their rows may differ in length."""
     if not isinstance(tokens, (list, tuple)) or (len(shape) > 1 and len(tokens) != shape[0]):
         raise ValueError("tokens is a list whose parts differ in shape: only the last dimension may")
     if len(shape) > 1:
-        return [_listed_words(row, shape[1:], length, allowed) for row in tokens]
+        return Words([_listed_words(row, shape[1:], length, allowed) for row in tokens])
     others = 0 if allowed else 2**32 - 1
     row = [others] * (length // 32) + ([others >> (32 - length % 32)] if length % 32 else [])
     for token in tokens:
@@ -39,7 +39,7 @@ def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> 
         if 0 <= int(token) < length:
             word, bit = divmod(int(token), 32)
             row[word] = row[word] | 1 << bit if allowed else row[word] & ~(1 << bit)
-    return [word - 2**32 if word >= 2**31 else word for word in row]
+    return Words([word - 2**32 if word >= 2**31 else word for word in row])
 
 
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
@@ -54,7 +54,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     if holds(length < 0) or holds(length >= 2**31):
         raise ValueError(f"length is {length}: it must be from 0 to 2147483647")
     if isinstance(tokens, (list, tuple)):
-        return Words(_listed_words(tokens, shape_of(tokens), length, bool(allowed)))
+        return _listed_words(tokens, shape_of(tokens), length, bool(allowed))
     framework = framework_of("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):

@@ -44,8 +44,10 @@ def _numbers(given: Sequence[Any]) -> list[Any] | None:
     return leaves_of([leaf if isinstance(leaf, (int, float)) else leaf.tolist() for leaf in leaves])
 
 
-def _array(name: str, given: Any) -> tuple[list[int], list[Any] | None]:
+def _array(framework: Framework, name: str, given: Any) -> tuple[list[int], list[Any] | None]:
     if not isinstance(given, (list, tuple)):
+        # An array without dimensions may lie on the GPU.
+        given = given if issubclass(type(given), framework.array) else plain_integer(given)
         return shape_of(given), [given] if is_integer(given) else None
     # The check does not look at the bits of a mask.
     return shape_of(given), None if name == "mask" else _numbers(given)
@@ -62,21 +64,27 @@ def _check(framework: Framework, x: Any, index_dtype: str, described: Described)
 
 def check_selection(framework: Framework, x: Any, arguments: Mapping[str, Any], index_dtype: Any = None) -> None:
     """For a call with a list. The `arguments` have its `k` and `dim`."""
-    described: Described = {name: _array(name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None}
+    described: Described = {
+        name: _array(framework, name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None
+    }
     for name in _INTEGERS:
         if arguments.get(name) is not None:
-            described[name] = _array(name, plain_integer(arguments[name]))
+            described[name] = _array(framework, name, plain_integer(arguments[name]))
     skips = arguments.get("skip_negative_infinity")
     described["mask has words"] = [], [int(has_words(framework, arguments.get("mask")))]
     described["skip_negative_infinity"] = [], [int(is_bool(skips) and bool(skips))]
-    text = str(index_dtype)
-    _check(framework, x, "uint32" if "uint32" in text else "int32" if "int32" in text else "int64", described)
+    try:
+        name = "int64" if index_dtype is None else framework.dtype_name(index_dtype)
+    except TypeError:
+        # The native module says what is wrong with it.
+        return
+    _check(framework, x, name, described)
 
 
 def check_filters(framework: Framework, logits: Any, arguments: Mapping[str, Any]) -> None:
     lists = [name for name in FLOATS if isinstance(arguments[name], (list, tuple))]
     if lists:
-        _check(framework, logits, "", {name: _array(name, arguments[name]) for name in lists})
+        _check(framework, logits, "", {name: _array(framework, name, arguments[name]) for name in lists})
 
 
 def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:

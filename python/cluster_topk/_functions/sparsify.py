@@ -45,7 +45,7 @@ def sparsify(
         flags: Returns booleans instead, which are true for the keys that are kept.
         out: The array to write to. It may be `x`.
     """
-    if axis is not UNSAID:
+    if axis is not UNSAID and (axis is not None or dim == -1):
         if dim != -1:
             raise TypeError("dim and axis are the same argument: give one of them")
         dim = axis

@@ -43,6 +43,11 @@ def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, opti
     return framework.flattened("x", x), -1
 
 
+def _given(indices: Any, raw_indices: Any) -> Any:
+    """The one that has the dtype of both, if either is an array."""
+    return indices if hasattr(indices, "dtype") else raw_indices
+
+
 def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any) -> None:
     """What no way could do later. `values` and `indices` are True, False or the arrays for these results."""
     if "mask" in options:
@@ -123,7 +128,7 @@ def topk(
             slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
             computed elsewhere and copied into the slices.
         input: Another name of `x`.
-        axis: Another name of `dim`; give only one. Beside a `dim`, None counts as not given.
+        axis: Another name of `dim`; give only one. Beside a `dim` other than -1, None counts as not given.
         lengths: Integers of shape `rows`: only so many keys at the front of each row count. A length above its
             maximum is a ValueError. In an array on a GPU it is clamped, since a check would wait for the stream. Lists
             are checked as on the CPU, here and below, unless that takes the numbers of such an array.
@@ -257,7 +262,9 @@ def select(
     are_values_given = type(values) is not bool
     way, framework = way_of("x", x, wanted if are_values_given else None)
     if options:
-        _check_options(framework, x, k, dim, options, kth_values if values is False else values, indices)
+        _check_options(
+            framework, x, k, dim, options, kth_values if values is False else values, _given(indices, raw_indices)
+        )
     if way == "direct":
         results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
         framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
@@ -349,7 +356,15 @@ def plan(
         defaults = True, True, False, False, False, False, False
         wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
     framework = looked_up("x", x)
-    _check_options(framework, x, k, dim, options, False, out[-1] if isinstance(out, tuple) and out else indices)
+    _check_options(
+        framework,
+        x,
+        k,
+        dim,
+        options,
+        False,
+        out[-1] if isinstance(out, tuple) and out else _given(indices, raw_indices),
+    )
     text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

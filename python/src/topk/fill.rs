@@ -14,7 +14,7 @@ use pyo3::prelude::*;
 pub(super) struct Filling<'py> {
     /// The value and the index, if there may be such places.
     fills: Option<[Fill<'py>; 2]>,
-    /// Whether rows have a `k` of their own. The engine fills a row only up to that.
+    /// Whether rows have a `k` of their own on a GPU, which fills a row only up to that.
     has_ks: bool,
     /// The count of a row without a k-th key, if there may be one. The engine writes nothing of such a key.
     zero: Option<Object<'py>>,
@@ -41,7 +41,7 @@ impl<'py> Filling<'py> {
             fills = Some([value, Fill::index(py, options.fill_index.as_ref(), index)?]);
         }
         let zero = may_lack_kth.then(|| 0.into_bound_py_any(py)).transpose()?;
-        Ok(Self { fills, has_ks: keys.tables.ks.is_some(), zero })
+        Ok(Self { fills, has_ks: keys.tables.ks.is_some() && !keys.tables.fills_to_pitch, zero })
     }
 
     /// The value and the index for the engine.

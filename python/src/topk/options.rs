@@ -1,7 +1,7 @@
 //! The keyword arguments. `Options` in `_options.py` describes them.
 
 use crate::argument::Argument;
-use crate::array::Dims;
+use crate::array::{Device, Dims};
 use crate::buffer::Buffer;
 use crate::inputs::{Elements, Inputs, Masked, Table, is_array};
 use crate::wording::RowNames;
@@ -69,6 +69,8 @@ pub(super) struct Tables {
     pub(super) lengths: Option<Lengths>,
     pub(super) starts: Option<Buffer>,
     pub(super) ks: Option<Buffer>,
+    /// Whether the engine fills the rows behind their `ks`, too. On a GPU that would leave the fast path.
+    pub(super) fills_to_pitch: bool,
     pub(super) mask: Option<Table>,
     pub(super) skips_negative_infinity: bool,
     pub(super) by_magnitude: bool,
@@ -235,6 +237,7 @@ impl<'py> Options<'py> {
             lengths,
             starts,
             ks,
+            fills_to_pitch: ks.is_some() && inputs.framework.device == Device::Cpu,
             mask,
             skips_negative_infinity,
             by_magnitude,

@@ -201,6 +201,9 @@ impl Selection<'_> {
         if let Some(pitch) = self.pitch {
             request = request.output_pitch(pitch);
         }
+        if self.tables.fills_to_pitch && outputs.values.or(outputs.indices).is_some() {
+            request = request.fill_to_pitch();
+        }
         if let Some(mask) = mask {
             // SAFETY: the caller's promise.
             request = request.mask(unsafe { mask.mask() });

@@ -26,6 +26,14 @@ fn agree<K: TestKey>() {
             run_by_magnitude(&runners[1], case);
         }
     }
+    // Of the longer ones of these no copy is made.
+    for seed in 0..40 {
+        let case = Case::<K>::with_options(seed, 60_000..=80_000, 1);
+        run(&runners[1], &case.request, &case.keys);
+        if seed % 3 == 0 {
+            run_by_magnitude(&runners[1], case);
+        }
+    }
     // Many segments are selected in batches, and those along an axis are copied together.
     for seed in 0..600 {
         let (lengths, width) = if seed % 20 == 0 { (500..=5000, 40) } else { (0..=300, 150) };

@@ -1,40 +1,99 @@
 //! Writes the selected items of a batch to their output rows.
 
-use super::segments::{LANES, PerSegment};
+use super::segments::{Batch, Indices, LANES, MAX_K, PerSegment};
 use crate::cpu::io::output::{Pitches, RowPayload, RowsOut, StridedValues};
 use crate::key::Key;
 use crate::validate::HostSegment;
+use core::array::from_fn;
+use core::hint::select_unpredictable;
+use core::iter::{once, successors};
+
+/// Stands for an index behind the last item of a segment.
+const ABSENT: u16 = u16::MAX;
 
 /// The selected items of a batch of segments.
 #[derive(Clone, Copy)]
-pub(crate) struct BatchItems<'b> {
-    pub(crate) segments: &'b [HostSegment],
+struct BatchItems<'b> {
+    segments: &'b [HostSegment],
     /// The elements from a key of a segment to the next.
-    pub(crate) stride: usize,
-    /// `indices[offset][s]` is the index of an item of segment `s`.
-    pub(crate) indices: &'b [PerSegment<u16>],
-    /// Every segment has at least this many items.
-    pub(crate) fewest_items: usize,
+    stride: usize,
+    /// `indices[offset][s]` is the index of an item of segment `s`. Some segment has an item in each.
+    indices: &'b [PerSegment<u16>],
+    /// The items of each segment.
+    counts: PerSegment<u8>,
+}
+
+/// What is written behind the items of each row, up to so many `places`.
+#[derive(Clone, Copy)]
+pub(crate) struct Padding<K> {
+    pub(crate) key: K,
+    pub(crate) index: i64,
+    pub(crate) places: usize,
+}
+
+/// Replaces what lies behind the `counts` items of the segments by [`ABSENT`].
+#[inline(always)]
+fn mark_absent(counts: PerSegment<u8>, indices: &mut [PerSegment<u16>]) {
+    for (offset, indices) in (0u8..).zip(indices) {
+        *indices = from_fn(|lane| if offset < counts[lane] { indices[lane] } else { ABSENT });
+    }
+}
+
+/// Sorts the `counts` items of all segments at once, by Batcher's merge exchange (Knuth, volume 3, algorithm
+/// 5.2.2 M).
+#[inline(never)]
+pub(crate) fn sort_by_index(counts: PerSegment<u8>, indices: &mut Indices) {
+    let indices = &mut indices[..counts.into_iter().fold(0, u8::max).into()];
+    mark_absent(counts, indices);
+    let half = indices.len().next_power_of_two() / 2;
+    for bit in successors(Some(half), |bit| Some(bit / 2)).take_while(|&bit| bit > 0) {
+        let later = successors(Some(half), |span| Some(span / 2)).take_while(|&span| span > bit);
+        for (distance, side) in once((bit, 0)).chain(later.map(|span| (span - bit, bit))) {
+            for low in (0..indices.len() - distance).filter(|low| low & bit == side) {
+                // SSE2 compares only signed integers of this width.
+                let [one, other] =
+                    [low, low + distance].map(|offset| indices[offset].map(|index| (index ^ 1 << 15) as i16));
+                indices[low] = from_fn(|lane| one[lane].min(other[lane]) as u16 ^ 1 << 15);
+                indices[low + distance] = from_fn(|lane| one[lane].max(other[lane]) as u16 ^ 1 << 15);
+            }
+        }
+    }
 }
 
 impl<K: Key> RowsOut<'_, K> {
-    /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
+    /// Writes the rows of a `batch`, from the current row on: `counts` items, and then any `padding`.
+    /// `inputs` say where its segments lie in `values`. Returns whether the rows are padded now.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     #[inline(always)]
     pub(crate) fn write_batch(
         &mut self,
         pitches: Pitches,
-        items: BatchItems<'_>,
-        keys: &[K],
-        inputs: &[HostSegment],
-        values: StridedValues<'_>,
-    ) {
+        (batch, indices, counts): (Batch<'_, K>, &mut Indices, PerSegment<u8>),
+        (inputs, values): (&[HostSegment], StridedValues<'_>),
+        padding: Option<Padding<K>>,
+    ) -> bool {
+        let Batch { keys, segments, stride, .. } = batch;
+        let most = counts.into_iter().fold(0, u8::max).into();
+        // Rows of one length are written without a branch. Padding far behind the items is faster to fill.
+        let padding = padding.filter(|&Padding { places, .. }| {
+            let is_near = most > 0 && (most..=MAX_K.min(2 * most + 4)).contains(&places);
+            is_near && counts != [places as u8; LANES] && !matches!(self.payload, RowPayload::Values { .. })
+        });
+        if let Some(padding) = padding {
+            let indices = &mut indices[..padding.places];
+            mark_absent(counts, indices);
+            let items = BatchItems { segments, stride, indices, counts: [padding.places as u8; LANES] };
+            items.write_padded(self, pitches, keys, padding);
+            return true;
+        }
+        let items = BatchItems { segments, stride, indices: &indices[..most], counts };
         if let Some(out) = self.keys.as_deref_mut() {
             items.write_keys(out, self.row.keys, pitches.keys, keys);
         }
         let items = BatchItems { segments: inputs, ..items };
         items.write_payload(&mut self.payload, self.row.payload, pitches.payload, &values);
+        false
     }
 }
 
@@ -47,6 +106,38 @@ impl BatchItems<'_> {
         match self.stride {
             1 => self.write(out, first, pitch, |start, index| keys[start + usize::from(index)]),
             stride => self.write(out, first, pitch, |start, index| keys[start + usize::from(index) * stride]),
+        }
+    }
+
+    /// Writes the keys and the indices, and the `padding` for those that are [`ABSENT`]. There is a key.
+    #[inline(never)]
+    fn write_padded<K: Key>(
+        &self,
+        out: &mut RowsOut<'_, K>,
+        pitches: Pitches,
+        keys: &[K],
+        padding: Padding<K>,
+    ) {
+        if let Some(to) = out.keys.as_deref_mut() {
+            self.write(to, out.row.keys, pitches.keys, |start, index| {
+                let at = start.wrapping_add(usize::from(index).wrapping_mul(self.stride));
+                select_unpredictable(
+                    index == ABSENT,
+                    padding.key,
+                    keys[select_unpredictable(index == ABSENT, 0, at)],
+                )
+            });
+        }
+        self.write_padded_indices(&mut out.payload, out.row.payload, pitches.payload, padding.index);
+    }
+
+    fn write_padded_indices(&self, out: &mut RowPayload<'_>, first: usize, pitch: usize, padding: i64) {
+        let padded = |index: u16| select_unpredictable(index == ABSENT, padding, index.into());
+        match out {
+            RowPayload::None | RowPayload::Values { .. } => {}
+            RowPayload::U32(out) => self.write(out, first, pitch, |_, index| padded(index) as u32),
+            RowPayload::I32(out) => self.write(out, first, pitch, |_, index| padded(index) as i32),
+            RowPayload::I64(out) => self.write(out, first, pitch, |_, index| padded(index)),
         }
     }
 
@@ -74,7 +165,7 @@ impl BatchItems<'_> {
     /// and its index.
     #[inline(always)]
     fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
-        let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;
+        let is_dense = self.segments.len() == LANES && pitch <= MAX_K && self.counts == [pitch as u8; LANES];
         // For few items, a loop of unknown length takes longer than writing them.
         match (is_dense, pitch) {
             (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
@@ -108,16 +199,16 @@ impl BatchItems<'_> {
         // An inner loop over one or two items would take longer than writing them.
         if self.indices.len() <= 2 {
             for (offset, indices) in self.indices.iter().enumerate() {
-                for (row, &HostSegment { start, len, k }) in rows.clone() {
-                    if offset < k.min(len) {
+                for (row, &HostSegment { start, .. }) in rows.clone() {
+                    if offset < self.counts[row].into() {
                         write(first + row * pitch + offset, start, indices[row]);
                     }
                 }
             }
             return;
         }
-        for (row, &HostSegment { start, len, k }) in rows {
-            for (to, indices) in (first + row * pitch..).zip(&self.indices[..k.min(len)]) {
+        for (row, &HostSegment { start, .. }) in rows {
+            for (to, indices) in (first + row * pitch..).zip(&self.indices[..self.counts[row].into()]) {
                 write(to, start, indices[row]);
             }
         }

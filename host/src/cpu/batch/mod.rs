@@ -2,20 +2,21 @@
 //! or overlap in time.
 
 mod items;
+mod options;
 mod packed;
 mod segments;
 mod sorted;
 pub(super) mod tournament;
 mod transposed;
 
-use crate::cpu::rules::Rules;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, has_wide_registers};
 use crate::key::Key;
 use crate::validate::HostShape;
-pub(super) use items::BatchItems;
+pub(super) use items::{Padding, sort_by_index};
+pub(super) use options::{Options, Searched, copied_keys};
 use packed::PackedSelector;
-pub(super) use segments::{Batch, Extremes, LANES};
+pub(super) use segments::{Batch, Extremes, Indices, LANES};
 use segments::{MAX_K, MAX_TRANSPOSED_LEN, PerSegment};
 use transposed::Transposed;
 
@@ -58,7 +59,7 @@ pub(super) struct BatchSelector<R> {
     /// `None` for [`Method::Tournament`].
     transposed: Option<Transposed<R>>,
     packed: PackedSelector,
-    indices: [PerSegment<u16>; MAX_K],
+    indices: Indices,
 }
 
 impl<R: Pooled> BatchSelector<R> {
@@ -70,24 +71,19 @@ impl<R: Pooled> BatchSelector<R> {
         Self { transposed, packed: PackedSelector::default(), indices: [[0; LANES]; MAX_K] }
     }
 
-    /// Selects from `batch`, and orders the items as `rules` say.
+    /// Selects from `batch`. The best key comes first, and of equal ones that which ties prefer.
     #[inline(always)]
-    pub(super) fn select<'s, K: Key<Ordered = R>>(
-        &'s mut self,
+    pub(super) fn select<K: Key<Ordered = R>>(
+        &mut self,
         simd: impl Simd,
-        batch: Batch<'s, K>,
-        rules: Rules,
-    ) -> BatchItems<'s> {
-        let Extremes { fewest_items, most_items, .. } = batch.extremes;
-        let indices = &mut self.indices[..most_items];
+        batch: Batch<'_, K>,
+    ) -> &mut Indices {
+        let indices = &mut self.indices[..batch.extremes.most_items];
         match &mut self.transposed {
             Some(transposed) => transposed.select(simd, batch, &mut self.packed, indices),
             None => batch.select_long(&mut self.packed, indices),
         }
-        if rules.by_index || !rules.selects_in_output_order() {
-            batch.reorder(rules.by_index, indices);
-        }
-        BatchItems { segments: batch.segments, stride: batch.stride, indices, fewest_items }
+        &mut self.indices
     }
 }
 

@@ -19,12 +19,16 @@ pub(super) const MAX_TRANSPOSED_LEN: usize = PADDING;
 /// A value for each segment of a batch.
 pub(crate) type PerSegment<T> = [T; LANES];
 
+/// `indices[offset][s]` is the index of an item of segment `s`.
+pub(crate) type Indices = [PerSegment<u16>; MAX_K];
+
 /// The ranges of the lengths in a batch, and of the numbers of selected items.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Extremes {
     pub(super) shortest: usize,
     pub(super) longest: usize,
-    pub(super) fewest_items: usize,
+    /// Those of each segment; 0 for a lane without one.
+    pub(crate) items: PerSegment<u8>,
     pub(super) most_items: usize,
     /// The elements from the start of each segment to that of the next, if these are all the same.
     pub(super) pitch: Option<usize>,
@@ -37,13 +41,12 @@ impl Extremes {
     pub(crate) fn of(segments: &[HostSegment]) -> Self {
         let mut distances = segments.array_windows().map(|[a, b]| b.start.wrapping_sub(a.start));
         let pitch = distances.next().filter(|&first| distances.all(|distance| distance == first));
-        let mut all =
-            Self { shortest: usize::MAX, longest: 0, fewest_items: usize::MAX, most_items: 0, pitch };
-        for &HostSegment { len, k, .. } in segments {
-            (all.shortest, all.longest) = (all.shortest.min(len), all.longest.max(len));
-            (all.fewest_items, all.most_items) =
-                (all.fewest_items.min(k.min(len)), all.most_items.max(k.min(len)));
+        let mut all = Self { shortest: usize::MAX, pitch, ..Self::default() };
+        for (items, &HostSegment { len, k, .. }) in all.items.iter_mut().zip(segments) {
+            (all.shortest, all.longest, *items) =
+                (all.shortest.min(len), all.longest.max(len), k.min(len) as u8);
         }
+        all.most_items = all.items.into_iter().fold(0, u8::max).into();
         all
     }
 }
@@ -79,7 +82,7 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
 
     /// The rank of key `index` of one of the segments.
     #[inline(always)]
-    fn rank(self, segment: &HostSegment, index: usize) -> K::Ordered {
+    pub(super) fn rank(self, segment: &HostSegment, index: usize) -> K::Ordered {
         Ranks::new(self.keys, self.order).rank(segment.start + index * self.stride)
     }
 
@@ -100,20 +103,15 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         &behind[..count.min(behind.len())]
     }
 
-    /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key
-    /// and then by the smaller index.
+    /// Reverses each run of equal keys among the first `counts` items of the segments.
     #[inline(never)]
-    pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
+    pub(crate) fn reverse_ties(self, counts: PerSegment<u8>, indices: &mut [PerSegment<u16>]) {
         let mut row = [0; MAX_K];
-        for (lane, segment) in self.segments.iter().enumerate() {
-            let row = &mut row[..segment.k.min(segment.len)];
+        for (lane, segment) in (0..LANES).zip(self.segments) {
+            let row = &mut row[..counts[lane].into()];
             row.iter_mut().zip(&*indices).for_each(|(to, from)| *to = from[lane]);
-            if by_index {
-                row.sort_unstable();
-            } else {
-                row.chunk_by_mut(|&a, &b| self.rank(segment, a.into()) == self.rank(segment, b.into()))
-                    .for_each(<[u16]>::reverse);
-            }
+            row.chunk_by_mut(|&a, &b| self.rank(segment, a.into()) == self.rank(segment, b.into()))
+                .for_each(<[u16]>::reverse);
             indices.iter_mut().zip(&*row).for_each(|(to, &from)| to[lane] = from);
         }
     }

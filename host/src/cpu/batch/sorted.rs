@@ -42,8 +42,8 @@ impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
         }
         if self.ties == Ties::Last {
             // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must
-            // not depend on which one selected, and `reorder` reverses equal keys.
-            self.reorder(false, indices);
+            // not depend on which one selected, and the output's order reverses equal keys.
+            self.reverse_ties(self.extremes.items, indices);
         }
         true
     }

@@ -7,6 +7,7 @@ use crate::call::{Call, Fill, IndexMap, Pages};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::table::row_of;
+use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::params as abi;
 use core::ops::Range;
 
@@ -55,74 +56,129 @@ impl<'a, K: Key> Finish<'a, K> {
         }
     }
 
+    /// The key and the index that all rows of a call of this `shape` are filled with, and where their fill
+    /// ends, if that is the same place for all.
+    #[inline(always)]
+    pub(crate) fn padding(&self, shape: &HostShape<'_>) -> Option<(K, i64, usize)> {
+        let fill = self.steps.fill.as_ref()?;
+        let end = match self.steps.ends {
+            Some(Pitches { keys, payload }) => (keys == payload).then_some(keys)?,
+            None => shape.one_k()?.min(fill.reach),
+        };
+        Some((self.fill_key, fill.index, end))
+    }
+
+    /// Finishes the rows of some `segments` from the current one on, the first of which is segment `first`.
+    /// They have so many `items` each, and may be padded already.
+    #[inline(always)]
+    pub(crate) fn rows(
+        &self,
+        first: usize,
+        (segments, items, is_padded): (&[HostSegment], &[u8], bool),
+        pitches: Pitches,
+        out: &mut RowsOut<'_, K>,
+    ) {
+        let (row, items) = (out.row, &items[..segments.len()]);
+        let is_filled = self.steps.fill.is_some() && !is_padded;
+        if is_filled || !out.beside.raw_indices.is_empty() {
+            for (number, (&items, segment)) in (row.number..).zip(items.iter().zip(segments)) {
+                if self.has_every_row || usize::from(items) < segment.k {
+                    out.row = Row::of(number, pitches);
+                    self.fill(items.into(), segment.k, out);
+                }
+            }
+        }
+        if self.has_every_row {
+            self.steps.count_and_map(
+                (first, &row, pitches.payload),
+                items,
+                &mut out.payload,
+                &mut out.beside,
+            );
+        }
+    }
+
     #[inline(never)]
     fn take_steps(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
+        self.fill(items, k, out);
+        self.steps.count_and_map((segment, &out.row, 0), &[items as u32], &mut out.payload, &mut out.beside);
+    }
+
+    /// Fills the current row behind its `items`, and copies its raw indices.
+    #[inline(never)]
+    fn fill(&self, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
         let filled = self.steps.fill.map_or(items, |fill| k.min(fill.reach));
         let ends = self.steps.ends.unwrap_or(Pitches { keys: filled, payload: filled });
         if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
             keys[out.row.keys..][items..ends.keys].fill(self.fill_key);
         }
-        self.steps.apply(segment, &out.row, items..ends.payload, &mut out.payload, &mut out.beside);
+        let [first, behind_items, end] = [0, items, ends.payload].map(|offset| out.row.payload + offset);
+        if let (Some(fill), true) = (&self.steps.fill, behind_items < end) {
+            fill_payload(&mut out.payload, behind_items..end, fill);
+        }
+        if !out.beside.raw_indices.is_empty() {
+            let (bytes, width) = out.payload.bytes();
+            let row = first * width..end * width;
+            out.beside.raw_indices[row.clone()].copy_from_slice(&bytes[row]);
+        }
     }
 }
 
 impl Steps<'_> {
-    /// `rest` are the offsets from the last item of `row` to the end of its fill.
-    fn apply(
+    /// Writes the counts of rows with so many `items` each, and replaces their indices by what the call makes
+    /// of them. The rows lie a `pitch` apart from `row` on, which is that of segment `first`.
+    #[inline(never)]
+    fn count_and_map<N: Copy + Into<u32>>(
         &self,
-        segment: usize,
-        row: &Row,
-        rest: Range<usize>,
+        (first, row, pitch): (usize, &Row, usize),
+        items: &[N],
         payload: &mut RowPayload<'_>,
         beside: &mut Beside<'_>,
     ) {
-        if let Some(count) = beside.item_counts.get_mut(row.number) {
-            *count = rest.start as u32;
+        if let Some(counts) = beside.item_counts.get_mut(row.number..) {
+            counts.iter_mut().zip(items).for_each(|(count, &items)| *count = items.into());
         }
-        let [first, behind_items, end] = [0, rest.start, rest.end].map(|offset| row.payload + offset);
-        if let (Some(fill), false) = (&self.fill, rest.is_empty()) {
-            fill_payload(payload, behind_items..end, fill);
-        }
-        if !beside.raw_indices.is_empty() {
-            let (bytes, width) = payload.bytes();
-            beside.raw_indices[first * width..end * width]
-                .copy_from_slice(&bytes[first * width..end * width]);
-        }
-        // A segment without items may have no row in the page table.
-        if !self.index_map.is_none() && first < behind_items {
-            self.map(segment, payload, first..behind_items);
+        let rows = items.iter().enumerate().map(|(nth, &items)| {
+            let start = row.payload.wrapping_add(nth.wrapping_mul(pitch));
+            (first + nth, start..start.wrapping_add(items.into() as usize))
+        });
+        // A segment without items may have no row in the page table, or in the outputs.
+        let rows = rows.filter(|(_, places)| !places.is_empty());
+        match payload {
+            _ if self.index_map.is_none() => {}
+            RowPayload::None | RowPayload::Values { .. } => {}
+            RowPayload::U32(out) => self.map(rows, out, |index| index as u32),
+            RowPayload::I32(out) => self.map(rows, out, |index| index as i32),
+            RowPayload::I64(out) => self.map(rows, out, |index| index),
         }
     }
 
-    /// Replaces the indices of segment `segment` by what the call makes of them, cut to the type of the
-    /// output.
-    fn map(&self, segment: usize, payload: &mut RowPayload<'_>, items: Range<usize>) {
+    /// Maps the indices of each segment, which lie in these places of `out`.
+    #[inline(always)]
+    fn map<I: Copy + Into<i64>>(
+        &self,
+        rows: impl Iterator<Item = (usize, Range<usize>)>,
+        out: &mut [I],
+        cut: impl Fn(i64) -> I,
+    ) {
         let IndexMap { offset, pages, .. } = &self.index_map;
-        let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0) as i64;
-        let pages = pages.as_ref().map(|Pages { table, page_size }| {
-            let pitch = table.rows.pitch();
-            (
-                &table.entries,
-                row_of(&table.row_map, segment) as usize * pitch,
-                pitch as u64,
-                *page_size as u32,
-            )
-        });
-        let map = |index: i64| {
-            let index = index.wrapping_add(offset);
-            let Some((entries, first, pages, page_size)) = pages else { return index };
-            let entry = |page| entries.get(first + page as usize).unwrap_or(0) as i64;
-            abi::PageTable::translate(pages, page_size, index, entry)
+        let offset_of =
+            |segment| offset.as_ref().and_then(|offset| offset.source.get(segment)).unwrap_or(0) as i64;
+        let Some(Pages { table, page_size }) = pages else {
+            for (segment, places) in rows {
+                let offset = offset_of(segment);
+                out[places].iter_mut().for_each(|index| *index = cut((*index).into().wrapping_add(offset)));
+            }
+            return;
         };
-        match payload {
-            RowPayload::None | RowPayload::Values { .. } => {}
-            RowPayload::U32(out) => {
-                out[items].iter_mut().for_each(|index| *index = map((*index).into()) as u32)
+        let pitch = table.rows.pitch();
+        for (segment, places) in rows {
+            let (offset, first) = (offset_of(segment), row_of(&table.row_map, segment) as usize * pitch);
+            let entry = |page| table.entries.get(first + page as usize).unwrap_or(0) as i64;
+            for index in &mut out[places] {
+                let sum = (*index).into().wrapping_add(offset);
+                *index = cut(abi::PageTable::translate(pitch as u64, *page_size as u32, sum, entry));
             }
-            RowPayload::I32(out) => {
-                out[items].iter_mut().for_each(|index| *index = map((*index).into()) as i32)
-            }
-            RowPayload::I64(out) => out[items].iter_mut().for_each(|index| *index = map(*index)),
         }
     }
 }

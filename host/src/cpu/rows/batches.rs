@@ -1,7 +1,9 @@
 //! The loop over the batches of a thread's segments.
 
 use super::context::Context;
-use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES, Method};
+use crate::cpu::batch::{
+    Batch, BatchSelector, Extremes, LANES, Method, Options, Padding, Searched, sort_by_index,
+};
 use crate::cpu::io::output::{Row, RowsOut, StridedValues};
 use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
 use crate::cpu::runtime::scratch::Pooled;
@@ -14,8 +16,18 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other
     /// calls do not reserve its stack.
     #[inline(never)]
-    pub(super) fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
-        dispatch(InBatches { context: self, method, segments, out });
+    pub(super) fn in_batches(
+        &self,
+        method: Method,
+        segments: Range<usize>,
+        out: RowsOut<'_, K>,
+        copy: &mut Vec<K::Ordered>,
+    ) {
+        if self.eligibility.has_all_keys() && out.kth.is_none() {
+            dispatch(InBatches::<_, false> { context: self, method, segments, out, copy });
+        } else {
+            dispatch(InBatches::<_, true> { context: self, method, segments, out, copy });
+        }
     }
 
     /// Prefetches the fronts of the segments of a batch. The hardware does not foresee where these lie.
@@ -30,50 +42,98 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Writes the rows of the batch that starts with segment `first`. `out` starts with the row of segment
-    /// `task_start`.
-    ///
-    /// The segments of `items` say where the keys lie in `keys`, and `inputs` where the values lie in
-    /// `values`.
+    /// Selects from the `given` batch, and writes its rows.
     #[inline(always)]
-    pub(super) fn write_batch(
+    pub(super) fn batch<const HAS_OPTIONS: bool>(
         &self,
-        first: usize,
-        task_start: usize,
-        (items, keys): (BatchItems<'_>, &[K]),
-        (inputs, values): (&[HostSegment], StridedValues<'_>),
+        simd: impl Simd,
+        (given, place): (Batch<'_, K>, Place<'_>),
+        BatchMemory { selector, searched, copy, worst }: &mut BatchMemory<'_, K::Ordered>,
         out: &mut RowsOut<'_, K>,
     ) {
-        out.row = Row::of(first - task_start, self.pitches);
-        out.write_batch(self.pitches, items, keys, inputs, values);
-        if self.finish.is_some() {
-            for (number, segment) in (first..).zip(inputs) {
-                out.row = Row::of(number - task_start, self.pitches);
-                self.finish_row(number, segment.len.min(segment.k), segment.k, out);
-            }
+        let (&Context { rules, pitches, eligibility, .. }, Place { first, row, .. }) = (self, place);
+        let options = HAS_OPTIONS.then_some(Options { given, first, eligibility, worst: *worst });
+        let batch = match &options {
+            Some(options) => options.before(simd, (searched, place.is_new), copy),
+            None => given,
+        };
+        let (indices, mut counts) = (selector.select(simd, batch), given.extremes.items);
+        if let Some(options) = &options {
+            counts = options.after(&batch, (indices, rules), (&mut out.kth, row));
+        } else if !rules.by_index && !rules.selects_in_output_order() {
+            given.reverse_ties(counts, indices);
         }
+        if rules.by_index {
+            sort_by_index(counts, indices);
+        }
+        out.row = Row::of(row, pitches);
+        let padding = self.finish.and_then(|finish| finish.padding(self.shape));
+        let padding = padding.map(|(key, index, places)| Padding { key, index, places });
+        let is_padded =
+            out.write_batch(pitches, (given, indices, counts), (place.inputs, place.values), padding);
+        if let Some(finish) = self.finish {
+            finish.rows(first, (place.inputs, &counts, is_padded), pitches, out);
+        }
+    }
+}
+
+/// Where a batch stands in its call.
+#[derive(Clone, Copy)]
+pub(super) struct Place<'p> {
+    /// The number of its first segment.
+    pub(super) first: usize,
+    /// That of its first row among those of the task.
+    pub(super) row: usize,
+    /// Where its segments lie in the `values`.
+    pub(super) inputs: &'p [HostSegment],
+    pub(super) values: StridedValues<'p>,
+    /// Whether its segments differ from those of the batch before.
+    pub(super) is_new: bool,
+}
+
+/// What a thread keeps from one batch to the next.
+pub(super) struct BatchMemory<'m, R> {
+    selector: BatchSelector<R>,
+    searched: Searched,
+    copy: &'m mut Vec<R>,
+    worst: R,
+}
+
+impl<'m, R: Pooled> BatchMemory<'m, R> {
+    #[inline(always)]
+    pub(super) fn new<K: Key<Ordered = R>>(
+        method: Method,
+        context: &Context<'_, '_, K>,
+        copy: &'m mut Vec<R>,
+    ) -> Self {
+        let (keys, worst) = (context.keys, bytemuck::cast(context.order.worst::<K>()));
+        Self { selector: BatchSelector::new(method, keys), searched: Searched::new(), copy, worst }
     }
 }
 
 /// The work of [`Context::in_batches`].
 ///
 /// The loop is compiled for the vector unit as a whole. With a dispatch for each batch, as in
-/// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long.
-struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
+/// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long. With a branch for the
+/// options they took 1.5 times as long.
+struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>, const HAS_OPTIONS: bool> {
     context: &'r Context<'c, 'a, K>,
     method: Method,
     segments: Range<usize>,
     out: RowsOut<'o, K>,
+    copy: &'r mut Vec<K::Ordered>,
 }
 
-impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
+impl<K: Key<Ordered: Pooled>, const HAS_OPTIONS: bool> Vectorized
+    for InBatches<'_, '_, '_, '_, K, HAS_OPTIONS>
+{
     type Output = ();
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { context, method, segments, mut out } = self;
+        let Self { context, method, segments, mut out, copy } = self;
         let Context { values: StridedValues { stride, .. }, order, rules, shape, prefetches, .. } = *context;
-        let mut selector = BatchSelector::new(method, context.keys);
+        let mut memory = BatchMemory::new(method, context, copy);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);
         let is_scattered = prefetches && shape.is_scattered();
@@ -83,7 +143,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
             // segments of the call if it can. Their starts then count from element `base` of the
             // keys and values.
             let base = shape.repeats_first_segments(first, lanes.len());
-            if !(base.is_some() && holds_first_segments) {
+            let is_new = !(base.is_some() && holds_first_segments && lanes.len() == LANES);
+            if is_new {
                 let lookup = if base.is_some() { 0 } else { first };
                 shape.look_up(lookup, lanes);
                 (extremes, holds_first_segments) = (Extremes::of(lanes), base.is_some());
@@ -96,14 +157,14 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
             let keys = context.keys.get(base..).unwrap_or_default();
             let batch =
                 Batch { keys, segments: lanes, stride, extremes, order, ties: rules.ties, prefetches };
-            let items = selector.select(simd, batch, rules);
-            context.write_batch(
+            let place = Place {
                 first,
-                segments.start,
-                (items, keys),
-                (lanes, context.values.skip(base)),
-                &mut out,
-            );
+                row: first - segments.start,
+                inputs: lanes,
+                values: context.values.skip(base),
+                is_new,
+            };
+            context.batch::<HAS_OPTIONS>(simd, (batch, place), &mut memory, &mut out);
         }
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     (pool, threads): (&Pool, usize),
 ) -> Result<(), Error> {
     let rules = Rules::new(call.needed(contract));
-    let eligibility = Eligibility::of(&call.eligible, key, shape.num_segments);
+    let eligibility = Eligibility::of(&call, key, shape.num_segments);
     let path = Path::of(&call, shape, &eligibility, rules, threads);
     let axis_rows = AxisOut::rows(shape);
     let pitches = match axis_rows {
@@ -80,7 +80,8 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let axis = axis_rows.map(|rows| {
         // A deferred `k` may be below its bound.
         let has_full_rows = shape.has_one_k() && shape.segment(0).k >= rows.payload;
-        let writes_all = call.fills_to_pitch || (has_full_rows && (is_filled || !eligibility.changes_keys()));
+        let writes_all =
+            call.fills_to_pitch || (has_full_rows && (is_filled || !eligibility.leaves_keys_out()));
         Box::new(AxisOut::take(&mut out, shape, writes_all))
     });
     let context = Context {
@@ -175,9 +176,11 @@ impl<K: Key<Ordered: PooledIndirect>> Context<'_, '_, K> {
     /// Does `tasks` on this thread.
     fn serial<'o>(&self, tasks: impl Iterator<Item = Task<'o, K>>) {
         match self.path {
-            Path::Batches(method) => {
-                for_each_task(tasks, |segments, out| self.in_batches(method, segments, out))
-            }
+            Path::Batches(method) => K::Ordered::with_indirect_scratch(|scratch| {
+                for_each_task(tasks, |segments, out| {
+                    self.in_batches(method, segments, out, &mut scratch.batch)
+                });
+            }),
             Path::RowByRow => for_each_task(tasks, |segments, out| self.row_by_row(segments, out)),
             Path::Indirect(path) => K::Ordered::with_indirect_scratch(|scratch| {
                 for_each_task(tasks, |segments, out| self.indirectly(path, segments, out, scratch));

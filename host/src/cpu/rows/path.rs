@@ -1,17 +1,18 @@
 //! The choice of the loop that serves a call. A plan makes the same choice, to state the scratch memory.
 
 use crate::call::Call;
-use crate::cpu::batch::{LANES, Method};
+use crate::cpu::batch::{LANES, Method, copied_keys};
 use crate::cpu::io::eligible::{Eligibility, copy};
 use crate::cpu::io::gather;
 use crate::cpu::rules::Rules;
+use crate::cpu::runtime::prefetch::LINE;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
 /// Of a longer segment with a mask no copy is made. Up to here the copy stays in the first two caches, and
 /// the other methods are faster on it.
-const MAX_COPIED_LEN: usize = 1 << 13;
+const MAX_COPIED_LEN: usize = 1 << 16;
 
 /// How a thread selects from its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,18 +53,17 @@ impl Path {
             && shape.has_one_k()
             && (16..=shape.max_k).contains(&shape.max_size);
         let method = Method::of::<K>(shape).filter(|_| !copies_rows);
-        if eligibility.has_all_keys() && call.kth.is_none() {
-            match method {
-                Some(method) if is_contiguous || method == Method::Transposed => {
-                    return Self::Batches(method);
-                }
-                None if is_contiguous && !rules.by_index => return Self::RowByRow,
-                _ => {}
+        let is_plain = eligibility.has_all_keys() && call.kth.is_none();
+        match method {
+            Some(method) if is_contiguous || (is_plain && method == Method::Transposed) => {
+                return Self::Batches(method);
             }
+            None if is_plain && is_contiguous && !rules.by_index => return Self::RowByRow,
+            _ => {}
         }
         let mut indirect = Indirect { method, gathered: None, is_contiguous };
         // Under a sparse mask it is faster to read only the keys that it allows.
-        if !is_contiguous && !eligibility.is_sparse() {
+        if !is_contiguous && (method.is_some() || !eligibility.is_sparse()) {
             // At least a batch, and otherwise so few that every thread gets some.
             let count = gather::copied_together::<K>(shape).min(shape.num_segments.div_ceil(threads));
             indirect.gathered = Some(count.max(indirect.batch_len()));
@@ -100,11 +100,20 @@ impl Path {
 
     /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
     pub(super) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
-        let Self::Indirect(indirect) = self else { return 0 };
-        let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
-        let copied = if self.streams(eligibility, len) { MAX_COPIED_LEN } else { len };
-        let ranks = copy::scratch_bytes::<K>(indirect.batch_len(), copied);
-        gathered + if eligibility.changes_keys() { ranks } else { 0 }
+        let gathered = match self {
+            Self::Indirect(Indirect { gathered: Some(count), .. }) => gather::scratch_bytes::<K>(count, len),
+            _ => 0,
+        };
+        gathered
+            + match self.method() {
+                _ if !eligibility.changes_keys() => 0,
+                Some(_) => (copied_keys(len) * size_of::<K>() + LINE) as u64,
+                None => copy::scratch_bytes::<K>(if self.streams(eligibility, len) {
+                    MAX_COPIED_LEN
+                } else {
+                    len
+                }),
+            }
     }
 }
 

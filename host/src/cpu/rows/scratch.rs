@@ -1,6 +1,6 @@
 //! The scratch memory of [`indirect`](super::indirect).
 
-use crate::cpu::io::eligible::copy::RankCopies;
+use crate::cpu::io::eligible::copy::RankCopy;
 use crate::cpu::io::gather::Gathered;
 use crate::cpu::runtime::scratch::{Pooled, lend};
 use crate::validate::HostSegment;
@@ -10,7 +10,9 @@ pub(crate) struct IndirectScratch<R> {
     /// Where the current segments lie in the input.
     pub(super) segments: Vec<HostSegment>,
     pub(super) gathered: Gathered<R>,
-    pub(super) copies: RankCopies<R>,
+    pub(super) copy: RankCopy<R>,
+    /// The copy of a batch.
+    pub(super) batch: Vec<R>,
     /// The positions of the selected keys.
     pub(super) positions: Vec<u32>,
 }
@@ -20,13 +22,17 @@ impl<R: Pooled> IndirectScratch<R> {
         Self {
             segments: Vec::new(),
             gathered: Gathered::new(),
-            copies: RankCopies::new(),
+            copy: RankCopy::new(),
+            batch: Vec::new(),
             positions: Vec::new(),
         }
     }
 
     const fn bytes(&self) -> usize {
-        self.gathered.bytes() + self.copies.bytes() + self.positions.capacity() * size_of::<u32>()
+        self.gathered.bytes()
+            + self.copy.bytes()
+            + self.batch.capacity() * size_of::<R>()
+            + self.positions.capacity() * size_of::<u32>()
     }
 }
 

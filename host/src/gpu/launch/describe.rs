@@ -23,12 +23,10 @@ impl Gpu {
         reason: &str,
     ) -> Result<Plan, Error> {
         let planned = self.plan_call(call, spec)?;
-        let max_length_assumed = planned.numbers.page_table.is_none()
-            && matches!(
-                planned.numbers.segments,
-                SegmentsForm::Ragged { max_length: None, .. }
-                    | SegmentsForm::Windows { max_length: None, .. }
-            );
+        let max_length_assumed = matches!(
+            planned.numbers.segments,
+            SegmentsForm::Ragged { max_length: None, .. } | SegmentsForm::Windows { max_length: None, .. }
+        );
         Ok(Plan { max_length_assumed, ..self.describe(&planned, spec, reason) })
     }
 

@@ -436,6 +436,7 @@ impl DeviceCall {
             indexer: Indexer::of(call),
             workspace: call.workspace.as_ref().map(|bytes| Region::of_len(M::view_mut_len::<u8>(bytes))),
         }
+        .cut_to_pages()
     }
 }
 

@@ -49,10 +49,6 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
     match &call.segments {
         SegmentsForm::Rows { size, .. } => {
             params.size = scalar(&mut buffers, call.indexer.sizes.buffer(), size)?;
-            // A page table may have lowered the bound.
-            if call.page_table.is_some() {
-                params.size.max = params.size.max.min(shape.max_size as i64);
-            }
             params.next_n = call.indexer.sizes.next_n as u32;
             params.flags.set(Flags::ENDS, call.indexer.has_ends());
             params.segment_stride = shape.row_pitch;

@@ -46,7 +46,7 @@ impl DeviceShape {
     ///
     /// [`Error`] names the argument or the buffer, what was required and what was given.
     pub(crate) fn of(call: &DeviceCall) -> Result<Self, Error> {
-        let Extent { num_segments, mut max_size, row_pitch, axis, reached } = Extent::of(call)?;
+        let Extent { num_segments, max_size, row_pitch, axis, reached } = Extent::of(call)?;
         let max_k = upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
             one_or_each(BufferName::IndexOffsets, offset, num_segments)?;
@@ -60,11 +60,7 @@ impl DeviceShape {
                 if num_segments > 0 && max_k > 0 && max_size > 0 {
                     long_enough(BufferName::PageTable, pages.into(), entries.region.len)?;
                 }
-                let covered = IndexRange::of_pages(pages, *page_size);
-                if reached == 0 {
-                    max_size = max_size.min(keys_with_a_slot(call, &covered));
-                }
-                Some(covered)
+                Some(IndexRange::of_pages(pages, *page_size))
             }
             None => None,
         };
@@ -172,12 +168,29 @@ impl Extent {
     }
 }
 
-/// The most keys of a segment that a page table has slots for. A kernel would give further ones those of
-/// the last page again. An offset in device memory counts as 0.
-fn keys_with_a_slot(call: &DeviceCall, covered: &IndexRange) -> u64 {
-    let offset = known_offset(call).unwrap_or(0);
-    let keys = if covered.range.contains(&offset) { covered.range.end() + 1 - offset } else { 0 };
-    keys as u64
+impl DeviceCall {
+    /// The same call, with lengths in device memory bounded by the slots of its page table. A kernel would
+    /// give further keys those of the last page again. An offset in device memory counts as 0.
+    pub(super) fn cut_to_pages(mut self) -> Self {
+        let Some(PageTable { entries, rows, page_size }) = self.page_table else { return self };
+        // A call that is refused keeps its numbers for the message.
+        let Ok(Extent { max_size, row_pitch, reached: 0, .. }) = Extent::of(&self) else { return self };
+        let covered = IndexRange::of_pages(rows.width(entries.region.len) as u64, page_size).range;
+        let offset = known_offset(&self).unwrap_or(0);
+        let keys = if covered.contains(&offset) { covered.end() + 1 - offset } else { 0 };
+        match &mut self.segments {
+            _ if keys >= max_size.into() => {}
+            SegmentsForm::Rows { size: Number { source: NumberSource::Immediate(_), .. }, .. }
+            | SegmentsForm::Axis { .. } => {}
+            SegmentsForm::Rows { size, pitch, .. } => {
+                (size.lo, size.hi, *pitch) = (size.lo.min(keys), keys, Some(row_pitch as usize));
+            }
+            SegmentsForm::Ragged { max_length, .. } | SegmentsForm::Windows { max_length, .. } => {
+                *max_length = Some(keys);
+            }
+        }
+        self
+    }
 }
 
 fn known_offset(call: &DeviceCall) -> Option<i128> {

@@ -399,6 +399,7 @@ const RULE_OUT_FAST: &[(&str, &str)] = &[
     ("narrow row map", "the row map of the page table"),
     ("narrow entries", "the page table"),
     ("pages of 24", "the page size"),
+    ("too few pages", "the page table"),
     ("skipped keys of the smallest", "`skip_negative_infinity`"),
     ("offset and pages", "`index_offsets`"),
 ];

@@ -19,6 +19,7 @@ pub(super) struct Mapping<'a> {
 }
 
 /// A page table of `rows` rows with `pitch` entries each.
+#[derive(Clone, Copy)]
 pub(super) struct PageRows<'a> {
     /// None unless the host has them, and knows the row of each segment.
     pub(super) entries: Option<IntView<'a, HostMemory>>,
@@ -82,12 +83,42 @@ impl HostShape<'_> {
         })
     }
 
+    /// Whether bounds of all numbers show that every index is right. To check a short segment takes longer
+    /// than to select from it.
+    fn is_clearly_mapped(&self, Mapping { offsets, pages, output }: &Mapping<'_>) -> bool {
+        let segments = 0..self.num_segments;
+        let offset = match *offsets {
+            Some(Source::Immediate(offset)) => offset,
+            Some(Source::Sequence(each)) => each.union(segments.clone()),
+            _ => return false,
+        };
+        let are_within = |range: &IndexRange, most: i128| most >= 0 && range.range.contains(&most);
+        let last = if offset < 0 { offset } else { offset + i128::from(self.max_size) - 1 };
+        let Some(PageRows { entries, row_map, pitch, page_size, .. }) = *pages else {
+            return are_within(output, last);
+        };
+        // Of a larger table the rows use too little to read it all.
+        let (Some(entries), None, true) = (
+            entries,
+            row_map,
+            pitch.saturating_mul(page_size) as u64 <= 4 * self.max_size + page_size as u64,
+        ) else {
+            return false;
+        };
+        let entry = entries.union(0..self.num_segments * pitch);
+        are_within(&IndexRange::of_pages(pitch as u64, page_size), last)
+            && are_within(output, (entry + 1) * page_size as i128 - 1)
+    }
+
     /// The part that is compiled once for all key types. `may_select` gets a segment and the index of a key.
     pub(super) fn check_mapping(
         &self,
-        Mapping { offsets, pages, output }: &Mapping<'_>,
+        mapping @ Mapping { offsets, pages, output }: &Mapping<'_>,
         may_select: &dyn Fn(usize, usize) -> bool,
     ) -> Result<(), Error> {
+        if self.is_clearly_mapped(mapping) {
+            return Ok(());
+        }
         // Segments that are empty, or all alike, may be billions.
         let has_tables = pages.as_ref().is_some_and(|pages| pages.entries.or(pages.row_map).is_some());
         let are_alike = self.is_uniform() && !has_tables && !matches!(offsets, Some(Source::Sequence(_)));

@@ -150,6 +150,11 @@ impl HostShape<'_> {
         matches!(self.k, Values::Same(_))
     }
 
+    /// That `k`.
+    pub(crate) const fn one_k(&self) -> Option<usize> {
+        if let Values::Same(k) = self.k { Some(k) } else { None }
+    }
+
     /// Whether all segments have one length and one `k`.
     pub(crate) const fn is_uniform(&self) -> bool {
         self.has_one_k()
@@ -195,6 +200,13 @@ impl HostShape<'_> {
                     len: size.max(0) as usize,
                     k: self.k.get(i),
                 };
+                Ok(())
+            });
+            return;
+        }
+        if let (Layout::Rows { pitch, size: Values::Same(len) }, Values::Each(ks)) = (self.layout, self.k) {
+            let Ok(()) = ks.try_for_each::<Infallible>(first..first + out.len(), |i, k| {
+                out[i - first] = HostSegment { start: i.saturating_mul(pitch), len, k: k as usize };
                 Ok(())
             });
             return;

@@ -5,6 +5,7 @@ use crate::cpu::ranks::{BLOCK, Ranks};
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::{KeyBits, Magnitude};
+use fearless_simd::{SimdBase, SimdInt};
 
 /// The keys that may be selected from a contiguous segment.
 #[derive(Clone, Copy)]
@@ -68,7 +69,8 @@ impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
         bits &= match self.magnitude {
             None => self.ranks.bitmask(simd, start, predicate),
             Some(magnitude) => {
-                let keys = magnitudes::<_, BLOCK>(
+                let keys = magnitudes::<_, _, BLOCK>(
+                    simd,
                     magnitude,
                     bytemuck::cast_slice::<K, K::Ordered>(&self.ranks.keys[start..]),
                 );
@@ -94,19 +96,39 @@ impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
     }
 }
 
-/// The magnitudes of the first `N` keys, followed by zeros if they are fewer.
+/// [`Magnitude::apply`] for the bits of a vector of keys.
 #[inline(always)]
-pub(super) fn magnitudes<R: KeyBits, const N: usize>(magnitude: Magnitude, keys: &[R]) -> [R; N] {
-    let mut block = keys.first_chunk().copied().unwrap_or_else(|| padded(keys));
-    for key in &mut block {
-        *key = magnitude.apply(*key);
+pub(crate) fn magnitudes_of<S: Simd, R: Lane, V: SimdInt<S, Element = R, Unsigned = V>>(
+    magnitude: Magnitude,
+    keys: V,
+) -> V {
+    // Only the negation of an integer has a carry.
+    if magnitude.carry == 0 {
+        keys & !R::from_u64(magnitude.flipped)
+    } else {
+        keys.cast_signed().unsigned_abs()
+    }
+}
+
+/// The magnitudes of the first `N` keys, followed by zeros if they are fewer. `N` is a multiple of 16.
+#[inline(always)]
+pub(super) fn magnitudes<S: Simd, R: Lane, const N: usize>(
+    simd: S,
+    magnitude: Magnitude,
+    keys: &[R],
+) -> [R; N] {
+    let (from, mut block): (&[R; N], _) =
+        (if let Some(all) = keys.first_chunk() { all } else { &padded(keys) }, [R::ZERO; N]);
+    for (to, from) in block.chunks_exact_mut(R::Vector::<S>::LEN).zip(from.chunks_exact(R::Vector::<S>::LEN))
+    {
+        magnitudes_of(magnitude, R::Vector::<S>::from_slice(simd, from)).store_slice(to);
     }
     block
 }
 
 /// The last keys of the buffer, followed by zeros.
 #[cold]
-pub(super) fn padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
+pub(crate) fn padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
     let mut block = [R::ZERO; N];
     block[..keys.len()].copy_from_slice(keys);
     block

@@ -1,127 +1,78 @@
-//! Copies the keys of a batch as ranks, with the mask applied.
+//! Copies the keys of a segment as ranks, with the mask applied.
 //!
 //! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are
 //! [skipped](skip), get rank zero. Words without a set bit are left out, so the copy is short if the mask is
 //! sparse.
 
 use super::allowed::{Allowed, magnitudes, padded};
-use super::searched::{Source, Word};
+use super::searched::{Searched, Word};
 use super::skip::{self, RawKeys};
 use super::{Division, Eligibility, WORD};
-use crate::cpu::io::gather::PADDING;
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::runtime::prefetch::LINE;
 use crate::cpu::runtime::scratch::{Pooled, aligned};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::key::Key;
-use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
 use core::iter;
 use core::ops::Range;
 use fearless_simd::{Select, SimdBase, SimdMask};
 
-/// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
-pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
-    let words = count as u64 * len.div_ceil(WORD) as u64 + (PADDING / WORD) as u64;
-    words * (WORD * size_of::<K>() + size_of::<Word>()) as u64 + LINE as u64
+/// An upper bound of the bytes that the copy of a segment of `len` keys takes.
+pub(crate) const fn scratch_bytes<K>(len: usize) -> u64 {
+    (len.div_ceil(WORD) * (WORD * size_of::<K>() + size_of::<Word>()) + LINE) as u64
 }
 
-/// The memory for the copies of a batch. The vectors only grow, so that they are not filled twice.
-pub(crate) struct RankCopies<R> {
+/// The memory for a copy. The vectors only grow, so that they are not filled twice.
+pub(crate) struct RankCopy<R> {
     ranks: Vec<R>,
-    places: Places,
-}
-
-/// Where the copies of a batch lie, and which keys they have.
-struct Places {
-    /// A word for every [`WORD`] ranks.
+    /// One for every [`WORD`] ranks.
     words: Vec<Word>,
-    /// Where each copy lies among the ranks.
-    segments: Vec<HostSegment>,
-    /// For each copy, the element of the keys from which its words count.
-    origins: Vec<usize>,
 }
 
-impl<R: Pooled> RankCopies<R> {
+impl<R: Pooled> RankCopy<R> {
     pub(crate) const fn new() -> Self {
-        Self {
-            ranks: Vec::new(),
-            places: Places { words: Vec::new(), segments: Vec::new(), origins: Vec::new() },
-        }
+        Self { ranks: Vec::new(), words: Vec::new() }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
-        self.ranks.capacity() * size_of::<R>() + self.places.words.capacity() * size_of::<Word>()
+        self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<Word>()
     }
 
-    /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of
-    /// them is segment `first_segment` of the call.
-    ///
-    /// With [`Workers::Pool`] there is one segment.
+    /// Copies the keys between the ends of segment `number`, which are every `stride`-th of `keys`, and says
+    /// how many of them are selected. The `division` leaves a `k` for them.
     pub(crate) fn fill<K: Key<Ordered = R>>(
         &mut self,
         (keys, stride): (Ranks<'_, K>, usize),
-        (first_segment, segments): (usize, &[HostSegment]),
+        (number, division): (usize, &Division),
         eligibility: &Eligibility<'_>,
         workers: Workers,
-    ) -> Source<'_, R> {
-        let raw = RawKeys { bytes: bytemuck::cast_slice(keys.keys), width: size_of::<K>(), stride };
-        let count = self.places.fill(raw, (first_segment, segments), eligibility, workers);
-        let Places { words, segments: to, origins } = &self.places;
-        let words = &words[..count];
-        let ranks = aligned(&mut self.ranks, count * WORD + PADDING);
-        let keys = Allowed { magnitude: eligibility.magnitude, ..Allowed::all(keys) };
-        workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
-            dispatch(Copying { keys, stride, words, origins, to, first_word, out });
-        });
-        Source { keys: ranks, order: Order::PLAIN, segments: to, words }
-    }
-}
-
-impl Places {
-    /// Lists where each copy lies, and the words that have a set bit. Returns the length of all copies, in
-    /// words. `keys` start with the buffer.
-    fn fill(
-        &mut self,
-        keys: RawKeys<'_>,
-        (first_segment, segments): (usize, &[HostSegment]),
-        eligibility: &Eligibility<'_>,
-        workers: Workers,
-    ) -> usize {
-        let mut count = 0;
-        self.segments.clear();
-        self.origins.clear();
-        for (number, &segment) in (first_segment..).zip(segments) {
-            let Division { between, k, .. } = eligibility.divide(segment);
-            self.origins.push(segment.start);
-            let (len, k) = if k == 0 {
-                (0, 0)
-            } else {
-                let most = count + between.end.div_ceil(WORD);
-                if self.words.len() < most {
-                    self.words.resize(most, Word { first_index: 0, bits: 0 });
-                }
-                let words = &mut self.words[count..most];
-                let mut listed = match eligibility.mask.as_ref().and_then(|mask| mask.row(number)) {
-                    Some(mask) => nonzero_words(mask[between.start / WORD..].iter().copied(), between, words),
-                    None => nonzero_words(iter::repeat(u32::MAX), between, words),
-                };
-                if let Some(skipped) = eligibility.skipped {
-                    let keys = RawKeys { bytes: &keys.bytes[segment.start * keys.width..], ..keys };
-                    listed = skip::clear(keys, skipped, &mut words[..listed], workers);
-                }
-                let words = &words[..listed];
-                // The copy ends with the last key that is allowed.
-                let len = words.last().map_or(0, |last| listed * WORD - last.bits.leading_zeros() as usize);
-                // Each word allows a key, so `k` words are enough to know that there are `k` keys.
-                let allowed: usize = words.iter().take(k).map(|word| word.bits.count_ones() as usize).sum();
-                (len, k.min(allowed))
-            };
-            self.segments.push(HostSegment { start: count * WORD, len, k });
-            count += len.div_ceil(WORD);
+    ) -> (Searched<'_, R>, usize) {
+        let (between, most) = (division.between.clone(), division.between.end.div_ceil(WORD));
+        if self.words.len() < most {
+            self.words.resize(most, Word { first_index: 0, bits: 0 });
         }
-        count
+        let mut listed = match eligibility.words(number) {
+            Some(mask) => {
+                nonzero_words(mask[between.start / WORD..].iter().copied(), between, &mut self.words)
+            }
+            None => nonzero_words(iter::repeat(u32::MAX), between, &mut self.words),
+        };
+        if let Some(skipped) = eligibility.skipped {
+            let keys = RawKeys { bytes: bytemuck::cast_slice(keys.keys), width: size_of::<K>(), stride };
+            listed = skip::clear(keys, skipped, &mut self.words[..listed], workers);
+        }
+        let (words, ranks) = (&self.words[..listed], aligned(&mut self.ranks, listed * WORD));
+        let keys = Allowed { magnitude: eligibility.magnitude, ..Allowed::all(keys) };
+        workers.for_each_part(ranks.as_chunks_mut().0, STRIPE / WORD, |first, out| {
+            dispatch(Copying { keys, stride, words: &words[first..], out });
+        });
+        // The copy ends with the last key that is allowed.
+        let len = words.last().map_or(0, |last| listed * WORD - last.bits.leading_zeros() as usize);
+        // Each word allows a key, so `k` words are enough to know that there are `k` keys.
+        let allowed: usize = words.iter().take(division.k).map(|word| word.bits.count_ones() as usize).sum();
+        (Searched { ranks: Ranks::new(&ranks[..len], Order::PLAIN), words }, division.k.min(allowed))
     }
 }
 
@@ -141,14 +92,11 @@ fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &m
     count
 }
 
-/// Fills `out` with the words of the copies from `first_word` on. `to` says where each copy lies.
+/// Fills `out` with the keys of the first `words`.
 struct Copying<'c, K: Key> {
     keys: Allowed<'c, K>,
     stride: usize,
     words: &'c [Word],
-    origins: &'c [usize],
-    to: &'c [HostSegment],
-    first_word: usize,
     out: &'c mut [[K::Ordered; WORD]],
 }
 
@@ -157,18 +105,13 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { keys, stride, words, origins, to, first_word, out } = self;
-        for (&origin, to) in origins.iter().zip(to) {
-            let start = (to.start / WORD).max(first_word);
-            let end = (to.start + to.len).div_ceil(WORD).min(first_word + out.len());
-            let out = &mut out[start - first_word..end - first_word];
-            for (out, word) in out.iter_mut().zip(&words[start..end]) {
-                let start = origin + word.first_index as usize * stride;
-                if stride == 1 {
-                    copy_word(simd, keys, start, word.bits, out);
-                } else {
-                    copy_strided_word(keys, start, stride, word.bits, out);
-                }
+        let Self { keys, stride, words, out } = self;
+        for (out, word) in out.iter_mut().zip(words) {
+            let start = word.first_index as usize * stride;
+            if stride == 1 {
+                copy_word(simd, keys, start, word.bits, out);
+            } else {
+                copy_strided_word(keys, start, stride, word.bits, out);
             }
         }
     }
@@ -188,7 +131,7 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
     let word: &[R; WORD] = match (rest.first_chunk(), magnitude) {
         (Some(word), None) => word,
-        (_, Some(magnitude)) => &magnitudes(magnitude, rest),
+        (_, Some(magnitude)) => &magnitudes(simd, magnitude, rest),
         (None, None) => &padded(rest),
     };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));

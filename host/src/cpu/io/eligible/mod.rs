@@ -1,7 +1,7 @@
 //! Segments of which not every key may be selected.
 //!
-//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped
-//! keys or magnitudes it runs on a [`copy`] of a short segment; of a long one it reads the keys that are
+//! An ordinary selection runs on the keys between the ends that are always selected. If the keys must be
+//! changed for it, it runs on a [`copy`] of a short segment; of a long one it reads the keys that are
 //! [`allowed`] where they lie.
 
 pub(crate) mod allowed;
@@ -9,11 +9,11 @@ pub(crate) mod copy;
 pub(crate) mod searched;
 mod skip;
 
-use crate::call::Eligible;
+use crate::call::{Call, Eligible};
 use crate::cpu::ranks::Ranks;
-use crate::key::{Key, KeyType};
+use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::HostMemory;
-use crate::table::Mask;
+use crate::table::{Mask, TableRows};
 use crate::validate::HostSegment;
 use allowed::Allowed;
 use cluster_topk_abi::key_order::{KeyBits, Magnitude};
@@ -23,6 +23,7 @@ use core::ops::Range;
 const WORD: usize = 32;
 
 /// Replaces the keys whose bit is not set. The words cover them.
+#[inline(always)]
 pub(crate) fn replace_masked<K: Copy>(keys: &mut [K], words: &[u32], replacement: K) {
     for (keys, &word) in keys.chunks_mut(WORD).zip(words).filter(|&(_, &word)| word != u32::MAX) {
         for (bit, key) in keys.iter_mut().enumerate() {
@@ -41,8 +42,10 @@ pub(crate) struct Eligibility<'a> {
     /// The number of segments of the call.
     segments: usize,
     /// The bits of the keys that are skipped, if any are.
-    skipped: Option<u64>,
-    magnitude: Option<Magnitude>,
+    pub(crate) skipped: Option<u64>,
+    /// Whether no key is worse than those. They can then be taken out after a selection from all keys.
+    are_skipped_worst: bool,
+    pub(crate) magnitude: Option<Magnitude>,
 }
 
 /// How the keys of a segment and its `k` are divided.
@@ -56,21 +59,59 @@ pub(crate) struct Division {
 }
 
 impl<'a> Eligibility<'a> {
-    pub(crate) fn of(eligible: &Eligible<'a, HostMemory>, key: KeyType, segments: usize) -> Self {
-        let Eligible { mask, first, last, .. } = *eligible;
+    pub(crate) fn of<K: Key>(call: &Call<'a, '_, K, HostMemory>, key: KeyType, segments: usize) -> Self {
+        let eligible @ Eligible { mask, first, last, nans, .. } = call.eligible;
         let (skipped, magnitude) = (eligible.skipped_bits(key), eligible.magnitude(key));
-        Self { always_first: first, always_last: last, mask, segments, skipped, magnitude }
+        let are_skipped_worst = skipped.is_some()
+            && call.direction == Direction::Largest
+            && nans == NanOrder::Largest
+            && magnitude.is_none();
+        Self { always_first: first, always_last: last, mask, segments, skipped, are_skipped_worst, magnitude }
     }
 
-    /// Whether keys between the ends may be absent, or compare as others. The loops of plain calls are spared
-    /// both.
+    /// Whether a selection must see other keys between the ends than those that lie there.
     pub(crate) const fn changes_keys(&self) -> bool {
-        self.mask.is_some() || self.skipped.is_some() || self.magnitude.is_some()
+        self.mask.is_some() || (self.skipped.is_some() && !self.are_skipped_worst) || self.magnitude.is_some()
     }
 
-    /// Whether the selection runs on all keys of a segment. Then a position is an index.
+    /// Whether keys between the ends may be absent.
+    pub(crate) const fn leaves_keys_out(&self) -> bool {
+        self.mask.is_some() || self.skipped.is_some()
+    }
+
+    pub(crate) const fn skips_the_worst(&self) -> bool {
+        self.are_skipped_worst
+    }
+
+    /// The numbers of keys at the start and at the end that are always selected.
+    pub(crate) const fn ends(&self) -> [usize; 2] {
+        [self.always_first, self.always_last]
+    }
+
+    pub(crate) const fn has_ends(&self) -> bool {
+        self.always_first > 0 || self.always_last > 0
+    }
+
+    /// Whether the items are those of a selection from all keys of a segment, as they are.
     pub(crate) const fn has_all_keys(&self) -> bool {
-        !self.changes_keys() && self.always_first == 0 && self.always_last == 0
+        !self.leaves_keys_out() && self.magnitude.is_none() && !self.has_ends()
+    }
+
+    /// The [`words`](Self::words) of every segment, if they are the same.
+    #[inline(always)]
+    pub(crate) fn shared_words(&self) -> Option<Option<&'a [u32]>> {
+        match &self.mask {
+            None => Some(None),
+            Some(mask) => {
+                (mask.rows == TableRows::Shared && mask.row_map.is_none()).then(|| Some(mask.words()))
+            }
+        }
+    }
+
+    /// The words of the mask of segment `number`, which has keys and a `k`.
+    #[inline(always)]
+    pub(crate) fn words(&self, number: usize) -> Option<&'a [u32]> {
+        self.mask.as_ref()?.row(number)
     }
 
     /// The keys that may be selected between the ends of segment `number`, which starts with `keys`.
@@ -84,7 +125,7 @@ impl<'a> Eligibility<'a> {
             ranks: keys.prefix(division.between.end),
             first: division.between.start,
             magnitude: self.magnitude,
-            mask: self.mask.and_then(|mask| mask.row(number)),
+            mask: self.words(number),
             skipped: self
                 .skipped
                 .map(|bits| keys.order.rank::<K>(bytemuck::cast(K::Ordered::from_u64(bits)))),

@@ -2,11 +2,10 @@
 
 use super::allowed::Allowed;
 use super::{Division, WORD};
-use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::ranks::Ranks;
 use crate::cpu::rules::Ties;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::key::Key;
-use crate::validate::HostSegment;
 use cluster_topk_abi::key_order::KeyBits;
 
 /// A word of the mask that has a set bit.
@@ -92,28 +91,5 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
             return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better;
         }
         Allowed::all(self.ranks).count_equal(rank)
-    }
-}
-
-/// Up to a batch of contiguous segments that a selection runs on. Each has exactly as many items as its `k`.
-#[derive(Clone, Copy)]
-pub(crate) struct Source<'s, K: Key> {
-    pub(crate) keys: &'s [K],
-    pub(crate) order: Order<K::Ordered>,
-    pub(crate) segments: &'s [HostSegment],
-    /// If keys may be absent, a word for every [`WORD`] keys. Otherwise none.
-    pub(crate) words: &'s [Word],
-}
-
-impl<'s, K: Key> Source<'s, K> {
-    /// The keys of one of the segments.
-    #[inline(always)]
-    pub(crate) fn searched(self, &HostSegment { start, len, .. }: &HostSegment) -> Searched<'s, K> {
-        // An empty segment may start beyond the buffer.
-        let ranks = Ranks::new(self.keys.get(start..).unwrap_or_default(), self.order).prefix(len);
-        Searched {
-            ranks,
-            words: self.words.get(start / WORD..(start + len).div_ceil(WORD)).unwrap_or_default(),
-        }
     }
 }

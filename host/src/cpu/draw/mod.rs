@@ -1,0 +1,144 @@
+//! The steps of a draw or a filter that read a whole row of logits. None of them sorts or copies it.
+
+mod search;
+
+pub(crate) use search::Search;
+
+use crate::cpu::io::eligible::replace_masked;
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::logit::{Logit, largest, widen};
+use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
+
+/// So many logits are widened at a time. It is a multiple of the 32 that a word of a mask stands for.
+const BLOCK: usize = 512;
+
+/// The logits of a row, where they lie.
+#[derive(Clone, Copy)]
+pub(crate) struct Vocabulary<'a, K> {
+    /// From the first logit on.
+    pub(crate) elements: &'a [K],
+    pub(crate) stride: usize,
+    pub(crate) length: usize,
+    /// The tokens whose bit is not set are impossible.
+    pub(crate) mask: Option<&'a [u32]>,
+}
+
+impl<K: Logit> Vocabulary<'_, K> {
+    pub(crate) fn logit(self, token: usize) -> f32 {
+        let is_allowed = self.mask.is_none_or(|words| words[token / 32] >> (token % 32) & 1 == 1);
+        if is_allowed { self.elements[token * self.stride].into() } else { f32::NEG_INFINITY }
+    }
+
+    /// The logits of the block that begins with token `first`. They are copied to `room` if need be.
+    #[inline(always)]
+    fn block<'b>(&'b self, first: usize, room: &'b mut [f32; BLOCK]) -> &'b [f32] {
+        let room = &mut room[..BLOCK.min(self.length - first)];
+        if self.stride > 1 {
+            let logits = self.elements[first * self.stride..].iter().step_by(self.stride);
+            room.iter_mut().zip(logits).for_each(|(to, &logit)| *to = logit.into());
+        } else {
+            let logits = &self.elements[first..][..room.len()];
+            if size_of::<K>() == size_of::<f32>() && self.mask.is_none() {
+                return bytemuck::cast_slice(logits);
+            }
+            widen(bytemuck::cast_slice(logits), K::TYPE, room);
+        }
+        if let Some(words) = self.mask {
+            replace_masked(room, &words[first / 32..], f32::NEG_INFINITY);
+        }
+        room
+    }
+
+    /// The units of all tokens, whatever min-p makes of them.
+    pub(crate) fn units(self, rule: DrawRule) -> Mass {
+        dispatch(Total { of: self, rule })
+    }
+
+    /// The log-probability of a token under the softmax of the logits as they are. `best` is the largest that
+    /// the mask allows.
+    pub(crate) fn log_softmax(self, token: usize, best: f32) -> f32 {
+        let all = Self { mask: None, ..self };
+        let rule = DrawRule::plain(if self.mask.is_some() { dispatch(Largest(all)) } else { best });
+        rule.log_probability(all.logit(token), all.units(rule))
+    }
+}
+
+struct Largest<'a, K>(Vocabulary<'a, K>);
+
+impl<K: Logit> Vectorized for Largest<'_, K> {
+    type Output = f32;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> f32 {
+        let (mut best, mut room) = (f32::NEG_INFINITY, [0.0; BLOCK]);
+        for first in (0..self.0.length).step_by(BLOCK) {
+            best = best.max(largest(self.0.block(first, &mut room)));
+        }
+        best
+    }
+}
+
+struct Total<'a, K> {
+    of: Vocabulary<'a, K>,
+    rule: DrawRule,
+}
+
+impl<K: Logit> Vectorized for Total<'_, K> {
+    type Output = Mass;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> Mass {
+        let (mut high, mut whole, mut room, mut weights) = (0u64, 0u64, [0.0; BLOCK], [0.0; BLOCK]);
+        for first in (0..self.of.length).step_by(BLOCK) {
+            for &weight in weigh(self.rule, self.of.block(first, &mut room), &mut weights) {
+                let units = DrawRule::units_of(weight);
+                (high, whole) = (high.wrapping_add(units >> 32), whole.wrapping_add(units));
+            }
+        }
+        // The sum of the low halves has fewer than 64 bits, so what has wrapped around cancels.
+        Mass([high, whole.wrapping_sub(high << 32)])
+    }
+}
+
+/// The weights of a block. In a loop with integers of 64 bits the floats would get half of each vector.
+#[inline(always)]
+fn weigh<'w>(rule: DrawRule, logits: &[f32], weights: &'w mut [f32; BLOCK]) -> &'w [f32] {
+    let weights = &mut weights[..logits.len()];
+    // The steps of a weight wait for each other, so those of several vectors are interleaved.
+    let ((chunks, rest), (of_chunks, of_rest)) = (logits.as_chunks::<64>(), weights.as_chunks_mut::<64>());
+    for (weights, logits) in of_chunks.iter_mut().zip(chunks) {
+        for at in 0..64 {
+            weights[at] = rule.weight(logits[at]);
+        }
+    }
+    for (weight, &logit) in of_rest.iter_mut().zip(rest) {
+        *weight = rule.weight(logit);
+    }
+    weights
+}
+
+/// Replaces the logits of a row that do not survive by −∞.
+pub(crate) fn keep_survivors<K: Logit>(logits: &mut [K], rule: FilterRule, last: u64) {
+    dispatch(Keep { logits, rule, last });
+}
+
+struct Keep<'a, K> {
+    logits: &'a mut [K],
+    rule: FilterRule,
+    last: u64,
+}
+
+impl<K: Logit> Vectorized for Keep<'_, K> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) {
+        let (Self { logits, rule, last }, mut wide) = (self, [0.0; BLOCK]);
+        for (first, chunk) in (0u32..).step_by(BLOCK).zip(logits.chunks_mut(BLOCK)) {
+            widen(bytemuck::cast_slice(chunk), K::TYPE, &mut wide[..chunk.len()]);
+            for (at, (given, &logit)) in chunk.iter_mut().zip(&wide).enumerate() {
+                *given = if rule.keeps(logit, first + at as u32, last) { *given } else { K::IMPOSSIBLE };
+            }
+        }
+    }
+}

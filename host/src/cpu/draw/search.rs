@@ -1,0 +1,287 @@
+//! The search among the unsorted tokens of a row. One histogram of their weights serves top-k, top-p and the
+//! draw; each then selects among the tokens of one bucket.
+
+use super::{BLOCK, Vocabulary, weigh};
+use crate::cpu::runtime::scratch::filled;
+use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::error::Error;
+use crate::logit::Logit;
+use cluster_topk_abi::logits::{descending, is_possible, number_of};
+use cluster_topk_abi::params::{DrawRule, FilterRule, Limit, Mass, Sums};
+
+/// The bits of a float's fraction. Its significand has one more.
+const FRACTION: u32 = f32::MANTISSA_DIGITS - 1;
+/// A weight that is so many halvings below 1 has no units.
+const OCTAVES: u32 = 64;
+/// Down to so many the units have all bits of its significand.
+const EXACT_OCTAVES: u32 = DrawRule::units_of(1.0).ilog2() - FRACTION;
+/// The most bits of a weight's fraction that tell its bucket.
+const FINEST: u32 = 5;
+/// A tally has the units of its tokens in so many low bits, and their number above these. So a token takes
+/// one addition.
+const UNIT_BITS: u32 = 40;
+/// The significands of so many tokens fit there.
+const TALLIED: usize = 1 << (UNIT_BITS - f32::MANTISSA_DIGITS);
+/// Neighbouring tokens often share a bucket. With a tally each, their additions do not wait for each other.
+const TALLIES: usize = 2;
+/// Shorter rows have a single bucket.
+const LEAST_LENGTH: usize = 96;
+
+/// Scratch memory for the search of rows of one length.
+pub(crate) struct Search {
+    /// That of each token. Bucket 0 has the weight 1, and no other has weights of two exponents.
+    buckets: Vec<u16>,
+    /// Each halving of the weight has two to this power of them.
+    fineness: u32,
+    tallies: Vec<[u64; TALLIES]>,
+    histogram: Vec<Sums>,
+    /// The places and the units of a bucket's tokens.
+    members: Vec<(u64, u64)>,
+}
+
+impl Search {
+    /// That in a thread's `place`, where it is made when the first row needs it.
+    pub(crate) fn kept_in(place: &mut Option<Self>, length: usize) -> Result<&mut Self, Error> {
+        match place {
+            Some(search) => Ok(search),
+            None => Ok(place.insert(Self::new(length)?)),
+        }
+    }
+
+    fn new(length: usize) -> Result<Self, Error> {
+        // A short row would take less time than a fine histogram.
+        let fineness = (length / 1024).max(1).ilog2().min(FINEST);
+        let count = if length < LEAST_LENGTH { 0 } else { (OCTAVES << fineness) as usize + 1 };
+        let (tallies, histogram) = (filled([0; TALLIES], count)?, filled(Sums::default(), count.max(1))?);
+        let buckets = filled(0, length.next_multiple_of(64))?;
+        Ok(Self { buckets, fineness, tallies, histogram, members: Vec::new() })
+    }
+
+    /// A token and its log-probability. The best token has the logit that `rule` says.
+    pub(crate) fn draw<K: Logit>(
+        &mut self,
+        row: Vocabulary<'_, K>,
+        (rule, k, vocabulary): (DrawRule, u32, Option<Mass>),
+        random: u64,
+    ) -> (u32, f32) {
+        let (all, find) = self.of(Tokens { row, rule, need_units: true });
+        match rule.draw_unsorted((k, all, vocabulary), random, find) {
+            Some((place, total)) => {
+                (place as u32, rule.log_probability(row.logit(place as u32 as usize), total))
+            }
+            None => (u32::MAX, f32::NEG_INFINITY),
+        }
+    }
+
+    /// The place of the last token that a filter leaves.
+    pub(crate) fn last_place<K: Logit>(
+        &mut self,
+        row: Vocabulary<'_, K>,
+        rule: FilterRule,
+        vocabulary: Option<Mass>,
+    ) -> u64 {
+        let (all, find) = self.of(Tokens { row, rule: rule.draw, need_units: false });
+        rule.last_place((all, vocabulary), find, |place| {
+            let Some(place) = place else { return 0 };
+            let behind = place as u32 as usize + 1..row.length;
+            behind.filter(|&token| u64::from(descending(row.logit(token))) == place >> 32).count() as u32
+        })
+    }
+
+    /// The sums of the tokens, and the selection among them that [`DrawRule::draw_unsorted`] describes.
+    fn of<K: Logit>(&mut self, tokens: Tokens<'_, K>) -> (Sums, impl FnMut(Limit) -> (u64, Mass)) {
+        // The members stay for the next selection, which often finds the same bucket.
+        let mut listed = None;
+        if self.tallies.is_empty() {
+            dispatch(List { search: self, tokens, bucket: 0 });
+            (self.histogram[0], listed) = (sums_of(&self.members), Some(0));
+        } else {
+            dispatch(Tally { search: self, tokens });
+        }
+        let all = self.histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
+        let find = move |limit| {
+            let (mut before, mut bucket) = (Sums::default(), 0);
+            while !before.and(self.histogram[bucket]).exceed(limit) {
+                before = before.and(self.histogram[bucket]);
+                bucket += 1;
+            }
+            if listed.replace(bucket) != Some(bucket) {
+                dispatch(List { search: self, tokens, bucket: bucket as u16 });
+            }
+            let mut left = &mut self.members[..];
+            while left.len() > 1 {
+                let half = left.len() / 2;
+                left.select_nth_unstable_by_key(half, |&(place, _)| place);
+                let (better, worse) = left.split_at_mut(half);
+                let through = before.and(sums_of(better));
+                (left, before) = if through.exceed(limit) { (better, before) } else { (worse, through) };
+            }
+            (left[0].0, before.units)
+        };
+        (all, find)
+    }
+}
+
+fn sums_of(members: &[(u64, u64)]) -> Sums {
+    let units = members.iter().map(|&(_, units)| Mass::of(units)).fold(Mass::default(), Mass::and);
+    Sums { tokens: members.len() as u32, units }
+}
+
+/// A bucket that does not fall as the logit does, though a weight may by its last bit. A test tries all.
+#[inline(always)]
+fn bucket_of(weight: f32, fineness: u32) -> u32 {
+    let [one, own] = [1.0, weight].map(|weight| weight.to_bits() >> (FRACTION - fineness));
+    one.wrapping_sub(own).min(OCTAVES << fineness)
+}
+
+/// So many low bits of the units of each token in a bucket are 0. The others are at most a significand.
+#[inline(always)]
+const fn zero_bits(bucket: u32, fineness: u32) -> u32 {
+    EXACT_OCTAVES.saturating_sub(bucket.div_ceil(1 << fineness))
+}
+
+/// The units of a weight without their [`zero_bits`]. Unlike the units, they take no more room than it.
+#[inline(always)]
+const fn significant_bits(weight: f32) -> u32 {
+    let halvings = (1f32.to_bits() >> FRACTION).wrapping_sub(weight.to_bits() >> FRACTION);
+    (weight.to_bits() % (1 << FRACTION) | 1 << FRACTION).unbounded_shr(halvings.saturating_sub(EXACT_OCTAVES))
+}
+
+/// The tokens of a row that a search counts.
+#[derive(Clone, Copy)]
+struct Tokens<'a, K> {
+    row: Vocabulary<'a, K>,
+    rule: DrawRule,
+    /// Whether only those with units count, or all that are possible.
+    need_units: bool,
+}
+
+impl<K> Tokens<'_, K> {
+    #[inline(always)]
+    const fn counts(&self, logit: f32, units: u32) -> bool {
+        (units > 0) | (!self.need_units & is_possible(logit))
+    }
+}
+
+/// Finds the bucket of each token, and the histogram.
+struct Tally<'s, 'a, K> {
+    search: &'s mut Search,
+    tokens: Tokens<'a, K>,
+}
+
+impl<K: Logit> Vectorized for Tally<'_, '_, K> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) {
+        let Self { search: Search { buckets, fineness, tallies, histogram, .. }, tokens } = self;
+        let (Tokens { row, rule, .. }, fineness) = (tokens, *fineness);
+        let (mut room, mut weights, mut terms) = ([0.0; BLOCK], [0.0; BLOCK], [0u32; BLOCK]);
+        let tallies = tallies.as_flattened_mut();
+        histogram.fill(Sums::default());
+        for (first, buckets) in (0..row.length).step_by(BLOCK).zip(buckets.chunks_mut(BLOCK)) {
+            let logits = row.block(first, &mut room);
+            let weights = weigh(rule, logits, &mut weights);
+            for (((term, bucket), &weight), &logit) in
+                terms.iter_mut().zip(&mut *buckets).zip(weights).zip(logits)
+            {
+                let units = significant_bits(rule.admitted(weight));
+                *bucket = bucket_of(weight, fineness) as u16;
+                *term = units | u32::from(tokens.counts(logit, units)) << 31;
+            }
+            terms[logits.len()..].fill(0);
+            for (terms, buckets) in terms.as_chunks::<16>().0.iter().zip(buckets.as_chunks::<16>().0) {
+                let terms =
+                    terms.map(|term| u64::from(term % (1 << 31)) | u64::from(term >> 31) << UNIT_BITS);
+                for (nth, (term, &bucket)) in terms.into_iter().zip(buckets).enumerate() {
+                    tallies[usize::from(bucket) * TALLIES + nth % TALLIES] += term;
+                }
+            }
+            if (first + BLOCK).is_multiple_of(TALLIED) || first + BLOCK >= row.length {
+                add_to_histogram(tallies, fineness, histogram);
+            }
+        }
+    }
+}
+
+/// Leaves the tallies at 0.
+fn add_to_histogram(tallies: &mut [u64], fineness: u32, histogram: &mut [Sums]) {
+    for (bucket, (tallies, sums)) in (0..).zip(tallies.as_chunks_mut::<TALLIES>().0.iter_mut().zip(histogram))
+    {
+        let tally: u64 = core::mem::take(tallies).iter().sum();
+        if tally > 0 {
+            let units = u128::from(tally % (1 << UNIT_BITS)) << zero_bits(bucket, fineness);
+            let units = Mass([(units >> 32) as u64, (units as u32).into()]);
+            *sums = sums.and(Sums { tokens: (tally >> UNIT_BITS) as u32, units });
+        }
+    }
+}
+
+/// Finds the members of a bucket.
+struct List<'s, 'a, K> {
+    search: &'s mut Search,
+    tokens: Tokens<'a, K>,
+    bucket: u16,
+}
+
+impl<K: Logit> Vectorized for List<'_, '_, K> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) {
+        let Self { search: Search { buckets, members, .. }, tokens, bucket } = self;
+        members.clear();
+        for (first, buckets) in (0..).step_by(64).zip(buckets.as_chunks::<64>().0) {
+            let behind_row = (first + 64usize).saturating_sub(tokens.row.length);
+            let mut found = Predicate::Equal(bucket).bitmask(simd, buckets) & u64::MAX >> behind_row;
+            while found != 0 {
+                let token = first + found.trailing_zeros() as usize;
+                found &= found - 1;
+                let logit = tokens.row.logit(token);
+                if is_possible(logit) {
+                    members.push((DrawRule::place(logit, token as u32), 0));
+                }
+            }
+        }
+        // In a loop of their own the units are computed in vectors.
+        for (place, units) in &mut *members {
+            *units = tokens.rule.admitted_units(number_of((*place >> 32) as u32));
+        }
+        if tokens.need_units {
+            members.retain(|&(_, units)| units > 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_topk_abi::logits::exp;
+
+    /// The exponent of a weight does not fall as its logit rises, since each of its steps is rounded
+    /// correctly.
+    #[test]
+    fn no_lighter_token_lies_in_an_earlier_bucket() {
+        let bucket = |bits: u32| bucket_of(exp(-f32::from_bits(bits)), FINEST);
+        // Exponents nearer to 0 give the weight 1, and those further off no units.
+        let [nearest, furthest] = [1e-8f32, 50.0].map(f32::to_bits);
+        assert_eq!([nearest, furthest].map(bucket), [0, OCTAVES << FINEST]);
+        let mut before = 0;
+        for bits in nearest..furthest {
+            let own = bucket(bits);
+            assert!(own >= before, "{}", f32::from_bits(bits));
+            before = own;
+        }
+    }
+
+    #[test]
+    fn a_tally_loses_no_unit() {
+        for weight in (0..=1f32.to_bits()).rev().step_by(4099).map(f32::from_bits).chain([0.0, 0.5]) {
+            for fineness in [0, FINEST] {
+                let units =
+                    u64::from(significant_bits(weight)) << zero_bits(bucket_of(weight, fineness), fineness);
+                assert_eq!(units, DrawRule::units_of(weight), "{weight}");
+            }
+        }
+    }
+}

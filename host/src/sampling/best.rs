@@ -1,0 +1,107 @@
+//! The best tokens of rows in host memory. Each row gets as many as its own filters need.
+
+use super::rule::Rule;
+use super::{Candidates, MOST_SORTED, SPEC};
+use crate::args::{Argument, DeferredSequence};
+use crate::call::{Call, Form};
+use crate::cpu::{Vocabulary, filled};
+use crate::env::Engine;
+use crate::error::Error;
+use crate::logit::Logit;
+use crate::memory::HostMemory;
+use crate::plan::Plan;
+use cluster_topk_abi::params::DrawRule;
+
+/// Whole rows of up to so many logits are sorted, many at a time.
+const LONGEST_SORTED_ROW: usize = 12;
+
+/// The logits and the tokens of each row, the largest first.
+pub(super) struct Best<K> {
+    /// How many each row has, or would have if none were masked.
+    counts: Vec<u32>,
+    pitch: usize,
+    logits: Vec<K>,
+    tokens: Vec<i32>,
+}
+
+impl<K: Logit> Best<K> {
+    /// Room for the candidates of rows of this `length` with these `ks`. A row whose candidates are faster
+    /// to find by a search gets only the best, unless it `must_sort`.
+    pub(super) fn new(
+        rule: &Rule<'_, HostMemory>,
+        (ks, length): (&[usize], usize),
+        must_sort: impl Fn(DrawRule) -> bool,
+    ) -> Result<Self, Error> {
+        let count = |(row, &k): (usize, &usize)| {
+            let rule = rule.of_row(row, 0.0);
+            let k = rule.candidates(k as i64, k as u32) as usize;
+            let is_many = k == length || k > MOST_SORTED.min((length / 16).max(1024));
+            if is_many && k > LONGEST_SORTED_ROW && !must_sort(rule) { 1 } else { k as u32 }
+        };
+        let counts = Vec::from_iter(ks.iter().enumerate().map(count));
+        let pitch = counts.iter().copied().max().unwrap_or(0) as usize;
+        let (logits, tokens) = (filled(K::IMPOSSIBLE, ks.len() * pitch)?, filled(-1, ks.len() * pitch)?);
+        Ok(Self { counts, pitch, logits, tokens })
+    }
+
+    fn selection<'s>(&'s mut self, from: Candidates<'s, K, HostMemory>) -> Call<'s, 's, K, HostMemory> {
+        let call = from.selection(self.pitch, &mut self.logits[..], &mut self.tokens[..]);
+        if self.counts.iter().all(|&count| count as usize == self.pitch) {
+            return call;
+        }
+        Call { k: DeferredSequence::new(&self.counts).bounds(0..=self.pitch).lower(), ..call }
+    }
+
+    pub(super) fn plan(
+        mut self,
+        engine: &impl Engine<HostMemory>,
+        from: Candidates<'_, K, HostMemory>,
+    ) -> Result<Plan, Error> {
+        engine.plan(&self.selection(from.shortened()), &SPEC)
+    }
+
+    pub(super) fn selected(
+        mut self,
+        engine: &impl Engine<HostMemory>,
+        from: Candidates<'_, K, HostMemory>,
+    ) -> Result<Self, Error> {
+        engine.run(self.selection(from.shortened()), &SPEC)?;
+        Ok(self)
+    }
+
+    /// The largest logit of a row, or −∞.
+    pub(super) fn logit(&self, row: usize) -> f32 {
+        self.logits.get(row * self.pitch).map_or(f32::NEG_INFINITY, |&best| best.into())
+    }
+
+    /// The `k` first logits and tokens of a row, unless it has to be searched for them.
+    pub(super) fn sorted(&self, row: usize, k: u32) -> Option<(&[K], &[i32])> {
+        let places = row * self.pitch..row * self.pitch + k as usize;
+        (k <= self.counts[row]).then(|| (&self.logits[places.clone()], &self.tokens[places]))
+    }
+
+    /// About how many logits the rows make a draw read, if only those that are searched are read whole.
+    pub(super) fn work(&self, ks: &[usize], length: usize) -> u64 {
+        let of_row =
+            |(&count, &k): (&u32, &usize)| if (count as usize) < k { length as u64 } else { count.into() };
+        self.counts.iter().zip(ks).map(of_row).sum()
+    }
+}
+
+impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
+    fn shortened<'s>(self) -> Candidates<'s, K, HostMemory>
+    where
+        'i: 's,
+    {
+        Candidates { logits: self.logits.shortened(), mask: self.mask.map(|mask| mask.shortened()) }
+    }
+
+    /// A row of this `length`. The selection has checked it, and its row of the mask.
+    pub(super) fn row(&self, row: usize, length: usize) -> Vocabulary<'i, K> {
+        let (logits, form, stride) = self.logits.lower();
+        let Form::Rows { pitch, starts, .. } = form else { unreachable!("other forms have been refused") };
+        let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
+        let elements = &logits[row * pitch.unwrap_or(length) + start * stride..];
+        Vocabulary { elements, stride, length, mask: self.mask.and_then(|mask| mask.row(row)) }
+    }
+}
