@@ -3,7 +3,7 @@
 
 mod fill;
 
-pub(crate) use fill::{Fill, Filling, worst_key};
+pub(crate) use fill::{Fill, Filling};
 
 use crate::args::{IntView, LIMIT, Lowered, Source};
 use crate::error::BufferName;
@@ -350,6 +350,8 @@ pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) padding: Option<M::View<'i, u8>>,
     /// Elements from a token's experts, and weights, to the next one's.
     pub(crate) pitch: usize,
+    /// For the softmax of all experts. Only a call in host memory has it.
+    pub(crate) softmax: Option<&'o mut [f32]>,
 }
 
 /// What the types of the environment say.

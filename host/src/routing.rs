@@ -174,6 +174,7 @@ impl GroupedRouter {
             unpadded: None,
             padding: None,
             pitch: None,
+            softmax: None,
         }
     }
 
@@ -212,6 +213,16 @@ pub struct Routing<'i, 'o, M: Memory> {
     unpadded: Option<IntView<'i, M>>,
     padding: Option<M::View<'i, u8>>,
     pitch: Option<usize>,
+    softmax: Option<&'o mut [f32]>,
+}
+
+impl<'o> Routing<'_, 'o, HostMemory> {
+    /// For the Python package, whose backward pass would compute it again: writes the softmax that the
+    /// experts are selected by. A token whose largest logit is infinite gets zeros, and so may padding.
+    #[doc(hidden)]
+    pub fn softmax_out(self, out: impl Output<'o, Elem = f32, Memory = HostMemory>) -> Self {
+        Self { softmax: Some(out.into_view_mut()), ..self }
+    }
 }
 
 impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
@@ -363,6 +374,9 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         }
         let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
         long_enough(BufferName::Scores, tokens as u128 * u128::from(shape.experts), given)?;
+        if let Some(out) = &self.softmax {
+            long_enough(BufferName::Scores, tokens as u128 * u128::from(shape.experts), out.len())?;
+        }
         if let Some(count) = unpadded {
             long_enough(BufferName::UnpaddedTokens, 1, count.len())?;
         }
@@ -380,7 +394,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
         let (shape, tokens, pitch) = (self.check()?, self.tokens as u32, self.pitch());
-        let Self { scores, score_type, bias, experts, weights, rule, unpadded, padding, .. } = self;
+        let Self { scores, score_type, bias, experts, weights, rule, unpadded, padding, softmax, .. } = self;
         Ok(RouteCall {
             shape,
             tokens,
@@ -393,6 +407,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             unpadded,
             padding,
             pitch,
+            softmax,
         })
     }
 }

@@ -167,7 +167,7 @@ def test_vmap_over_masks_equals_a_loop(kind, name, dtype):
         except (TypeError, ValueError, IndexError):
             return "refused"
 
-    call, generator = MASKED[name], torch.Generator().manual_seed(0)
+    call, generator, accepted = MASKED[name], torch.Generator().manual_seed(0), set()
     for shape in [(), (1,), (3,), (3, 3), (2, 3), (70,), (2, 70)]:
         for of_mask in [(), (1,), (3,), (1, 1), (2, 1), (3, 1), (2, 3), (3, 3)]:
             x = distinct(kind, 3, *shape)
@@ -176,6 +176,10 @@ def test_vmap_over_masks_equals_a_loop(kind, name, dtype):
             )
             loop = outcome(lambda x=x, masks=masks: torch.stack([call(*item) for item in zip(x, masks, strict=True)]))
             assert outcome(partial(torch.vmap(call), x, masks)) == loop, (shape, of_mask)
+            if loop != "refused":
+                accepted.add((shape, of_mask))
+    # Booleans in the shape of the keys, and one word for a single row.
+    assert accepted >= ({((3,), (3,)), ((2, 3), (2, 3))} if dtype == torch.bool else {((3,), (1,)), ((70,), (3,))})
 
 
 @pytest.mark.parametrize("activation", ACTIVATIONS)

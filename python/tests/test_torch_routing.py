@@ -99,6 +99,22 @@ def test_a_nan_does_not_change_the_results(kind, activation, dtype):
     assert torch.autograd.grad(weights.sum(), x)[0].isnan().any()
 
 
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16], ids=str)
+def test_the_gradient_of_a_plain_softmax_over_many_tiles_of_tokens(kind, dtype):
+    """On the CPU it comes from the softmax of the forward pass."""
+    tokens, unpadded = (12_000, 11_001) if kind.device == "cpu" else (40, 33)
+    logits = torch.randn(tokens, 24, generator=torch.Generator().manual_seed(0)).to(dtype)
+    logits[5, :2], logits[17] = torch.inf, -torch.inf
+    x, factors = logits.to(kind.device).requires_grad_(), torch.tensor([1.0, -2.0, 3.0])
+    experts, weights = route(x, 3, activation="softmax", unpadded_tokens=kind.put(unpadded))
+    (found,) = torch.autograd.grad((weights * factors.to(kind.device)).sum(), x)
+
+    wide = logits.double().requires_grad_()
+    (expected,) = torch.autograd.grad((wide.softmax(-1).gather(-1, experts.cpu().long().abs()) * factors).sum(), wide)
+    expected[unpadded:] = expected[[5, 17]] = 0
+    assert_close(found.cpu(), expected.to(dtype))
+
+
 def test_a_hook_of_the_logits_runs_once_in_a_pass_that_is_differentiable(kind):
     x, seen = distinct(kind, 2, 4).requires_grad_(), []
     logits = x / 4

@@ -74,7 +74,7 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
     }
 
     fn default_fill(&self) -> Fill<K> {
-        let mut fill = Fill::of(worst_key(self.direction, self.eligible.by_magnitude));
+        let mut fill = Fill::of(self.worst_key());
         match self.payload {
             PayloadOut::None => {}
             PayloadOut::Index(IndexOut::U32(_)) => fill.index = u32::MAX.into(),
@@ -82,6 +82,24 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
             PayloadOut::Values { width, .. } => fill.value[..width].fill(u8::MAX),
         }
         fill
+    }
+
+    /// A number, and not a NaN.
+    fn worst_key(&self) -> K {
+        if self.eligible.by_magnitude && self.direction == Direction::Largest {
+            return K::zeroed();
+        }
+        let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
+        let [least, greatest] = match K::TYPE.kind() {
+            KeyKind::Unsigned => [0, all],
+            KeyKind::Signed => [sign, sign - 1],
+            KeyKind::Float => [all, sign - 1].map(|bits| bits & !K::TYPE.nans_of_a_sign()),
+        };
+        bytemuck::cast(K::Ordered::from_u64(if self.direction == Direction::Largest {
+            least
+        } else {
+            greatest
+        }))
     }
 
     /// For how many elements every row of every output has room. The last row may have less than the pitch.
@@ -111,18 +129,4 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         ];
         outputs.into_iter().filter_map(|(elements, pitch)| Some(room(elements?, pitch))).min().unwrap_or(0)
     }
-}
-
-/// What a short row is filled with by default. It is a number, and not a NaN.
-pub(crate) fn worst_key<K: Key>(direction: Direction, by_magnitude: bool) -> K {
-    if by_magnitude && direction == Direction::Largest {
-        return K::zeroed();
-    }
-    let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
-    let [least, greatest] = match K::TYPE.kind() {
-        KeyKind::Unsigned => [0, all],
-        KeyKind::Signed => [sign, sign - 1],
-        KeyKind::Float => [all, sign - 1].map(|bits| bits & !K::TYPE.nans_of_a_sign()),
-    };
-    bytemuck::cast(K::Ordered::from_u64(if direction == Direction::Largest { least } else { greatest }))
 }

@@ -2,7 +2,6 @@
 
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
-use super::sorted::Selected;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::{Call, Spec};
 use crate::cpu::filled;
@@ -13,10 +12,10 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::request::select;
-use crate::requirement::Contract;
 use crate::segments::Segments;
 use crate::table::Mask;
 use crate::validate::HostShape;
+use core::hint::select_unpredictable;
 
 job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
@@ -45,7 +44,7 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     /// written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.check()?;
-        join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, self.lists)
+        join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, (self.lists, false))
     }
 }
 
@@ -78,29 +77,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let k = goal.k.min(length);
         let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
         chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
-        let best = &mut accumulator.best;
-        // `join` names an id that is wrong.
-        let are_ids_right = match chunk.ids {
-            None => checked_id(i128::from(chunk.first_id) + length as i128).is_ok(),
-            Some((ids, pitch)) => (0..).zip(columns.chunks(k.max(1))).all(|(query, columns)| {
-                columns.iter().all(|&column| column < 0 || ids[query * pitch + column as usize] >= 0)
-            }),
-        };
-        let are_sorted =
-            spec.contract == Contract::DEFAULT && !goal.is_empty() && (held == 0 || best.is_sorted(goal));
-        if are_sorted && are_ids_right {
-            let (selected, first_id) =
-                (Selected { keys: &keys, columns: &columns, length: k }, chunk.first_id as i64);
-            best.add_sorted((&env.engine.cpu(), goal, held > 0), &selected, |query, column| {
-                match chunk.ids {
-                    None => first_id + i64::from(column),
-                    Some((ids, pitch)) => ids[query * pitch + column as usize],
-                }
-            });
-        } else {
-            let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
-            join(&env.engine, &spec, goal, best, held, lists)?;
-        }
+        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        join(&env.engine, &spec, goal, &mut accumulator.best, held, (lists, true))?;
         accumulator.advance(length, chunk.ids.is_some());
         Ok(())
     }
@@ -162,14 +140,14 @@ fn selection<'i, 'o, K: Key>(
 }
 
 /// Selects from the first `held` places of each row of `best` and from the lists, into `best`. Only the keys
-/// are joined: few ids are needed.
+/// are joined: few ids are needed. A single list that `is_selected` under this `spec` is in order already.
 fn join<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &Spec,
     goal: Goal,
     best: &mut Best<'_, K, HostMemory>,
     held: usize,
-    lists: Lists<'_, K, HostMemory>,
+    (lists, is_selected): (Lists<'_, K, HostMemory>, bool),
 ) -> Result<(), Error> {
     if goal.is_empty() {
         return Ok(());
@@ -182,7 +160,7 @@ fn join<K: Key>(
     };
     let id = |offset: i128, query: usize, listed: i128| match lists.map {
         IdMap::Offsets(_) => listed + offset,
-        IdMap::Table(table, pitch) => table[query * pitch + listed as usize].into(),
+        IdMap::Table(table, pitch) => table[query * pitch + listed.max(0) as usize].into(),
     };
     let (held_ids, words, mut has_gaps) = (best.ids[..queries * held].to_vec(), places.div_ceil(32), false);
     let mut items = filled(u32::MAX, queries * words)?;
@@ -190,7 +168,11 @@ fn join<K: Key>(
         items[query * words + place / 32] ^= 1 << (place % 32);
         has_gaps = true;
     };
-    (0..held_ids.len()).filter(|&at| held_ids[at] == NO_ID).for_each(|at| leave_out(at / held, at % held));
+    if held_ids.contains(&NO_ID) {
+        (0..held_ids.len())
+            .filter(|&at| held_ids[at] == NO_ID)
+            .for_each(|at| leave_out(at / held, at % held));
+    }
     for part in 0..parts {
         let (first, offset) = (part * queries * length, offset(part));
         let most = lists.ids.union(first..first + queries * length);
@@ -208,6 +190,14 @@ fn join<K: Key>(
             })?;
         }
     }
+    if is_selected && held == 0 && places == goal.k && !has_gaps {
+        best.keys[..queries * places].copy_from_slice(&lists.keys[..queries * places]);
+        for (query, row) in best.ids.chunks_mut(places).take(queries).enumerate() {
+            let listed = |at| lists.ids.get(query * places + at).unwrap_or(0);
+            (0..).zip(row).for_each(|(at, to)| *to = id(offset(0), query, listed(at)) as i64);
+        }
+        return Ok(());
+    }
     // For each place of the lists, where the first query has its id, and the offset of that.
     let (mut keys, mut origins) = (filled(K::zeroed(), queries * places)?, filled((0, 0), places - held)?);
     for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
@@ -217,14 +207,15 @@ fn join<K: Key>(
     copy_to_rows(best.keys, lists.keys, [parts, queries, length], (&mut keys, held));
     engine.run(selection(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids), spec)?;
     for (query, row) in best.ids.chunks_mut(goal.k).take(queries).enumerate() {
+        let held_ids = &held_ids[query * held..][..held];
         for place in row.iter_mut().take_while(|place| **place != NO_ID) {
-            *place = match (*place as usize).checked_sub(held) {
-                None => held_ids[query * held + *place as usize],
-                Some(at) => {
-                    let (first, offset) = origins[at];
-                    id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
-                }
-            };
+            // Both are read, since a branch on where an item comes from would often be mispredicted.
+            let at = *place as usize;
+            let listed = origins.get(at.saturating_sub(held)).map_or(0, |&(first, offset)| {
+                id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
+            });
+            let own = held_ids.get(at.min(held.wrapping_sub(1))).copied().unwrap_or(0);
+            *place = select_unpredictable(at < held, own, listed);
         }
     }
     Ok(())

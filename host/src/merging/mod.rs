@@ -42,7 +42,6 @@ mod accumulator;
 mod device;
 mod host;
 mod lists;
-mod sorted;
 
 pub use accumulator::{Accumulator, Adding};
 pub use lists::{Lists, Merging, merge};

@@ -20,7 +20,7 @@ from .calls.selection import WANTED_BY_TOPK, run_select, select_by
 from .derivatives.items import with_gradient
 from .derivatives.kept import kept_elements, kept_logits, packed_with_gradient
 from .derivatives.selected_values import indices_are_places, may_be_padded, select_with_gradient
-from .derivatives.weights import weights_with_gradient
+from .derivatives.weights import keeps_softmax, weights_with_gradient
 from .framework import TORCH
 
 # What the operator `select` does for an `x` with a gradient, without torch's dispatcher.
@@ -85,11 +85,12 @@ def filter_logits(logits: Tensor, arguments: dict[str, Any]) -> Tensor:
 
 
 def route(logits: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
-    experts, weights = _native.route(TORCH, logits, arguments)
     # Autograd keeps the rule, so it holds none of the caller's arrays.
     rule = {"activation": arguments["activation"], "select_by_logits": arguments["select_by_logits"]}
     for name in ("weight_sum", "weight_factor"):
         if arguments[name] is not None:
             rule[name] = number(name, arguments[name])
     may_be_padded = arguments["padding"] is not None or arguments["unpadded_tokens"] is not None
-    return experts, weights_with_gradient(logits, experts, weights, rule, may_be_padded=may_be_padded)
+    softmax = logits.new_empty(logits.shape, dtype=torch.float32) if keeps_softmax(logits, rule) else None
+    experts, weights = _native.route(TORCH, logits, arguments, softmax)
+    return experts, weights_with_gradient(logits, (experts, weights, softmax), rule, may_be_padded=may_be_padded)

@@ -4,11 +4,13 @@ use super::{LOGITS, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{INDICES, with_type};
+use crate::engine::Engine;
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch, given};
 use cluster_topk::half::{bf16, f16};
+use cluster_topk::memory::HostMemory;
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
 use cluster_topk::{ArgumentName, Env, Error, KeyType};
 use cluster_topk_abi::params::RouterShape;
@@ -16,12 +18,14 @@ use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the experts and their weights.
+/// Returns the experts and their weights. On the CPU, a new contiguous `softmax` gets that of all experts.
 #[pyfunction]
+#[pyo3(signature = (adapter, logits, arguments, softmax = None))]
 pub(crate) fn route<'py>(
     adapter: &Object<'py>,
     logits: &Object<'py>,
     arguments: Bound<'py, PyDict>,
+    softmax: Option<Object<'py>>,
 ) -> PyResult<[Object<'py>; 2]> {
     without_panic(|| {
         let arguments = Arguments(arguments);
@@ -70,9 +74,20 @@ pub(crate) fn route<'py>(
             results: results.each_ref().map(|outcome| outcome.buffer),
             pitch: pitch.unwrap_or(k),
         };
-        // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results
-        // overlap nothing.
-        attempt!(&framework, M => unsafe { call.routing::<M>() }).map_err(explained)?;
+        if let (Some(softmax), Engine::Cpu(cpu)) = (softmax, Engine::of(&framework)?) {
+            let softmax =
+                framework.output("softmax", softmax, &with_last(&shape, experts), &[KeyType::F32])?;
+            let (buffer, env) = (inputs.contiguous(softmax)?, Env::new(cpu.clone()));
+            // SAFETY: as below.
+            let (routing, out) =
+                (unsafe { call.routing::<HostMemory>() }, unsafe { HostMemory::written(buffer) });
+            framework.py().detach(|| routing.softmax_out(out).run(&env))
+        } else {
+            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results
+            // overlap nothing.
+            attempt!(&framework, M => unsafe { call.routing::<M>() })
+        }
+        .map_err(explained)?;
         Ok([results[0].finish(&framework)?, results[1].finish(&framework)?])
     })
 }

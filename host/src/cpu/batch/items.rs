@@ -21,6 +21,8 @@ struct BatchItems<'b> {
     indices: &'b [PerSegment<u16>],
     /// The items of each segment.
     counts: PerSegment<u8>,
+    /// Whether there are [`LANES`] segments, and each has an item in all of `indices`.
+    is_full: bool,
 }
 
 /// What is written behind the items of each row, up to so many `places`.
@@ -74,20 +76,23 @@ impl<K: Key> RowsOut<'_, K> {
         padding: Option<Padding<K>>,
     ) -> bool {
         let Batch { keys, segments, stride, .. } = batch;
-        let most = counts.into_iter().fold(0, u8::max).into();
+        let is_even = counts == [counts[0]; LANES];
+        let most = if is_even { counts[0] } else { counts.into_iter().fold(0, u8::max) }.into();
         // Rows of one length are written without a branch. Padding far behind the items is faster to fill.
         let padding = padding.filter(|&Padding { places, .. }| {
             let is_near = most > 0 && (most..=MAX_K.min(2 * most + 4)).contains(&places);
-            is_near && counts != [places as u8; LANES] && !matches!(self.payload, RowPayload::Values { .. })
+            is_near && !(is_even && most == places) && !matches!(self.payload, RowPayload::Values { .. })
         });
         if let Some(padding) = padding {
             let indices = &mut indices[..padding.places];
             mark_absent(counts, indices);
-            let items = BatchItems { segments, stride, indices, counts: [padding.places as u8; LANES] };
+            let (counts, is_full) = ([padding.places as u8; LANES], segments.len() == LANES);
+            let items = BatchItems { segments, stride, indices, counts, is_full };
             items.write_padded(self, pitches, keys, padding);
             return true;
         }
-        let items = BatchItems { segments, stride, indices: &indices[..most], counts };
+        let is_full = is_even && segments.len() == LANES;
+        let items = BatchItems { segments, stride, indices: &indices[..most], counts, is_full };
         if let Some(out) = self.keys.as_deref_mut() {
             items.write_keys(out, self.row.keys, pitches.keys, keys);
         }
@@ -165,7 +170,7 @@ impl BatchItems<'_> {
     /// and its index.
     #[inline(always)]
     fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
-        let is_dense = self.segments.len() == LANES && pitch <= MAX_K && self.counts == [pitch as u8; LANES];
+        let is_dense = self.is_full && self.indices.len() == pitch;
         // For few items, a loop of unknown length takes longer than writing them.
         match (is_dense, pitch) {
             (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),

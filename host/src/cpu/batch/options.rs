@@ -28,7 +28,7 @@ pub(crate) const fn copied_keys(len: usize) -> usize {
 /// A batch of a call with options. Its keys are contiguous.
 #[derive(Clone, Copy)]
 pub(crate) struct Options<'o, 'e, K: Key> {
-    pub(crate) given: Batch<'o, K>,
+    pub(crate) given: &'o Batch<'o, K>,
     /// The number of its first segment in the call.
     pub(crate) first: usize,
     pub(crate) eligibility: &'o Eligibility<'e>,
@@ -61,7 +61,7 @@ impl<K: Key<Ordered: Pooled>> Options<'_, '_, K> {
         let Self { given, eligibility, .. } = *self;
         let (is_copied, pitch) = (eligibility.changes_keys(), given.extremes.longest.next_multiple_of(CHUNK));
         if !is_copied && !eligibility.has_ends() {
-            return given;
+            return *given;
         }
         let segments = &mut searched.segments[..given.segments.len()];
         if are_new {
@@ -71,7 +71,7 @@ impl<K: Key<Ordered: Pooled>> Options<'_, '_, K> {
             }
             searched.extremes = Extremes::of(segments);
         }
-        let batch = Batch { segments, extremes: searched.extremes, ..given };
+        let batch = Batch { segments, extremes: &searched.extremes, ..*given };
         if !is_copied {
             return batch;
         }

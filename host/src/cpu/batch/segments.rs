@@ -58,7 +58,7 @@ pub(crate) struct Batch<'b, K: Key> {
     pub(crate) segments: &'b [HostSegment],
     /// The elements from a key of a segment to the next. It is 1 for a tournament.
     pub(crate) stride: usize,
-    pub(crate) extremes: Extremes,
+    pub(crate) extremes: &'b Extremes,
     pub(crate) order: Order<K::Ordered>,
     pub(crate) ties: Ties,
     /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the keys that follow.

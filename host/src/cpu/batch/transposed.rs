@@ -110,7 +110,7 @@ impl<R: Pooled> Transposed<R> {
     /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, for contiguous keys.
     #[inline(always)]
     fn transpose<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
-        let Batch { keys, segments, order, extremes: Extremes { longest, .. }, .. } = batch;
+        let Batch { keys, segments, order, extremes: &Extremes { longest, .. }, .. } = batch;
         let bits: &[R] = bytemuck::cast_slice(keys);
         let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
         let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
@@ -173,7 +173,7 @@ impl<R: Pooled> Transposed<R> {
     /// Stores zero from the end of each segment to that of the longest.
     #[inline(always)]
     fn pad<K: Key>(&mut self, batch: Batch<'_, K>) {
-        let Batch { segments, extremes: Extremes { shortest, longest, .. }, .. } = batch;
+        let Batch { segments, extremes: &Extremes { shortest, longest, .. }, .. } = batch;
         if shortest < longest {
             let mut lengths = [R::ZERO; LANES];
             for (length, segment) in lengths.iter_mut().zip(segments) {

@@ -20,6 +20,7 @@ use crate::memory::HostMemory;
 use crate::requirement::Contract;
 use crate::segments::Segments;
 use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, Scoring};
+use core::iter::repeat_with;
 use groups::Groups;
 use scores::Scores;
 use selector::Selector;
@@ -73,10 +74,14 @@ fn route_by(selector: Selector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) 
     let written = routed.checked_sub(1).map_or(0, |others| others * pitch + k);
     let (experts, weights, of_part) = (call.experts, call.weights, pitch.saturating_mul(tokens_of_a_part));
     let parts = experts[..written].chunks_mut(of_part).zip(weights[..written].chunks_mut(of_part));
+    let (softmax, of_routed) = (call.softmax.unwrap_or_default(), routed * row);
+    let (softmax, behind) = softmax.split_at_mut(of_routed.min(softmax.len()));
+    behind.fill(0.0);
+    let parts = parts.zip(softmax.chunks_mut(tokens_of_a_part * row).chain(repeat_with(Default::default)));
     let failure = OnceLock::new();
     cpu.share(&mut Vec::from_iter(parts), routed as u64 * row as u64, 1, |first, parts| {
-        for (part, (experts, weights)) in (first..).zip(parts) {
-            if let Err(error) = router.route_part(part * tokens_of_a_part, experts, weights) {
+        for (part, ((experts, weights), softmax)) in (first..).zip(parts) {
+            if let Err(error) = router.route_part(part * tokens_of_a_part, experts, weights, softmax) {
                 failure.get_or_init(|| error);
             }
         }
@@ -104,8 +109,14 @@ struct Router<'a> {
 }
 
 impl Router<'_> {
-    /// Routes the tokens from `first` on that the outputs have rows for.
-    fn route_part(&self, first: usize, experts: &mut [u32], weights: &mut [f32]) -> Result<(), Error> {
+    /// Routes the tokens from `first` on that the outputs have rows for. `softmax` may be empty.
+    fn route_part(
+        &self,
+        first: usize,
+        experts: &mut [u32],
+        weights: &mut [f32],
+        softmax: &mut [f32],
+    ) -> Result<(), Error> {
         let &Self { selector, shape, rule, pitch, .. } = self;
         let (k, step) = (shape.k as usize, tokens_of_a_tile(shape));
         let is_activated = !rule.is_by_logits && rule.scoring != Scoring::Given;
@@ -113,10 +124,12 @@ impl Router<'_> {
         let (mut groups, mut weighing) = (Groups::default(), Weights::default());
         let of_tile = pitch.saturating_mul(step);
         let outputs = experts.chunks_mut(of_tile).zip(weights.chunks_mut(of_tile));
+        let mut softmax = softmax.chunks_mut(step * shape.experts as usize);
         for (first, (experts, weights)) in (first..).step_by(step).zip(outputs) {
             let given = self.given(first, experts.len().div_ceil(pitch), &mut copy);
             if is_activated {
                 scores.activate(rule.scoring, !self.has_bias, given);
+                softmax.next().into_iter().for_each(|out| scores.copy_softmax(out));
             }
             let Scores { tile, spare, .. } = &mut scores;
             let unbiased = if is_activated { tile.rows() } else { given };

@@ -14,13 +14,22 @@ pub(super) struct Scores {
     pub(super) tile: Tile,
     /// It is free once the scores are there.
     pub(super) spare: Tile,
-    of_rows: Vec<f32>,
+    /// Of each row of a softmax, its largest logit and the sum of its terms.
+    largest: Vec<f32>,
+    sums: Vec<f32>,
 }
 
 impl Scores {
     /// Takes the scores of each row of `logits`, or if it `may_lift`, a multiple of them.
     pub(super) fn activate(&mut self, scoring: Scoring, may_lift: bool, logits: Rows<'_>) {
         dispatch(Activation { scoring, may_lift, logits, scores: self });
+    }
+
+    /// Copies the scores of a softmax, with zeros for a row whose largest logit is infinite.
+    pub(super) fn copy_softmax(&self, out: &mut [f32]) {
+        out.copy_from_slice(self.tile.rows().all());
+        let rows = out.chunks_exact_mut(self.tile.rows().length).zip(&self.largest);
+        rows.filter(|(_, largest)| largest.is_infinite()).for_each(|(row, _)| row.fill(0.0));
     }
 }
 
@@ -70,12 +79,12 @@ impl Activation<'_> {
 
     #[inline(always)]
     fn softmax<S: Simd>(self, simd: S) {
-        let Self { logits, scores: Scores { tile, spare: terms, of_rows }, .. } = self;
-        logits.reduce(simd, f32::NEG_INFINITY, larger, of_rows);
-        terms.map_by_row(simd, logits, of_rows, softmax_term);
-        terms.rows().reduce(simd, 0.0, f32x16::add, of_rows);
-        of_rows.iter_mut().for_each(|sum| *sum = if *sum == 0.0 { 1.0 } else { *sum });
-        tile.map_by_row(simd, terms.rows(), of_rows, |term, sum| term / sum);
+        let Self { logits, scores: Scores { tile, spare: terms, largest, sums }, .. } = self;
+        logits.reduce(simd, f32::NEG_INFINITY, larger, largest);
+        terms.map_by_row(simd, logits, largest, softmax_term);
+        terms.rows().reduce(simd, 0.0, f32x16::add, sums);
+        sums.iter_mut().for_each(|sum| *sum = if *sum == 0.0 { 1.0 } else { *sum });
+        tile.map_by_row(simd, terms.rows(), sums, |term, sum| term / sum);
     }
 }
 

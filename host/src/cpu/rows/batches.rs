@@ -52,7 +52,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         out: &mut RowsOut<'_, K>,
     ) {
         let (&Context { rules, pitches, eligibility, .. }, Place { first, row, .. }) = (self, place);
-        let options = HAS_OPTIONS.then_some(Options { given, first, eligibility, worst: *worst });
+        let options = HAS_OPTIONS.then_some(Options { given: &given, first, eligibility, worst: *worst });
         let batch = match &options {
             Some(options) => options.before(simd, (searched, place.is_new), copy),
             None => given,
@@ -155,8 +155,15 @@ impl<K: Key<Ordered: Pooled>, const HAS_OPTIONS: bool> Vectorized
             }
             // Empty segments may start beyond the buffer.
             let keys = context.keys.get(base..).unwrap_or_default();
-            let batch =
-                Batch { keys, segments: lanes, stride, extremes, order, ties: rules.ties, prefetches };
+            let batch = Batch {
+                keys,
+                segments: lanes,
+                stride,
+                extremes: &extremes,
+                order,
+                ties: rules.ties,
+                prefetches,
+            };
             let place = Place {
                 first,
                 row: first - segments.start,

@@ -79,7 +79,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
                         keys,
                         segments: placed,
                         stride,
-                        extremes,
+                        extremes: &extremes,
                         order,
                         ties: rules.ties,
                         prefetches,

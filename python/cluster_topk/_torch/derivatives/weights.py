@@ -29,15 +29,23 @@ _aten = torch.ops.aten
 # Below this the softplus is the exponential, to the last bit.
 _LEAST = -20
 _LEAST_FLOAT32 = torch.finfo(torch.float32).min
+# The experts, the weights, the rule, and whether there may be padding.
+_Results = tuple[Tensor, Tensor, dict[str, Any], bool]
+
+
+def keeps_softmax(logits: Tensor, rule: dict[str, Any]) -> bool:
+    """Whether the backward pass gets the softmax of the forward pass. The CPU engine has it; no kernel writes it."""
+    return bool(logits.is_cpu and _is_softmax_of_all(rule))
 
 
 def weights_with_gradient(
-    logits: Tensor, experts: Tensor, weights: Tensor, rule: dict[str, Any], *, may_be_padded: bool
+    logits: Tensor, found: tuple[Tensor, Tensor, Tensor | None], rule: dict[str, Any], *, may_be_padded: bool
 ) -> Tensor:
-    """The `weights` that the native module has found, with a gradient."""
+    """The weights that the native module has `found`, behind the experts and before any softmax, with a gradient."""
+    experts, weights, softmax = found
     if not _has_node(rule):
         return _by_formula(logits, experts, weights, rule)
-    return _apply_found(logits, (experts, weights, rule, may_be_padded))
+    return _apply_found(logits, (experts, weights, rule, may_be_padded), softmax)
 
 
 def computed_anew(
@@ -49,7 +57,8 @@ def computed_anew(
         return _by_formula(logits.clone(), experts, weights, rule)
     if has_tangent(logits) or not _has_node(rule):
         return _by_formula(logits, experts, weights, rule)
-    return _ComputedAnew.apply(logits, (experts, weights, rule, may_be_padded))
+    softmax = _softmax(logits.detach()) if keeps_softmax(logits, rule) else None
+    return _ComputedAnew.apply(logits, (experts, weights, rule, may_be_padded), softmax)
 
 
 def _has_node(rule: dict[str, Any]) -> bool:
@@ -79,6 +88,11 @@ def _is_padding(places: Tensor) -> Tensor:
 def _finite(logits: Tensor) -> Tensor:
     """As float32, with the least number for a NaN."""
     return logits.float().nan_to_num(_LEAST_FLOAT32)
+
+
+def _softmax(logits: Tensor) -> Tensor:
+    """With zeros for a token whose softmax is not defined, which so gets no gradient."""
+    return logits.float().softmax(-1).nan_to_num_(0)
 
 
 def _unscaled(logits: Tensor, rule: dict[str, Any]) -> Tensor:
@@ -172,32 +186,31 @@ class _Found(torch.autograd.Function):  # type: ignore[misc]
     """The `weights` come in a tuple, as the values in `items.py` do."""
 
     @staticmethod
-    def forward(ctx: Any, logits: Tensor, found: tuple[Tensor, Tensor, dict[str, Any], bool]) -> Tensor:
+    def forward(ctx: Any, logits: Tensor, found: _Results, softmax: Tensor | None) -> Tensor:
         experts, weights, ctx.rule, ctx.may_be_padded = found
         # Both are copies, so the caller may write the results.
         scale = _scale(ctx.rule)
         unscaled = None if _is_softmax_of_all(ctx.rule) else weights.clone() if scale == 1 else weights / scale
-        ctx.save_for_backward(logits, experts.long(), unscaled)
+        ctx.save_for_backward(logits, experts.long(), unscaled, softmax)
         return weights
 
     @staticmethod
-    def backward(ctx: Any, of_weights: Tensor) -> tuple[Tensor, None]:
-        (logits, places, unscaled), rule = ctx.saved_tensors, ctx.rule
+    def backward(ctx: Any, of_weights: Tensor) -> tuple[Tensor, None, None]:
+        (logits, places, unscaled, softmax), rule = ctx.saved_tensors, ctx.rule
         if torch.is_grad_enabled():
             is_weighted = places >= 0 if unscaled is None else unscaled != 0
             formula = partial(_formula, places=places, is_weighted=is_weighted, rule=rule)
-            return _differentiable_gradient(formula, logits, of_weights), None
+            return _differentiable_gradient(formula, logits, of_weights), None, None
         scale = _scale(rule)
         of_unscaled = of_weights if scale == 1 else of_weights * scale
         within = places.clamp_min(0) if ctx.may_be_padded else places
         if unscaled is None:
-            # A token whose softmax is not defined gets no gradient.
             logits = logits.float()
-            scores = logits.softmax(-1).nan_to_num_(0)
+            scores = _softmax(logits) if softmax is None else softmax
             found = _softmax_backward(_scattered(logits, within, of_unscaled), scores, -1, scores.dtype)
         else:
             found = _scattered(logits, within, _of_chosen(of_unscaled, logits, within, unscaled, rule))
-        return found.masked_fill_(_is_padding(places), 0) if ctx.may_be_padded else found, None
+        return found.masked_fill_(_is_padding(places), 0) if ctx.may_be_padded else found, None, None
 
 
 _apply_found = bare_apply(_Found)
@@ -205,6 +218,7 @@ _apply_found = bare_apply(_Found)
 
 class _ComputedAnew(_Found):
     @staticmethod
-    def forward(ctx: Any, logits: Tensor, found: tuple[Tensor, Tensor, dict[str, Any], bool]) -> Tensor:
+    def forward(ctx: Any, logits: Tensor, found: _Results, softmax: Tensor | None) -> Tensor:
         experts, weights, rule, may_be_padded = found
-        return _Found.forward(ctx, logits, (experts, _by_formula(logits, experts, weights, rule), rule, may_be_padded))
+        weights = _by_formula(logits, experts, weights, rule)
+        return _Found.forward(ctx, logits, (experts, weights, rule, may_be_padded), softmax)

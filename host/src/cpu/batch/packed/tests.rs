@@ -35,7 +35,7 @@ fn networks_sort_and_merge() {
 }
 
 fn batch<'b>(keys: &'b [u32], segments: &'b [HostSegment], ties: Ties) -> Batch<'b, u32> {
-    let extremes = Extremes::of(segments);
+    let extremes = Box::leak(Box::new(Extremes::of(segments)));
     Batch { keys, segments, stride: 1, extremes, order: Order::PLAIN, ties, prefetches: false }
 }
 

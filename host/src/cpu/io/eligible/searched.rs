@@ -7,6 +7,7 @@ use crate::cpu::rules::Ties;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
+use core::hint::select_unpredictable;
 
 /// A word of the mask that has a set bit.
 #[derive(Clone, Copy)]
@@ -35,10 +36,12 @@ pub(crate) struct Kth {
 impl Kth {
     /// The worst of the selected `positions`, if there are any.
     pub(crate) fn of<K: Key>(keys: Allowed<'_, K>, positions: &[u32]) -> Option<Self> {
-        let ranks = positions.iter().map(|&position| (keys.rank(position as usize), position));
-        let (worst, position) = ranks.clone().min()?;
-        let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
-        Some(Self { position, better })
+        let ranks = positions.iter().map(|&position| keys.rank(position as usize));
+        let worst = ranks.clone().reduce(|one, other| select_unpredictable(other < one, other, one))?;
+        let ties = ranks.zip(positions).filter(|&(rank, _)| rank == worst);
+        let (position, ties) =
+            ties.fold((u32::MAX, 0), |(least, count), (_, &own)| (least.min(own), count + 1));
+        Some(Self { position, better: positions.len() as u32 - ties })
     }
 }
 
