@@ -80,6 +80,7 @@ pub(crate) fn known_size(segment: Option<usize>, value: i128, lo: i128, hi: i128
 }
 
 /// A `k` the host knows: within its bounds and not negative.
+#[inline]
 pub(crate) fn known_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
     let lo = lo.max(0);
     if (lo..=hi).contains(&value) {

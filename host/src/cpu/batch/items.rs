@@ -78,10 +78,11 @@ impl<K: Key> RowsOut<'_, K> {
         let Batch { keys, segments, stride, .. } = batch;
         let is_even = counts == [counts[0]; LANES];
         let most = if is_even { counts[0] } else { counts.into_iter().fold(0, u8::max) }.into();
+        let is_complete = is_even && padding.as_ref().is_some_and(|padding| padding.places == most);
         // Rows of one length are written without a branch. Padding far behind the items is faster to fill.
         let padding = padding.filter(|&Padding { places, .. }| {
             let is_near = most > 0 && (most..=MAX_K.min(2 * most + 4)).contains(&places);
-            is_near && !(is_even && most == places) && !matches!(self.payload, RowPayload::Values { .. })
+            is_near && !is_complete && !matches!(self.payload, RowPayload::Values { .. })
         });
         if let Some(padding) = padding {
             let indices = &mut indices[..padding.places];
@@ -98,7 +99,7 @@ impl<K: Key> RowsOut<'_, K> {
         }
         let items = BatchItems { segments: inputs, ..items };
         items.write_payload(&mut self.payload, self.row.payload, pitches.payload, &values);
-        false
+        is_complete
     }
 }
 

@@ -72,7 +72,8 @@ impl<K: Logit> Vectorized for Largest<'_, K> {
     fn call<S: Simd>(self, _simd: S) -> f32 {
         let (mut best, mut room) = (f32::NEG_INFINITY, [0.0; BLOCK]);
         for first in (0..self.0.length).step_by(BLOCK) {
-            best = best.max(largest(self.0.block(first, &mut room)));
+            let own = largest(self.0.block(first, &mut room));
+            best = if own > best { own } else { best };
         }
         best
     }

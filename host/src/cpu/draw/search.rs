@@ -144,7 +144,8 @@ const fn zero_bits(bucket: u32, fineness: u32) -> u32 {
 #[inline(always)]
 const fn significant_bits(weight: f32) -> u32 {
     let halvings = (1f32.to_bits() >> FRACTION).wrapping_sub(weight.to_bits() >> FRACTION);
-    (weight.to_bits() % (1 << FRACTION) | 1 << FRACTION).unbounded_shr(halvings.saturating_sub(EXACT_OCTAVES))
+    ((weight.to_bits() % (1 << FRACTION)) | (1 << FRACTION))
+        .unbounded_shr(halvings.saturating_sub(EXACT_OCTAVES))
 }
 
 /// The tokens of a row that a search counts.

@@ -3,6 +3,7 @@
 //! Only the fill of the keys depends on their type, so the rest is compiled once.
 
 use super::output::{Beside, Pitches, Row, RowPayload, RowsOut};
+use crate::args::Source;
 use crate::call::{Call, Fill, IndexMap, Pages};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -162,18 +163,18 @@ impl Steps<'_> {
         cut: impl Fn(i64) -> I,
     ) {
         let IndexMap { offset, pages, .. } = &self.index_map;
-        let offset_of =
-            |segment| offset.as_ref().and_then(|offset| offset.source.get(segment)).unwrap_or(0) as i64;
+        let source = offset.as_ref().map(|offset| &offset.source);
         let Some(Pages { table, page_size }) = pages else {
             for (segment, places) in rows {
-                let offset = offset_of(segment);
+                let offset = offset_of(source, segment);
                 out[places].iter_mut().for_each(|index| *index = cut((*index).into().wrapping_add(offset)));
             }
             return;
         };
         let pitch = table.rows.pitch();
         for (segment, places) in rows {
-            let (offset, first) = (offset_of(segment), row_of(&table.row_map, segment) as usize * pitch);
+            let (offset, first) =
+                (offset_of(source, segment), row_of(&table.row_map, segment) as usize * pitch);
             let entry = |page| table.entries.get(first + page as usize).unwrap_or(0) as i64;
             for index in &mut out[places] {
                 let sum = (*index).into().wrapping_add(offset);
@@ -194,5 +195,14 @@ fn fill_payload(payload: &mut RowPayload<'_>, elements: Range<usize>, fill: &Fil
                 value.copy_from_slice(&fill.value[..*width]);
             }
         }
+    }
+}
+
+/// As a closure it is not inlined, and then takes a tenth of the time of short rows.
+#[inline(always)]
+fn offset_of(offsets: Option<&Source<'_, HostMemory>>, segment: usize) -> i64 {
+    match offsets {
+        Some(offsets) => offsets.get(segment).unwrap_or(0) as i64,
+        None => 0,
     }
 }
