@@ -112,11 +112,7 @@ pub(crate) fn magnitudes_of<S: Simd, R: Lane, V: SimdInt<S, Element = R, Unsigne
 
 /// The magnitudes of the first `N` keys, followed by zeros if they are fewer. `N` is a multiple of 16.
 #[inline(always)]
-pub(super) fn magnitudes<S: Simd, R: Lane, const N: usize>(
-    simd: S,
-    magnitude: Magnitude,
-    keys: &[R],
-) -> [R; N] {
+fn magnitudes<S: Simd, R: Lane, const N: usize>(simd: S, magnitude: Magnitude, keys: &[R]) -> [R; N] {
     let (from, mut block): (&[R; N], _) =
         (if let Some(all) = keys.first_chunk() { all } else { &padded(keys) }, [R::ZERO; N]);
     for (to, from) in block.chunks_exact_mut(R::Vector::<S>::LEN).zip(from.chunks_exact(R::Vector::<S>::LEN))

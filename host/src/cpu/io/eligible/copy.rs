@@ -4,7 +4,7 @@
 //! [skipped](skip), get rank zero. Words without a set bit are left out, so the copy is short if the mask is
 //! sparse.
 
-use super::allowed::{Allowed, magnitudes, padded};
+use super::allowed::{Allowed, magnitudes_of, padded};
 use super::searched::{Searched, Word};
 use super::skip::{self, RawKeys};
 use super::{Division, Eligibility, WORD};
@@ -129,14 +129,12 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
 ) {
     keys.prefetch_ahead(start, WORD);
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
-    let word: &[R; WORD] = match (rest.first_chunk(), magnitude) {
-        (Some(word), None) => word,
-        (_, Some(magnitude)) => &magnitudes(simd, magnitude, rest),
-        (None, None) => &padded(rest),
-    };
+    let word: &[R; WORD] = if let Some(word) = rest.first_chunk() { word } else { &padded(rest) };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
     for first in (0..WORD / lanes).map(|vector| vector * lanes) {
-        let ranks = keys.order.ranks::<K, S, _>(R::Vector::<S>::from_slice(simd, &word[first..][..lanes]));
+        let own = R::Vector::<S>::from_slice(simd, &word[first..][..lanes]);
+        let ranks =
+            keys.order.ranks::<K, S, _>(magnitude.map_or(own, |magnitude| magnitudes_of(magnitude, own)));
         let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
         allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }
