@@ -2,7 +2,8 @@
 # Steps with a log, a verdict and their times. One that fails stops no other.
 #
 # A step has a folder in $CI_LOGS, with its `log`. While it runs CI_LOGS names that folder, so steps may be nested, also through other scripts.
-# A folder's `results` lists the steps that have ended in it, and its `failures` has the last lines of those that have failed.
+# A folder's `results` lists the steps that have ended in it, and its `failures` has the failing tests and the last lines of those
+# that have failed.
 
 open_logs() { # open_logs FOLDER: unless this script is a step of another
     [[ -z ${CI_LOGS-} ]] || return 0
@@ -26,6 +27,12 @@ run_in() { # run_in FOLDER COMMAND...
     ) </dev/null >"$1/log" 2>&1
 }
 
+# As Rust's test programs and pytest name them, those of Rust with the first lines of their messages. A step may run several programs,
+# so the end of its log need not show them.
+failing_tests() { # failing_tests LOG
+    awk '/^---- .* ----$/ { left = 6 } /^(failures:|test result:)/ { left = 0 } left-- > 0 && NF || /^(FAILED|ERROR) /' "$1"
+}
+
 # Never call it in a condition, or before `||` or `&&`: there bash ignores `set -e`, and only the last command of a function would count.
 step() { # step NAME COMMAND...
     local folder status verdict=passed seconds user system
@@ -43,7 +50,12 @@ step() { # step NAME COMMAND...
     read -r seconds user system < <(tail -n 1 "$folder/time")
 
     if ((status != 0)); then
-        printf '\n=== FAILED with status %s: %s; the end of %s\n%s\n' "$status" "$1" "$folder/log" "$(tail -n 60 "$folder/log")" >>"$folder/failures"
+        {
+            printf '\n=== FAILED with status %s: %s\n' "$status" "$1"
+            failing_tests "$folder/log"
+            printf -- '--- the end of %s\n' "$folder/log"
+            tail -n 60 "$folder/log"
+        } >>"$folder/failures"
     fi
     [[ ! -s $folder/failures ]] || verdict=FAILED
     cat "$folder/failures" >>"$CI_LOGS/failures"

@@ -7,8 +7,7 @@
 #   --newest         also tests it with the CUDA build of the newest torch: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
 #   --xla            also compiles JAX's programs with XLA's compiler for CUDA, which needs no GPU
-#   --transformers   also tests that adapter, which downloads distilgpt2; a part of its tests also run with the oldest transformers
-#   --adapters       also tests the adapters for transformers, SGLang and vLLM
+#   --adapters       also tests the adapters for transformers, SGLang and vLLM, and runs the examples that download distilgpt2 and gpt2
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
 #   --all            the first tests, --oldest, --oldest-patched, --newest, --xla, --adapters and --server, with one build
@@ -24,12 +23,11 @@ for option; do
     --oldest-patched) with_oldest_patched=1 ;;
     --newest) with_newest=1 ;;
     --xla) with_xla=1 ;;
-    --transformers) adapters[0]=transformers ;;
     --adapters) adapters=("${all_adapters[@]}") ;;
     --server) with_server=1 ;;
     --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
     --all) with_oldest=1 with_oldest_patched=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--newest] [--xla] [--transformers] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--newest] [--xla] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
@@ -86,10 +84,8 @@ environments() {
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. They pin older versions: SGLang 2.15.0, vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.16.0' numpy expecttest) needs_servers=$with_server
-    ((${#adapters[@]} < 2)) || needs_servers=1
-    [[ -z $needs_servers && ${#adapters[@]} == 0 ]] || wanted+=('transformers==5.27.*')
-    [[ -z $needs_servers ]] || wanted+=(torchvision --requirement tests/servers.txt)
+    local wanted=('torch==2.16.0' numpy expecttest) needs_servers=$with_server${adapters[*]}
+    [[ -z $needs_servers ]] || wanted+=('transformers==5.27.*' torchvision --requirement tests/servers.txt)
     environment projects python=3.12
     install projects "${wanted[@]}"
     [[ -z $needs_servers ]] || install projects --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
@@ -162,12 +158,17 @@ oldest_transformers() {
         "${tested[@]}" -p pytest_timeout --arrays torch --adapter transformers -k "not ($left_out)" tests
 }
 
+examples_with_models() {
+    in_projects python3 examples/decode.py
+    in_projects python3 examples/speculative.py
+}
+
 test_wheel() {
     local on_torch project for_jax=env
     [[ -z $with_newest ]] || for_jax=projects
     install env --no-index "$work"/wheel/*.whl
     install env --no-index --target "$work/site" "$work"/wheel/*.whl
-    cp -R "$package"/{tests,benches} "$work"
+    cp -R "$package"/{tests,benches,examples} "$work"
     cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,docs/patch.md,host/src/manual/options.md} "$work/tests"
     cd "$work"
     step "the reference" "$package/reference.sh" "$work/reference"
@@ -189,6 +190,7 @@ test_wheel() {
     # The version of `_helpers/versions.py`.
     [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'
     for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
+    ((${#adapters[@]} == 0)) || step "the examples with models" examples_with_models
     ((${#adapters[@]} == 0)) || step "the oldest transformers" oldest_transformers
     [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
     [[ -z $with_newest ]] || step "the newest torch on the emulated driver" newest

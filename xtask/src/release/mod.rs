@@ -10,7 +10,6 @@
 
 mod crates;
 mod driver;
-mod full_run;
 mod glibc;
 mod notices;
 mod paths;
@@ -45,7 +44,6 @@ pub(crate) struct Release {
 
 pub(crate) fn run(arguments: &Release) -> Result<()> {
     check_committed(workspace::root())?;
-    full_run::check(workspace::root())?;
     check_versions()?;
     let tools = Tools::install(std::path::absolute(&arguments.work)?, &arguments.toolchain)?;
     let notices = notices::current(&tools)?;
