@@ -13,8 +13,19 @@ from .._torch.probes import holds
 def pack_mask(allowed: Any) -> Any:
     """The `mask` that allows the keys whose boolean in `allowed`, of shape `(*rows, length)`, is true.
 
-    Its bits count from where each row begins, so a call with `starts` or ragged rows takes booleans of the shape of
-    `x` only as they are. Words do not broadcast: give `allowed` the whole length of the rows.
+    >>> import numpy as np
+    >>> pack_mask(np.array([True, False, True]))
+    array([5], dtype=int32)
+
+    Such *words*, which `token_mask` makes too, are int32 or uint32 of shape `(words,)` or `(*rows, words)`. Key `i` of
+    a row may be selected if bit `i % 32` of word `i // 32` is set. A call needs exactly as many words as the length of
+    its `x`, or a `max_length`, takes. They do not broadcast, so give `allowed` the whole length of the rows. A slice
+    of a wider buffer, such as `words[:, :n]`, is read in place.
+
+    The bits count from where each row begins, while booleans lie as `x` does. Where the two could be confused, a call
+    takes words only with `mask_rows`: beside `starts`, along another `dim` than the last of a square array, and beside
+    ragged rows unless each has its own row of words. Beside `starts` and ragged rows the words may have any width,
+    which bounds a row as that of a `page_table` does.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)

@@ -41,9 +41,10 @@ def set_cooperative_share(share: float | None) -> float | None:
 
     Such a launch serves few long rows, or sorts many items, and waits until all its blocks fit on the GPU. If a
     communication kernel holds multiprocessors and waits for later work, the two deadlock. So if torch's default group
-    has more than one rank, or JAX more than one device, it takes at most a quarter of the multiprocessors and leaves 64
-    of them, the patched `torch.topk` makes no such launch, and a cluster has at most 8 blocks. Other groups and other
-    libraries go unnoticed. JAX's devices are counted when it lowers a call of ours.
+    has more than one rank, or JAX more than one device, it takes at most a quarter of the multiprocessors, and leaves
+    the 64 that one kernel of NCCL can hold. The patched `torch.topk` then makes no such launch, and a cluster has at
+    most 8 blocks. Other groups and other libraries go unnoticed. JAX's devices are counted when it lowers a call of
+    ours.
 
     The variable `CLUSTER_TOPK_COOPERATIVE_SHARE` overrides that rule, and this function overrides both. The limit also
     holds for the patched `torch.topk`, the adapters and `cluster_topk.jax.top_k`, and `plan` shows it. Results stay

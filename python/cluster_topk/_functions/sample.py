@@ -83,7 +83,9 @@ def sample(
         seed: The random number of a row depends only on its seed and position. One seed for several rows is the
             batch's, and gives each row another. With an array of seeds a sequence draws the same tokens at any place
             of a batch.
-        position: Which token of the sequence is drawn. Advance it with each token.
+        position: Which token of the sequence is drawn. Advance it with each token. Draws with one seed and position
+            share their random number, whatever their logits are. So give several draws for one token different
+            positions, such as the draft, the test of acceptance and the residual of speculative decoding.
         temperature: What the logits are divided by, from 0 to inf. With 0 a row gives its best token. With inf all
             candidates are equally likely, unless some have a logit of inf.
         min_p: Removes the candidates that are less than `min_p` times as likely as the best.

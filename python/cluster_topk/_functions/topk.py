@@ -104,84 +104,105 @@ def topk(
     framework's current stream.
 
     >>> import numpy as np
-    >>> topk(np.array([3, 9, 4, 9, 4]), 3)
-    TopK(values=array([9, 9, 4]), indices=array([1, 3, 2]))
+    >>> x = np.array([[3, 9, 4, 9, 4], [8, 1, 2, 7, 6]])
+    >>> values, indices = topk(x, 3)
+    >>> values.tolist(), indices.tolist()
+    ([[9, 9, 4], [8, 7, 6]], [[1, 3, 2], [0, 3, 4]])
 
     Args:
-        x: An array of torch, NumPy or CuPy, of integers of 8 to 64 bits, float16, bfloat16, float32 or float64. It may
-            be any view. Along the last dimension it is read in place if its rows are evenly spaced and no stride is
-            negative. From 1 MiB on, so is a view with cropped or permuted leading dimensions, unless an option
-            shortens rows or maps indices, or a GPU would need many launches for a small part of an array. `plan`
-            says if it is copied. Along another dimension a GPU first copies the keys to rows, unless they are very
-            few, or rows in memory, as in a transposed view. All other arrays are of its kind and on its
-            device, or are lists. Of a `DTensor` each rank selects its own rows, and the results are sharded alike; a
-            sharded `dim` is gathered first. Plain arrays beside it count as replicated, and it takes no `out`.
+        x: An array of torch, NumPy or CuPy, or any view of one: integers of 8 to 64 bits, float16, bfloat16, float32
+            or float64. All other arrays are of its kind and on its device, or are lists.
         k: The length of the results along `dim`; at most that of `x`.
-        dim: The dimension to select along. Below, `rows` is the shape of `x` without it. With None, `x` and a mask of
-            booleans are flattened.
+        dim: The dimension to select along. With None, `x` and a mask of booleans are flattened.
         largest: Whether the largest keys are selected, or the smallest.
-        sorted: Whether the best comes first, or the order is unspecified. A call that records a derivative, or runs
-            within a checkpoint or under `torch.use_deterministic_algorithms(True)`, repeats its items and their order
-            whatever `sorted`, `order` and `determinism` say: on a GPU it is then sorted, by value or by index.
-        out: The arrays to write values and indices to. Unlike in torch they are not resized: they must have the shape
-            of the results. Slices of wider buffers, such as `buffer[:, :k]`, are written in place if both are such
-            slices, of distinct buffers with the same row stride, and there are no `ks`. Otherwise the results are
-            computed elsewhere and copied into the slices.
+        sorted: Whether the best comes first, or the order is unspecified.
+        out: The arrays to write values and indices to. Unlike in torch they must have the shape of the results.
         input: Another name of `x`.
         axis: Another name of `dim`; give only one. Beside a `dim` other than -1, None counts as not given.
-        lengths: Integers of shape `rows`: only so many keys at the front of each row count. A length above its
-            maximum is a ValueError. In an array on a GPU it is clamped, since a check would wait for the stream. Lists
-            are checked as on the CPU, here and below, unless that takes the numbers of such an array.
-        starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
-            mask count from there.
-        next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
-            whose last dimension is shorter by that factor. The entry is for the group's last row, and each earlier
-            row is one key shorter: with `next_n=3`, a length of 10 gives rows of 8, 9 and 10 keys.
-        offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
-            lengths, and indices count from the start of each.
-        begins: With `ends`, cuts an `x` of one dimension into the rows `x[begins[i]:ends[i]]`, which may overlap.
-            If a GPU would need a workspace far larger than `x`, the call waits for it, and takes the rows in groups.
-            A CUDA graph cannot: there each row may take the memory of `max_length` keys, or of all of `x`.
-        ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted as `starts` are.
-        max_length: The greatest length that `lengths`, `offsets` or `ends` may give. A GPU chooses its kernel
-            by it, so make it tight.
-        ks: Integers of shape `rows`: how many items each row gives, at most `k`. One that is negative or above `k` is a
-            ValueError. In an array on a GPU it counts as 0 or `k`.
-        mask: Booleans that broadcast to the shape of `x` as in torch, such as a causal mask of `(Q, S)` beside scores
-            of `(B, H, Q, S)`. Booleans of one dimension lie along `dim`, and are a ValueError if they would also fit
-            another last dimension. With `offsets` or `begins`, booleans make the call wait for a GPU unless you pass
-            `max_length` or capture it.
 
-            Or an array of *words*, int32 or uint32 of shape `(words,)` or `(*rows, words)`, as `pack_mask` and
-            `token_mask` make them. Key `i` of a row, counted from where it begins, may be selected if bit `i % 32`
-            of word `i // 32` is set. There must be exactly as many words as the length of `x`, or a `max_length`,
-            needs. A slice of a wider buffer, such as `words[:, :n]`, is read in place. Beside `starts` words need
-            `mask_rows`, and beside ragged rows that, or a row of words for each. There they may have any width, which
-            bounds a row as that of a `page_table` does. Along another `dim` of a square array they need it, too.
-        mask_rows: Integers of shape `rows`: which row of a two-dimensional `mask` each row uses. A negative one allows
-            all keys.
-        skip_negative_infinity: Treats keys equal to -inf as masked.
-        by_magnitude: Compares absolute values. The values keep their signs.
-        always_first: So many keys at the front of each row are selected whatever their value, and come first.
-        always_last: The same for the end of each row. They follow those of `always_first`.
-        index_offsets: A number, or integers of shape `rows`, added to the indices before `page_table` translates them.
-        page_table: Integers of shape `(*rows, pages)`. With `table` as that row of it, index `i` becomes
-            `table[i // page_size] * page_size + i % page_size`. A row that reaches beyond its table, with its offset,
-            is a ValueError, whatever is selected. If only a GPU has those numbers, the row is cut to the table.
-        page_rows: Integers of shape `rows`: which row of a two-dimensional `page_table` each row uses.
-        page_size: The number of keys in a page.
-        fill_value: The value that pads a row with fewer than `k` items. By default the worst of the dtype,
-            such as -inf, or 0 for the largest by magnitude. It gets no gradient, so one that needs one is a TypeError.
-        fill_index: The index that pads such a row. By default -1, or 2**32 - 1 in uint32.
-        index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
-        nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs
-            with different bits do not tie: their signs and payloads order them.
-        determinism: Where a repeated call selects the same ones of equal keys: "gpu_to_gpu" (default) across
-            devices, "run_to_run" on one device, or "not_guaranteed".
-        tie_break: Which of equal keys are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
-            "prefer_larger_index" or "unspecified". With the last, only GPUs of one architecture must agree.
-        order: "stable_sorted" (default: best first, equal keys by index), "sorted" (best first), "unsorted" or
-            "sorted_by_index".
+    The other options follow in five groups. An option *for each row* is integers in the shape `rows`, which is that of
+    `x` without `dim`. A number outside its range is a ValueError. But to check an array on a GPU would wait for the
+    stream, so what depends on its numbers is clamped.
+
+    ## Rows of different lengths
+
+    >>> topk(x, 2, lengths=[3, 5]).values.tolist()
+    [[9, 4], [8, 7]]
+    >>> topk(x.ravel(), 1, offsets=[0, 1, 6, 10]).values.tolist()
+    [[3], [9], [7]]
+
+    - `lengths`: For each row, how many keys at its front count.
+    - `starts`: For each row, where it begins. Give its `lengths` too, or its `ends`, which count as `starts` do.
+      Indices and the words of a mask count from the start.
+    - `offsets`: Cuts an `x` of one dimension into the *ragged* rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed
+      their lengths, and indices count from the start of each.
+    - `begins`, `ends`: The same for the rows `x[begins[i]:ends[i]]`, which may overlap. If a GPU would need a workspace
+      far larger than `x`, the call waits for it, and takes the rows in groups. A CUDA graph cannot: there each row may
+      take the memory of `max_length` keys, or of all of `x`.
+    - `max_length`: The greatest length that these options may give. A GPU chooses its kernel by it, so make it tight.
+    - `next_n`: For speculative decoding, so many adjacent rows share an entry of `lengths` or `ends`, whose last
+      dimension is shorter by that factor. With `next_n=3`, a length of 10 gives rows of 8, 9 and 10 keys.
+    - `ks`: For each row, how many items it gives, from 0 to `k`.
+
+    ## Leaving keys out, and keeping others
+
+    >>> topk(x, 2, mask=x % 2 == 0).values.tolist()
+    [[4, 4], [8, 6]]
+    >>> topk(x, 2, always_last=1).indices.tolist()
+    [[4, 1], [4, 0]]
+
+    - `mask`: Which keys may be selected, as booleans that broadcast to `x` as in torch. Booleans of one dimension lie
+      along `dim`, and are a ValueError if they would also fit another last dimension. Beside ragged rows they make the
+      call wait for a GPU, unless you pass `max_length` or capture it. A mask may also be *words* of 32 bits, as
+      `pack_mask` makes and describes them.
+    - `mask_rows`: For each row, which row of a two-dimensional `mask` it uses. A negative one allows all keys.
+    - `skip_negative_infinity`: Treats keys equal to -inf as masked.
+    - `always_first`, `always_last`: So many keys at the front and at the end of each row are selected whatever their
+      values. They come first, in this order.
+
+    ## Translating indices
+
+    >>> topk(x, 2, index_offsets=[0, 100]).indices.tolist()
+    [[1, 3], [100, 103]]
+    >>> topk(x, 2, page_table=[[5, 7, 1], [2, 4, 6]], page_size=2).indices.tolist()
+    [[11, 15], [4, 9]]
+
+    - `index_offsets`: A number, or one for each row, that is added to the indices before `page_table` translates them.
+    - `page_table`, `page_size`: With `table` as a row's part of these integers of shape `(*rows, pages)`, index `i`
+      becomes `table[i // page_size] * page_size + i % page_size`. A row that reaches beyond its table, with its offset,
+      is a ValueError, whatever is selected. If only a GPU has those numbers, the row is cut to the table.
+    - `page_rows`: For each row, which row of a two-dimensional `page_table` it uses.
+    - `index_dtype`: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
+
+    ## Padding
+
+    A row with fewer than `k` items is padded.
+
+    >>> values, indices = topk(x, 2, lengths=[1, 5], fill_value=0)
+    >>> values.tolist(), indices.tolist()
+    ([[3, 0], [8, 7]], [[0, -1], [0, 3]])
+
+    - `fill_value`: By default the worst of the dtype, such as -inf, or 0 for the largest by magnitude. It gets no
+      gradient, so one that needs one is a TypeError.
+    - `fill_index`: By default -1, or 2**32 - 1 in uint32.
+
+    ## The contract: how keys compare, ties and order
+
+    >>> topk(x[0], 3, tie_break="prefer_larger_index", order="sorted_by_index").indices.tolist()
+    [1, 3, 4]
+
+    - `by_magnitude`: Compares absolute values. The values keep their signs.
+    - `nans`: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs with
+      different bits do not tie: their signs and payloads order them.
+    - `determinism`: Where a repeated call selects the same ones of equal keys: "gpu_to_gpu" (default) across devices,
+      "run_to_run" on one device, or "not_guaranteed".
+    - `tie_break`: Which of equal keys are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
+      "prefer_larger_index" or "unspecified". With the last, only GPUs of one architecture must agree.
+    - `order`: "stable_sorted" (default: best first, equal keys by index), "sorted" (best first), "unsorted" or
+      "sorted_by_index".
+
+    A call that records a derivative, or runs within a checkpoint or under `torch.use_deterministic_algorithms(True)`,
+    repeats its items and their order whatever the contract is. On a GPU it is then sorted, by value or by index.
 
     Raises:
         TypeError: An argument has the wrong class or dtype.
@@ -235,8 +256,8 @@ def select(
 ) -> Selected:
     """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
 
-    Arguments that are not listed here are as for `topk`. Slices of wider buffers are written in place only if every
-    result is one. So if you give a slice for `indices` alone, also pass `values=False`.
+    `topk` describes the other arguments, and has an example of each group of options. Slices of wider buffers are
+    written in place only if every result is one. So if you give a slice for `indices` alone, also pass `values=False`.
 
     `item_counts`, `kth_values`, `better_counts` and `tie_counts` have one entry for each row; counts are int32. The
     last three ignore keys that are masked or always selected. In a row with fewer than `k` items the worst of them
