@@ -27,10 +27,12 @@ run_in() { # run_in FOLDER COMMAND...
     ) </dev/null >"$1/log" 2>&1
 }
 
-# As Rust's test programs and pytest name them, those of Rust with the first lines of their messages. A step may run several programs,
-# so the end of its log need not show them.
+# As pytest and Rust's test programs name them, those of Rust with the beginning of their output, and the programs that have crashed.
+# A step may run several programs, so the end of its log need not show them.
 failing_tests() { # failing_tests LOG
-    awk '/^---- .* ----$/ { left = 6 } /^(failures:|test result:)/ { left = 0 } left-- > 0 && NF || /^(FAILED|ERROR) /' "$1"
+    awk '/^---- .* ----$/ { left = 30 }
+        /^(failures:|test result:)/ { left = 0 }
+        left-- > 0 && NF || /^(FAILED|ERROR) |^error: (doc)?test failed|process didn.t exit successfully|has overflowed its stack/' "$1"
 }
 
 # Never call it in a condition, or before `||` or `&&`: there bash ignores `set -e`, and only the last command of a function would count.

@@ -19,14 +19,19 @@ def example():
     return runpy.run_path(Path(__file__).parents[1] / "examples/speculative.py")
 
 
-def test_the_first_three_tokens_have_the_distribution_of_the_target(kind, example):
-    texts, lengths = torch.zeros(REQUESTS, 8, dtype=torch.int64), torch.ones(REQUESTS, dtype=torch.int64)
-    for length in (1, 2, 3):
+def test_the_first_five_tokens_have_the_distribution_of_the_target(kind, example):
+    # The last of them may be the token that follows a draft which was accepted whole.
+    assert example["DRAFTED"] + 1 == 5
+    texts, lengths = torch.zeros(REQUESTS, 10, dtype=torch.int64), torch.ones(REQUESTS, dtype=torch.int64)
+    for length in range(1, 6):
         seeds = (lengths == length).nonzero()[:, 0]
         tokens, lengths[seeds] = example["step"](*MODELS, texts[seeds, :length], seeds)
         texts[seeds, : tokens.shape[1]] = tokens
-    found = torch.bincount((texts[:, 1:4] * torch.tensor([9, 3, 1])).sum(1), minlength=27) / REQUESTS
-    expected = (TARGET[0][:, None, None] * TARGET[:, :, None] * TARGET).flatten()
+    found = torch.bincount((texts[:, 1:6] * torch.tensor([81, 27, 9, 3, 1])).sum(1), minlength=243) / REQUESTS
+    expected = TARGET[0]
+    for _ in range(4):
+        expected = expected[..., None] * TARGET
+    expected = expected.flatten()
     # Four standard deviations.
     assert ((found - expected).abs() <= 4 * (expected / REQUESTS).sqrt()).all(), (found, expected)
 

@@ -18,14 +18,14 @@ def pack_mask(allowed: Any) -> Any:
     array([5], dtype=int32)
 
     Such *words*, which `token_mask` makes too, are int32 or uint32 of shape `(words,)` or `(*rows, words)`. Key `i` of
-    a row may be selected if bit `i % 32` of word `i // 32` is set. A call needs exactly as many words as the length of
-    its `x`, or a `max_length`, takes. They do not broadcast, so give `allowed` the whole length of the rows. A slice
-    of a wider buffer, such as `words[:, :n]`, is read in place.
+    a row may be selected if bit `i % 32` of word `i // 32` is set. A call takes exactly the words for the length of its
+    `x`, or exactly those for its `max_length`. They do not broadcast, so give `allowed` the whole length of the rows.
+    A slice of a wider buffer, such as `words[:, :n]`, is read in place.
 
     The bits count from where each row begins, while booleans lie as `x` does. Where the two could be confused, a call
     takes words only with `mask_rows`: beside `starts`, along another `dim` than the last of a square array, and beside
     ragged rows unless each has its own row of words. Beside `starts` and ragged rows the words may have any width,
-    which bounds a row as that of a `page_table` does.
+    which bounds a row as that of a `page_table` does. `sparsify` has no `mask_rows`: there move `dim` to the end.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)

@@ -121,8 +121,9 @@ def topk(
         axis: Another name of `dim`; give only one. Beside a `dim` other than -1, None counts as not given.
 
     The other options follow in five groups. An option *for each row* is integers in the shape `rows`, which is that of
-    `x` without `dim`. A number outside its range is a ValueError. But to check an array on a GPU would wait for the
-    stream, so what depends on its numbers is clamped.
+    `x` without `dim`. A row that is too long, a `ks` outside its range, and an index outside its dtype are a
+    ValueError. But to check an array on a GPU would wait for the stream: there lengths and `ks` are clamped, and
+    indices wrap around. A row of negative length is empty.
 
     ## Rows of different lengths
 
