@@ -1,5 +1,5 @@
 //! Draws from a whole row without sorting it. Top-k, top-p and the draw are
-//! [a selection each](DrawRule::draw_unsorted), by count or by units.
+//! [a selection each](cluster_topk_abi::params::DrawRule::draw_unsorted), by count or by units.
 
 use super::parameters::Parameters;
 use super::search::{Counted, Memory, NO_GUESS, Search, is_accountant, logit_at};
