@@ -15,4 +15,4 @@ target/maturin/bin/maturin build --release --out "$out"
 # torch's own samples for `topk` import it.
 target/maturin/bin/pip download --quiet --disable-pip-version-check --no-deps --dest "$out" expecttest
 cp -r tests/{*.py,xla.c,stored,emulated_cuda} ../{README.md,docs/getting-started.md,docs/python.md,docs/patch.md,host/src/manual/options.md} "$out/tests"
-cp tests/run.sh benches/{against_torch,against_jax,anywhere,anywhere_calls,origin,programs}.py "$out"
+cp -r tests/run.sh benches/{against_torch,against_jax,anywhere,anywhere_calls,formulas,origin,programs}.py benches/formula_calls "$out"

@@ -219,12 +219,13 @@ fn the_benchmarks_of_python_leave_the_files_that_the_manual_shows() {
         case $* in
         *pip*) mkdir work/site;;
         *anywhere.py*) printf "${head}random\n" >"$3"; echo a summary;;
+        *formulas.py?--device?cuda) printf "${head}a fused call\n";;
         *torch.py) printf "${head}plain, $PYTHONPATH\n"; echo a warning >&2;;
         *--new-shapes) printf "${head}a new shape\n";;
         *--training) printf "${head}a step\n"; exit 3;;
         *) printf "$head";;
     esac"#;
-    let parts = "--results out --only anywhere,torch,torch-programs,torch-training --seconds warm=0";
+    let parts = "--results out --only anywhere,formulas,torch,torch-programs,torch-training --seconds warm=0";
     let (has_passed, summary) = release(&gathered("release-python", &[]), "release", parts);
     assert!(has_passed && summary.contains("torch: SKIPPED"), "{summary}");
 
@@ -236,6 +237,7 @@ fn the_benchmarks_of_python_leave_the_files_that_the_manual_shows() {
         Some(text.strip_prefix("# machine: a GPU\n# commit: 1234567\ncolumns\n").expect(&text).to_owned())
     };
     assert_eq!(rows("h200-anywhere.csv").unwrap(), "random\n");
+    assert_eq!(rows("h200-formulas.csv").unwrap(), "a fused call\n");
     assert!(rows("h200.csv").unwrap().ends_with("/work/site\n"));
     assert_eq!(rows("h200-new-shapes.csv").unwrap(), "a new shape\n");
     assert!(summary.contains("status 3 behind the row a step"), "{summary}");

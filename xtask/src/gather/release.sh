@@ -17,7 +17,7 @@ if [[ $name == release ]]; then
     plan+=(tests=330 fit-random=300 bf16=35 peers=115 jobs=80 jobs-peaked=20)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=35)
     plan+=(first-calls=15 fit=200 fit-options=300)
-    plan+=(torch=70 torch-new-shapes=60 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140)
+    plan+=(torch=70 torch-new-shapes=60 torch-programs=70 torch-training=250 jax=60 jax-programs=200 anywhere=140 formulas=90)
 else
     plan=(warm=30 sanitizers=340 python=180 candle=40)
 fi
@@ -199,6 +199,7 @@ part_fit-random() {
 # The benchmarks of Python: the file in `python/benches` that each one replaces, and its command.
 declare -A scripted=(
     [anywhere]="h200-anywhere.csv anywhere.py"
+    [formulas]="h200-formulas.csv formulas.py --device cuda"
     [torch]="h200.csv against_torch.py"
     [torch-new-shapes]="h200-new-shapes.csv against_torch.py --new-shapes"
     [torch-programs]="h200-programs.csv against_torch.py --programs"
