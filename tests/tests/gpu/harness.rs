@@ -83,7 +83,9 @@ impl Tests {
                 run_apart(&own, command.envs(settings.iter().copied()))
             }
         });
-        self.trials.push(trial.with_ignored_flag(emulated::is_long(name)));
+        // A run as another GPU would only repeat it.
+        let is_other_gpu = std::env::var_os("EMULATED_GPU").is_some();
+        self.trials.push(trial.with_ignored_flag(is_other_gpu || emulated::is_long(name)));
     }
 
     /// The tests, and one which checks that the lists of [`emulated`] name them.
