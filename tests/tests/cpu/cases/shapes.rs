@@ -7,7 +7,7 @@ use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::harness::run_unchecked;
 use cluster_topk_tests::oracle;
 use cluster_topk_tests::request::{Bound, Number, Tie};
-use cluster_topk_tests::runner::Outputs;
+use cluster_topk_tests::runner::{Outputs, as_described};
 
 /// Rows side by side.
 pub(super) fn rows(count: usize, len: usize) -> Form {
@@ -69,8 +69,8 @@ fn boundaries<K: TestKey>(max_exponent: u32) {
                 for k in [1, n / 2, n - 1, n] {
                     let mut out = vec![u32::MAX; k];
                     let result = match direction {
-                        Direction::Largest => max_indices(&some, k, &mut out).run(&Env::cpu()),
-                        Direction::Smallest => min_indices(&some, k, &mut out).run(&Env::cpu()),
+                        Direction::Largest => as_described(max_indices(&some, k, &mut out)).run(&Env::cpu()),
+                        Direction::Smallest => as_described(min_indices(&some, k, &mut out)).run(&Env::cpu()),
                     };
                     result.unwrap();
                     let same = out.iter().zip(&all).all(|(&given, &expected)| given as usize == expected);
