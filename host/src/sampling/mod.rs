@@ -39,7 +39,8 @@
 //! at most 64 logits. It also does so for rows of up to 4,096 logits if they are at most 8 times as long as
 //! the bound of `k`, and for any rows if the [`workspace`](Sampling::workspace) is missing or too small for
 //! the sort. So it needs a workspace only for the survivors.
-//! The CPU also searches shorter rows that have neither a top-k nor a min-p.
+//! The CPU decides for each row. Without a min-p it also searches for more than 1,024 candidates that exceed
+//! a sixteenth of the row, and in a row of more than 12 logits that has no top-k.
 
 mod best;
 #[cfg(feature = "gpu")]

@@ -78,7 +78,8 @@ pub(crate) fn route<'py>(
             let softmax =
                 framework.output("softmax", softmax, &with_last(&shape, experts), &[KeyType::F32])?;
             let (buffer, env) = (inputs.contiguous(softmax)?, Env::new(cpu.clone()));
-            // SAFETY: as below.
+            // SAFETY: as below. The package passes as `softmax` only an array that it has just allocated, so
+            // that overlaps nothing either.
             let (routing, out) =
                 (unsafe { call.routing::<HostMemory>() }, unsafe { HostMemory::written(buffer) });
             framework.py().detach(|| routing.softmax_out(out).run(&env))
