@@ -13,6 +13,7 @@ use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::requirement::{Contract, OutputOrdering};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::{rng, some};
+use cluster_topk_tests::runner::as_described;
 use half::bf16;
 use rand::RngExt;
 
@@ -97,7 +98,7 @@ fn changing_lengths_in(contract: Contract, pitch: usize, rounds: usize) {
         let mut out = stream.alloc_zeros::<u32>(rows * k).unwrap();
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(lengths).bounds(0..=pitch)).pitch(pitch);
-        let request = max_indices(segments, k, &mut out);
+        let request = as_described(max_indices(segments, k, &mut out));
         let bytes = request.workspace_bytes(&env).unwrap();
         assert!(bytes > 0, "the launch is divided");
         let mut workspace = stream.alloc_zeros::<u8>(bytes).unwrap();
