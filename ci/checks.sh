@@ -21,6 +21,14 @@ installed() { # installed TOOLCHAIN: whether rustup has it, without fetching it
     RUSTUP_AUTO_INSTALL=0 rustup run "$1" rustc --version >/dev/null 2>&1
 }
 
+# A toolchain with the name `nightly` may be that one, which `xtask` checks.
+install_ptx_compiler() {
+    local tested
+    tested=$(sed -n 's/^const TESTED: &str = "\(.*\)";$/\1/p' xtask/src/device/toolchain.rs)
+    installed "$tested" || installed nightly ||
+        rustup toolchain install --no-self-update --profile minimal --component clippy,rust-src "$tested"
+}
+
 format() {
     cargo fmt --all --check
     cargo fmt --manifest-path candle/Cargo.toml --check
@@ -58,7 +66,7 @@ pictures() {
     done
 }
 
-# README's commands test the library optimised. Where other features or another compiler are to give the same, most of the time is compiling.
+# README's commands test the library optimised. Where other features are to give the same, most of the time is compiling.
 unoptimised=(--config profile.test.package.cluster-topk.opt-level=0)
 
 # The crate cust wants a CUDA toolkit, unless it believes that it is being documented. Nothing of this reaches the usual target directory.
@@ -186,11 +194,10 @@ emulated_examples() {
     done
 }
 
-# In one folder and with one compiler the library's tests with other features share most dependencies.
+# In one folder the library's tests with other features share most dependencies.
 with_other_features() { # with_other_features COMMAND...
     build_tests
     export CARGO_TARGET_DIR=target/features
-    if installed stable; then export RUSTUP_TOOLCHAIN=stable; fi
     "$@"
 }
 
@@ -201,9 +208,9 @@ test_library() { # test_library OPTION...
 }
 
 # The library's tests again, since here they meet other code: with the emulated driver `best_available` is the GPU, and the workspace has
-# neither ndarray nor serde. `forced-level` adds `instruction_sets`, since users compile the vector code with stable.
-on_stable() {
-    LD_LIBRARY_PATH="$PWD/target/tmp/emulated-driver" test_library --package cluster-topk --features forced-level,ndarray,serde
+# neither ndarray nor serde.
+with_further_features() {
+    LD_LIBRARY_PATH="$PWD/target/tmp/emulated-driver" test_library --package cluster-topk --features ndarray,serde
 }
 
 # And again, since without rayon the CPU engine is other code, and the examples in the documentation must do without a GPU.
@@ -216,15 +223,15 @@ without_default_features() {
 dependent() {
     local defaults
     for defaults in "" --no-default-features; do
-        env -u CUDA_HOME -u CUDA_PATH -u CUDA_ROOT CARGO_TARGET_DIR=target/stable \
-            cargo +stable run --manifest-path ci/dependent/Cargo.toml $defaults
+        env -u CUDA_HOME -u CUDA_PATH -u CUDA_ROOT CARGO_TARGET_DIR=target/outside \
+            cargo run --manifest-path ci/dependent/Cargo.toml $defaults
     done
 }
 
 # Beside crates that have other wishes for cudarc, and beside any nvcc. From outside, where .cargo/config.toml does not choose the bindings.
 beside() (
     local root=$PWD features release
-    local check=(cargo +stable check --quiet --manifest-path "$root/ci/beside/Cargo.toml" --target-dir "$root/target/stable")
+    local check=(cargo +stable check --quiet --manifest-path "$root/ci/beside/Cargo.toml" --target-dir "$root/target/outside")
     cd /
     for features in "" linking loading; do
         "${check[@]}" --features "$features"
@@ -242,19 +249,8 @@ beside() (
     done
 )
 
-# With the oldest versions that the manifests of the library allow, in a copy.
-minimal_versions() (
-    local copy=$PWD/target/minimal
-    rm -rf "$copy" && mkdir -p "$copy"
-    cp -R .cargo Cargo.toml abi cubins host "$copy"
-    cd "$copy"
-    sed -i 's/^members = .*/members = ["abi", "cubins\/*", "host"]/' Cargo.toml
-    sed -i '/^\[dev-dependencies\]/,/^$/d' abi/Cargo.toml host/Cargo.toml
-    DOCS_RS=1 cargo check -Z direct-minimal-versions --package cluster-topk --all-features --target-dir ../checked
-)
-
 test_candle() {
-    CARGO_TARGET_DIR=target/stable cargo +stable test --locked --manifest-path candle/Cargo.toml
+    CARGO_TARGET_DIR=target/outside cargo test --locked --manifest-path candle/Cargo.toml
 }
 
 # With the feature `cuda` it is checked, and not linked: candle's build script wants nvcc, and the one in the path only makes empty files.
@@ -263,13 +259,7 @@ lint_candle() {
         cargo clippy --locked --manifest-path candle/Cargo.toml --tests --all-features -- --deny warnings
 }
 
-# Makes the packages, and builds with them what a user would, from their files alone. It takes the oldest supported Rust if rustup has that.
+# Makes the packages, and builds with them what a user would, from their files alone.
 packages() {
-    local oldest toolchain=stable name
-    oldest=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-    for name in "$oldest" "$oldest.0"; do
-        if installed "$name"; then toolchain=$name; fi
-    done
-    [[ $(rustup run "$toolchain" rustc --version) == "rustc $oldest."* ]] || skip "Rust $oldest" "rustup has neither $oldest nor $oldest.0"
-    xtask package --toolchain "$toolchain" --trial-target target/stable
+    xtask package --trial-target target/outside
 }

@@ -2,6 +2,7 @@
 # Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. On Debian:
 #
 #   apt-get install qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+#   rustup target add aarch64-unknown-linux-gnu
 #   ci/emulated-cpu.sh neon                          # also takes arguments of cargo test
 #
 #   apt-get install bochs bochs-term bochsbios vgabios isolinux syslinux-common xorriso busybox-static cpio
@@ -10,17 +11,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 tests=(--features forced-level --lib --test calls --test instruction_sets)
 
-# The standard library is built from source, so that no target has to be installed.
 neon() { # neon CARGO_TEST_ARGUMENT...
-    if [[ ! -d $(rustc --print sysroot)/lib/rustlib/src ]]; then
-        local sources=("${CARGO_HOME:-$HOME/.cargo}"/cluster-topk/rust-src/*/library)
-        [[ -d ${sources[-1]} ]] || { echo "no sources of std: run \`cargo xtask device build\` first" >&2; return 1; }
-        export __CARGO_TESTS_ONLY_SRC_ROOT=${sources[-1]}
-    fi
     (($#)) || set -- --package cluster-topk "${tests[@]}"
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
         CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="qemu-aarch64 -L /usr/aarch64-linux-gnu" \
-        cargo test --locked -Zbuild-std --target aarch64-unknown-linux-gnu "$@"
+        cargo test --locked --target aarch64-unknown-linux-gnu "$@"
 }
 
 # QEMU does not emulate AVX-512. Bochs does, but only as a whole machine: it boots Linux, which runs the unit tests and powers off.

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # portable.sh [CHECKOUT]: clones the last commit as Git does on Windows, without symbolic links and with CRLF. From that clone the library must
 # compile for Windows, with all its device code. Nothing is linked or run.
-# Needs stable Rust, and either its target for Windows or micromamba, which fetches that target's standard library.
+# The standard library for Windows comes from rustup's target, or else from conda-forge, which lags behind Rust's releases. If neither has it,
+# the clone is compiled for this machine, which still shows that the device code survives such a checkout.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 checkout=$(realpath "${1:-$root}") work=$root/target/portable target=x86_64-pc-windows-msvc
@@ -19,10 +20,13 @@ cd "$clone"
 
 if [[ ! -d $(rustc --print sysroot)/lib/rustlib/$target ]]; then
     version=$(rustc --version | cut -d ' ' -f 2)
-    [[ -d $work/$version/lib/rustlib/$target ]] ||
-        micromamba create --yes --quiet --prefix "$work/$version" --channel conda-forge "rust-std-$target=$version" ||
-        fail "no standard library for Windows: rustup target add --toolchain stable $target"
-    RUSTFLAGS+=" --sysroot $work/$version"
+    if [[ -d $work/$version/lib/rustlib/$target ]] ||
+        micromamba create --yes --quiet --prefix "$work/$version" --channel conda-forge "rust-std-$target=$version"; then
+        RUSTFLAGS+=" --sysroot $work/$version"
+    else
+        echo "NOT COMPILED FOR WINDOWS, which needs: rustup target add --toolchain stable $target"
+        target=$(rustc --print host-tuple)
+    fi
 fi
 
 # Every feature with code of its own but `cust`, which needs a CUDA toolkit.

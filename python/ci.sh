@@ -4,30 +4,32 @@
 #   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
 #   --oldest-patched also tests the patch of `torch.topk` with the oldest torch that has its interface, on the CPU
+#   --as-on-gpu      also tests it shortly with the Python and torch of the machines that run a gathered folder
 #   --newest         also tests it with the CUDA build of the newest torch: on the CPU, and without the slow tests on the emulated driver;
 #                    JAX's tests then run on Python 3.12, and not with the newest JAX that python3 can have
 #   --xla            also compiles JAX's programs with XLA's compiler for CUDA, which needs no GPU
 #   --adapters       also tests the adapters for transformers, SGLang and vLLM, and runs the examples that download distilgpt2 and gpt2
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
-#   --all            the first tests, --oldest, --oldest-patched, --newest, --xla, --adapters and --server, with one build
+#   --all            the first tests, --oldest, --oldest-patched, --as-on-gpu, --newest, --xla, --adapters and --server, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built. If another process is still building it,
 # EMULATED_DRIVER_AFTER names a file that appears once that has ended.
 set -euo pipefail
-arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_oldest_patched='' with_newest='' with_xla='' with_server='' adapters=()
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_oldest_patched='' as_on_gpu='' with_newest='' with_xla='' with_server='' adapters=()
 all_adapters=(transformers sglang vllm tuned_servers)
 for option; do
     case $option in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
     --oldest-patched) with_oldest_patched=1 ;;
+    --as-on-gpu) as_on_gpu=1 ;;
     --newest) with_newest=1 ;;
     --xla) with_xla=1 ;;
     --adapters) adapters=("${all_adapters[@]}") ;;
     --server) with_server=1 ;;
     --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
-    --all) with_oldest=1 with_oldest_patched=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--newest] [--xla] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
+    --all) with_oldest=1 with_oldest_patched=1 as_on_gpu=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--as-on-gpu] [--newest] [--xla] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
@@ -77,9 +79,16 @@ environments() {
     [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
     # The version of `integrations/torch.py`.
     [[ -z $with_oldest_patched ]] || step "the environment of the patch's oldest torch" environment patched python=3.10 'pytorch=2.10.*=cpu_generic*' numpy
+    [[ -z $as_on_gpu ]] || step "the environment of the GPU machines" gpu_machines
     # The newest JAX needs this Python.
     [[ -z $with_xla ]] || step "the environment of XLA for CUDA" environment xla python=3.12
     [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the newest torch" projects
+}
+
+# The versions that `xtask/src/gather/readme.md` names. This build of torch is for CUDA 13.0.
+gpu_machines() {
+    environment machines python=3.12
+    install machines 'torch==2.11.*' numpy expecttest
 }
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. They pin older versions: SGLang 2.15.0, vLLM 2.14.0.
@@ -131,6 +140,14 @@ oldest_patched() {
     # torch's own samples for `topk` import it.
     install patched expecttest
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/patched/bin/python" "${tested[@]:1}" --arrays torch -k "not inductor" tests/test_torch_patch*.py
+}
+
+# What such a machine runs first, so that its few minutes are not lost to a difference between versions of torch.
+on_gpu_machines() {
+    local -x PATH=$work/machines/bin:$PATH PYTHONPATH=$work/site OMP_NUM_THREADS=1
+    local quick="not (inductor or compile or samples or $slow)"
+    "${tested[@]}" --arrays torch -k "$quick" tests/test_torch{,_patch,_routing}.py
+    tests/emulated_cuda/run.sh "$work/driver/libcuda.so" "${tested[@]}" --arrays torch-cuda -k "$quick" tests/test_torch_{cuda,freed,patch_repeats}.py
 }
 
 # JAX gets a folder of its own, so that no other test finds it, or the NumPy that it asks for.
@@ -186,6 +203,7 @@ test_wheel() {
             pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
         step "JAX" with_jax "$for_jax" jax
     fi
+    [[ -z $as_on_gpu ]] || step "the torch of the GPU machines" on_gpu_machines
     [[ -z $with_xla ]] || step "XLA for CUDA" compiled_for_cuda
     # The version of `_helpers/versions.py`.
     [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'

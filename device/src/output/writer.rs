@@ -233,7 +233,7 @@ impl<K: Key> Segment<'_, K> {
         // have payloads.
         let (to, from) = (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
         let bits = to | from | opaque(self.params.payload_bytes.into()) | 8;
-        bits & bits.wrapping_neg()
+        bits.isolate_lowest_one()
     }
 
     /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined

@@ -74,7 +74,7 @@ mod stream;
 mod times;
 mod work;
 pub use device::{Device, GPUS};
-pub use place::{library, place};
+pub use place::{LIBRARY_VARIABLE, is_available, library, place};
 
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,59 @@
 //! How a program gets the emulated driver in place of CUDA's.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
 use std::{env, fs, io};
 
-/// The shared library, which cargo builds beside the programs that depend on this crate. A program that was
-/// copied elsewhere has none.
+/// Names a shared library that is already built. A program hands it to those that it starts, so that only
+/// the first asks cargo.
+pub const LIBRARY_VARIABLE: &str = "EMULATED_DRIVER";
+
+/// Whether there is a [`library`] to be had. A program that was copied to another machine has none.
 #[must_use]
-pub fn library() -> Option<PathBuf> {
-    let library = env::current_exe().ok()?.with_file_name("libemulated_driver.so");
-    library.exists().then_some(library)
+pub fn is_available() -> bool {
+    env::var_os(LIBRARY_VARIABLE).is_some() || Path::new(env!("CARGO_MANIFEST_PATH")).exists()
+}
+
+/// The shared library: the one that [`LIBRARY_VARIABLE`] names, or else the one that cargo builds.
+///
+/// # Errors
+///
+/// If the variable names no file, or cargo fails.
+pub fn library() -> io::Result<PathBuf> {
+    static LIBRARY: LazyLock<io::Result<PathBuf>> =
+        LazyLock::new(|| env::var_os(LIBRARY_VARIABLE).map_or_else(build, fs::canonicalize));
+    LIBRARY.as_ref().cloned().map_err(|error| {
+        let advice = format!("run the program in its checkout, or let {LIBRARY_VARIABLE} name the library");
+        io::Error::new(error.kind(), format!("no emulated driver: {error}; {advice}"))
+    })
+}
+
+/// A line of cargo's report, as far as it matters.
+#[derive(miniserde::Deserialize)]
+struct Message {
+    filenames: Option<Vec<String>>,
+}
+
+/// Where cargo keeps the files of a dependency is its own affair, and only its report tells.
+fn build() -> io::Result<PathBuf> {
+    let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
+    // With the whole workspace and a test, cargo chooses the features that it has for `cargo test
+    // --workspace`, and so finds the library built. This test needs nothing else.
+    cargo.args(["build", "--quiet", "--workspace", "--test", "library", "--profile", profile]);
+    let output = cargo.args(["--message-format", "json-render-diagnostics"]).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy_owned(output.stderr)));
+    }
+    String::from_utf8_lossy_owned(output.stdout)
+        .lines()
+        .filter_map(|line| miniserde::json::from_str::<Message>(line).ok()?.filenames)
+        .flatten()
+        .map(PathBuf::from)
+        .find(|file| file.ends_with("libemulated_driver.so"))
+        .ok_or_else(|| io::Error::other("cargo reports no libemulated_driver.so"))
 }
 
 /// Puts the shared library into `folder` under the names by which programs look for the driver and for NCCL:
@@ -19,9 +64,9 @@ pub fn library() -> Option<PathBuf> {
 ///
 /// # Errors
 ///
-/// [`NotFound`](io::ErrorKind::NotFound) without a [`library`], and what goes wrong with the files.
+/// Those of [`library`], and what goes wrong with the files.
 pub fn place(folder: &Path) -> io::Result<()> {
-    let library = library().ok_or(io::ErrorKind::NotFound)?;
+    let library = library()?;
     fs::create_dir_all(folder)?;
     for name in ["libcuda.so", "libnccl.so.2"] {
         let link = folder.join(name);

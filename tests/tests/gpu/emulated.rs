@@ -2,7 +2,7 @@
 
 use super::sanitizers::FOR_RACECHECK;
 use cluster_topk::{Error, Gpu};
-use emulated_driver::{library, place};
+use emulated_driver::{LIBRARY_VARIABLE, library, place};
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::{env, io};
@@ -109,7 +109,7 @@ pub(crate) const GPU_VARIABLES: [&str; 4] =
 /// Whether this process should hand over to one that uses the emulated driver.
 pub(crate) fn is_wanted(forced: bool) -> bool {
     let no_gpu = || matches!(Gpu::new(0), Err(Error::NoDriver | Error::NoDevice { .. }));
-    !is_used() && library().is_some() && (forced || no_gpu())
+    !is_used() && (forced || no_gpu())
 }
 
 /// This program with the emulated driver in place of CUDA's.
@@ -120,6 +120,7 @@ pub(crate) fn command() -> io::Result<Command> {
     let folders = env::join_paths(std::iter::once(folder).chain(env::split_paths(&before)));
     let mut command = Command::new(env::current_exe()?);
     command.env("LD_LIBRARY_PATH", folders.map_err(io::Error::other)?).env(MARK, "1");
+    command.env(LIBRARY_VARIABLE, library()?);
     Ok(command)
 }
 

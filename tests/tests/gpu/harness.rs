@@ -72,7 +72,8 @@ impl Tests {
         let trial = Trial::ignorable_test(name, move || {
             if is_apart() {
                 Ok(quietly(test).map(|()| Completion::Completed)?)
-            } else if emulated_driver::library().is_none() {
+            } else if !emulated_driver::is_available() {
+                // A gathered program, which is there to test a real GPU.
                 Ok(Completion::ignored_with("it needs the emulated driver"))
             } else {
                 // It is written for the GPU of its settings, whichever one the environment describes.

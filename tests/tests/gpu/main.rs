@@ -97,7 +97,10 @@ fn main() -> ExitCode {
         arguments.extend(sanitizers::FOR_RACECHECK.iter().map(|&name| name.into()));
     }
     if !require_gpu && emulated::is_wanted(forced) {
-        return emulated::run(&arguments).expect("the program can be run again");
+        return emulated::run(&arguments).unwrap_or_else(|error| {
+            eprintln!("the tests cannot emulate a GPU: {error}");
+            ExitCode::FAILURE
+        });
     }
     let mut tests = Tests::new(require_gpu);
     sanitizers::add(&mut tests);

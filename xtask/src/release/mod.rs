@@ -40,13 +40,20 @@ pub(crate) struct Release {
     /// The toolchain that builds everything.
     #[arg(long, default_value = "stable")]
     toolchain: String,
+    /// Only renew `python/LICENSE-THIRD-PARTY`, as a change of the wheel's dependencies requires.
+    #[arg(long)]
+    only_notices: bool,
 }
 
 pub(crate) fn run(arguments: &Release) -> Result<()> {
+    let work = std::path::absolute(&arguments.work)?;
+    if arguments.only_notices {
+        return notices::current(&arguments.toolchain, &work).map(drop);
+    }
     check_committed(workspace::root())?;
     check_versions()?;
-    let tools = Tools::install(std::path::absolute(&arguments.work)?, &arguments.toolchain)?;
-    let notices = notices::current(&tools)?;
+    let tools = Tools::install(work, &arguments.toolchain)?;
+    let notices = notices::current(&tools.toolchain, &tools.work)?;
     let scratch = Scratch::new()?;
     let sources = scratch.join("sources");
     fs::create_dir(&sources)?;

@@ -1,6 +1,5 @@
 //! The notices of the crates in a wheel, and the licence that its metadata states.
 
-use super::tools::Tools;
 use super::{files_under, standard_library};
 use crate::{package, process, workspace};
 use anyhow::{Context, Result, bail, ensure};
@@ -42,17 +41,17 @@ impl Notice {
 }
 
 /// Gives the notices of today's dependencies. If the file in git has others, it renews that and fails.
-pub(super) fn current(tools: &Tools) -> Result<String> {
-    let root = tools.work.join("tools");
-    let mut install = package::cargo(&tools.toolchain);
+pub(super) fn current(toolchain: &str, work: &Path) -> Result<String> {
+    let root = work.join("tools");
+    let mut install = package::cargo(toolchain);
     install.args(["install", "--quiet", "--locked", "--features", "cli", CARGO_ABOUT]);
-    process::run(install.arg("--root").arg(root))?;
+    process::run(install.arg("--root").arg(&root))?;
 
     let python = workspace::root().join("python");
-    let mut about = tools.command("cargo-about")?;
+    let mut about = package::with_toolchain(toolchain, root.join("bin/cargo-about"));
     let notices =
         process::stdout(about.current_dir(&python).args(["generate", "--locked", "--fail", "about.hbs"]))?;
-    let of_rust = standard_library::notices(&tools.toolchain, &tools.work.join("standard-library"))?;
+    let of_rust = standard_library::notices(toolchain, &work.join("standard-library"))?;
     let notices = completed(&notices, of_rust)?;
     if !fs::read_to_string(python.join(FILE)).is_ok_and(|kept| kept == notices) {
         fs::write(python.join(FILE), notices)?;
@@ -111,7 +110,9 @@ fn expression(notices: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{FILE, Notice, PLACEHOLDER, RULE, check, completed, expression, parsed, standard_library};
+    use crate::release::tools::{AARCH64, X86_64};
     use crate::{process, workspace};
+    use std::collections::BTreeSet;
     use std::fs;
     use std::path::Path;
     use std::process::Command;
@@ -131,6 +132,31 @@ mod tests {
         for name in linked.keys().map(String::as_str).chain(["std"]) {
             assert!(notices.iter().any(|notice| notice.is_for(name)), "{name}");
         }
+    }
+
+    #[test]
+    fn the_notices_name_every_crate_that_the_wheel_is_built_from() {
+        let python = workspace::root().join("python");
+        let file = fs::read_to_string(python.join(FILE)).unwrap();
+        let (_, notices) = parsed(&file).unwrap();
+        let named = Vec::from_iter(notices.iter().flat_map(|notice| notice.crates.split(", ")));
+        let mut tree = process::cargo();
+        tree.current_dir(python).args(["tree", "--locked", "--edges", "normal", "--prefix", "none"]);
+        for platform in [X86_64, AARCH64] {
+            tree.args(["--target", &platform.target()]);
+        }
+        // Its lines are like `half v2.7.1`, and some have a remark behind that.
+        let tree = process::stdout(&mut tree).unwrap();
+        let crates = BTreeSet::from_iter(tree.lines().filter_map(|line| {
+            let (name, rest) = line.split_once(" v")?;
+            Some(format!("{name} {}", rest.split(' ').next()?))
+        }));
+        assert!(crates.iter().any(|each| each.starts_with("pyo3 ")), "{tree}");
+        let lacking = Vec::from_iter(crates.iter().filter(|each| !named.contains(&each.as_str())));
+        assert!(
+            lacking.is_empty(),
+            "python/{FILE} lacks {lacking:?}: run `cargo xtask release --only-notices`"
+        );
     }
 
     #[test]

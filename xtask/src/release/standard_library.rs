@@ -55,7 +55,7 @@ fn of_own_sources(documents: &Path, release: &str) -> Result<Vec<Notice>> {
     let page = read("COPYRIGHT-library.html")?;
     let in_tree = page.split("<h2").find(|section| section.starts_with(" id=\"in-tree-files\""));
     let field = |line: &str, name: &str| {
-        Some(line.trim().strip_prefix(&format!("<p><b>{name}:</b> "))?.strip_suffix("</p>")?.to_owned())
+        Some(line.trim().strip_circumfix(&format!("<p><b>{name}:</b> "), "</p>")?.to_owned())
     };
     let mut licence = String::new();
     let mut copyrights = BTreeSet::new();
@@ -102,7 +102,7 @@ pub(super) fn linked_crates(sysroot: &Path) -> Result<BTreeMap<String, String>> 
         // Its metadata has the paths of its sources.
         let sources =
             regex_lite::Regex::new(&format!(r"/({})-(\d+\.\d+\.\d+)/", library.replace('_', "[_-]")))?;
-        let metadata = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
+        let metadata = String::from_utf8_lossy_owned(fs::read(&file)?);
         let found = sources.captures(&metadata).with_context(|| format!("{name} shows no version"))?;
         crates.insert(found[1].to_owned(), found[2].to_owned());
     }

@@ -66,7 +66,7 @@ const PROGRAMS: [(&str, &str); 5] = [
 ];
 
 /// What pip installs. zig links against an old glibc, for any processor.
-const REQUIREMENTS: [&str; 3] = ["maturin==1.17.*", "cargo-zigbuild==0.24.*", "ziglang==0.17.*"];
+const REQUIREMENTS: [&str; 3] = ["maturin==1.17.*", "cargo-zigbuild==0.25.*", "ziglang==0.17.*"];
 
 pub(super) struct Tools {
     /// Where tools and target directories are kept.

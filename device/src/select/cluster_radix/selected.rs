@@ -167,7 +167,7 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
             is_done.set(is_done.get() | (own_better == 0 && next_tie >= k));
             let mut rest = better | tied;
             while rest != 0 {
-                let lowest = rest & rest.wrapping_neg();
+                let lowest = rest.isolate_lowest_one();
                 rest ^= lowest;
                 let is_better = better & lowest != 0;
                 let offset = if is_better { next_better } else { next_tie };

@@ -117,7 +117,13 @@ fn on<T: Tuning + 'static>(
     };
     launch(&mut global, shape, Schedule::nth(seed), kernel)
         .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
-    global.bytes(output).chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])).collect()
+    global
+        .bytes(output)
+        .as_chunks::<4>()
+        .0
+        .iter()
+        .map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
+        .collect()
 }
 
 /// Somewhere for the threads to write to.

@@ -6,6 +6,9 @@ use cluster_topk_abi::plan::KernelName;
 use ruzstd::decoding::StreamingDecoder;
 use std::io::Read;
 
+// The build script embeds the files of these crates, which have no items. Cargo would call them unused.
+use {cluster_topk_sm80 as _, cluster_topk_sm90 as _};
+
 /// A PTX module in the library.
 #[derive(Debug)]
 pub(in crate::gpu) struct Embedded {
