@@ -63,7 +63,10 @@ fn of_own_sources(documents: &Path, release: &str) -> Result<Vec<Notice>> {
         licence = field(line, "License").unwrap_or(licence);
         let Some(holder) = field(line, "Copyright") else { continue };
         match licence.as_str() {
-            "Apache-2.0 OR MIT" => copyrights.extend([format!("Copyright (c) {holder}")]),
+            // LLVM's exception waives the notices of its licence for code that is compiled into a program.
+            "Apache-2.0 OR MIT" | "Apache-2.0 WITH LLVM-exception AND (Apache-2.0 OR MIT)" => {
+                copyrights.extend([format!("Copyright (c) {holder}")]);
+            }
             // The text of the first names its holder. The second is that of a file for Fuchsia.
             "Unicode-3.0" | "BSD-2-Clause AND (Apache-2.0 OR MIT)" => {}
             other => bail!("a part of the standard library has the unknown licence `{other}`"),
