@@ -37,6 +37,7 @@ pub(crate) use route::{route, scratch_bytes as routing_scratch_bytes};
 pub(crate) use runtime::scratch::filled;
 #[cfg(feature = "forced-level")]
 pub use runtime::simd::FORCED_LEVEL;
+pub(crate) use runtime::strided::read_strided;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;

@@ -10,6 +10,7 @@ use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::scratch::filled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::runtime::strided::read_strided;
 use crate::error::Error;
 use crate::key::{Direction, Key, NanOrder};
 use crate::requirement::Contract;
@@ -88,7 +89,7 @@ impl<K: Key> Row<'_, K> {
         if self.stride == 1 {
             out.copy_from_slice(&keys[..out.len()]);
         } else {
-            out.iter_mut().zip(keys.iter().step_by(self.stride)).for_each(|(to, &key)| *to = key);
+            read_strided(keys, self.stride, out, |key| key);
         }
     }
 
@@ -106,11 +107,7 @@ impl<K: Key> Row<'_, K> {
                 *rank = self.order.rank(key);
             }
         } else {
-            for (rank, &key) in
-                ranks.iter_mut().zip(self.keys[first * self.stride..].iter().step_by(self.stride))
-            {
-                *rank = self.order.rank(key);
-            }
+            read_strided(&self.keys[first * self.stride..], self.stride, ranks, |key| self.order.rank(key));
         }
         &room.as_chunks().0[..count.div_ceil(BLOCK)]
     }

@@ -6,6 +6,7 @@ pub(crate) use search::Search;
 
 use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::runtime::strided::read_strided;
 use crate::logit::{Logit, largest, widen};
 use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
 
@@ -34,8 +35,7 @@ impl<K: Logit> Vocabulary<'_, K> {
     fn block<'b>(&'b self, first: usize, room: &'b mut [f32; BLOCK]) -> &'b [f32] {
         let room = &mut room[..BLOCK.min(self.length - first)];
         if self.stride > 1 {
-            let logits = self.elements[first * self.stride..].iter().step_by(self.stride);
-            room.iter_mut().zip(logits).for_each(|(to, &logit)| *to = logit.into());
+            read_strided(&self.elements[first * self.stride..], self.stride, room, Into::into);
         } else {
             let logits = &self.elements[first..][..room.len()];
             if size_of::<K>() == size_of::<f32>() && self.mask.is_none() {

@@ -7,6 +7,7 @@
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::scratch::aligned;
 use crate::cpu::runtime::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
+use crate::cpu::runtime::strided::read_strided;
 use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::validate::{HostSegment, HostShape};
 use fearless_simd::SimdBase;
@@ -39,8 +40,9 @@ pub(crate) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
     if adjacent < tile_side::<K>() {
         return 1;
     }
-    let fitting =
-        |bytes: usize| 1 << (bytes / size_of::<K>() / (shape.max_size as usize).max(1)).max(1).ilog2();
+    let fitting = |bytes: usize| {
+        (bytes / size_of::<K>() / (shape.max_size as usize).max(1)).max(1).isolate_highest_one()
+    };
     adjacent.min(fitting(MAX_BYTES)).max(fitting(CACHED_BYTES).min(MAX_SEGMENTS))
 }
 
@@ -117,7 +119,7 @@ impl<K: Lane> Gathered<K> {
 /// Fills `out` with every `stride`-th key.
 fn gather<K: Lane>(keys: &[K], stride: usize, out: &mut [K], workers: Workers) {
     workers.for_each_part(out, STRIPE, |first, out| {
-        out.iter_mut().zip(keys[first * stride..].iter().step_by(stride)).for_each(|(out, key)| *out = *key);
+        read_strided(&keys[first * stride..], stride, out, |key| key);
     });
 }
 

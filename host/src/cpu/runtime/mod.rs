@@ -1,4 +1,5 @@
-//! What the engine uses of the machine: threads, scratch memory, vector instructions and prefetching.
+//! What the engine uses of the machine: threads, scratch memory, vector instructions, strided loads and
+//! prefetching.
 
 #[cfg(feature = "rayon")]
 pub(crate) mod lent;
@@ -7,4 +8,5 @@ pub(super) mod parallel;
 pub(super) mod prefetch;
 pub(super) mod scratch;
 pub(super) mod simd;
+pub(super) mod strided;
 pub(super) mod workers;

@@ -1,7 +1,7 @@
 //! Filtering logits in host memory.
 
 use super::{Filtering, Rows, Shape};
-use crate::cpu::{Search, Vocabulary, keep_survivors, replace_masked};
+use crate::cpu::{Search, Vocabulary, keep_survivors, read_strided, replace_masked};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -83,10 +83,9 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
                 if let Rows::Apart(logits) = logits {
                     match (Candidates { logits, mask: None }).row(row, length) {
                         Vocabulary { elements, stride: 1, .. } => out.copy_from_slice(&elements[..length]),
-                        Vocabulary { elements, stride, .. } => out
-                            .iter_mut()
-                            .zip(elements.iter().step_by(stride))
-                            .for_each(|(to, from)| *to = *from),
+                        Vocabulary { elements, stride, .. } => {
+                            read_strided(elements, stride, out, |logit| logit)
+                        }
                     }
                 }
                 if let Some(words) = mask.and_then(|mask| mask.row(row)) {
