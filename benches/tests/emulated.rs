@@ -28,7 +28,7 @@ fn benchmark_on((variable, value): (&str, &str), arguments: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gpu"));
     command.env("LD_LIBRARY_PATH", &*FOLDER).env(variable, value);
     let output = command.args(arguments).output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let text = String::from_utf8_lossy_owned(output.stdout);
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     text
 }

@@ -17,6 +17,7 @@ use cluster_topk::cudarc::driver::{
 };
 use cluster_topk::gpu::{DeviceView, DeviceViewMut};
 use cluster_topk::{Env, Gpu, Key, Logit, Plan};
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The engine of each device met so far.
@@ -94,7 +95,7 @@ fn run<K: Key + CudaDType + DeviceRepr>(
             // SAFETY: the kernels write what they read of a workspace.
             bytes => Some(unsafe { ours.alloc::<u8>(bytes) }.w()?),
         };
-        let _joined = if ours == theirs { None } else { Some(Joined::new(ours, theirs).w()?) };
+        let _joined = if ours == theirs { None } else { Some(joined(ours, theirs).w()?) };
         match &mut workspace {
             None => request().run(&env)?,
             Some(workspace) => request().workspace(workspace).run(&env)?,
@@ -146,7 +147,7 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
         );
         // SAFETY: the kernels write what they read of a workspace.
         let mut workspace = unsafe { ours.alloc::<u8>(sampling.workspace_bytes(&env)?.max(1)) }.w()?;
-        let _joined = if ours == theirs { None } else { Some(Joined::new(ours, theirs).w()?) };
+        let _joined = if ours == theirs { None } else { Some(joined(ours, theirs).w()?) };
         sampling.workspace(&mut workspace).run(&env)?;
     }
     let storage = Storage::Cuda(CudaStorage::wrap_cuda_slice(tokens, device.clone()));
@@ -166,25 +167,14 @@ fn results<K: Key + DeviceRepr>(
     Ok((values, indices))
 }
 
-/// The engine's stream has waited for candle's, and candle's waits for the engine's when this is dropped,
+/// Makes the engine's stream wait for candle's. Candle's waits for the engine's when the result is dropped,
 /// also if the call has failed.
-struct Joined<'s> {
-    ours: &'s CudaStream,
-    theirs: &'s CudaStream,
-}
-
-impl<'s> Joined<'s> {
-    fn new(ours: &'s CudaStream, theirs: &'s CudaStream) -> Result<Self, DriverError> {
-        ours.join(theirs)?;
-        Ok(Self { ours, theirs })
-    }
-}
-
-impl Drop for Joined<'_> {
-    fn drop(&mut self) {
-        if self.theirs.join(self.ours).is_err() {
+fn joined(ours: &CudaStream, theirs: &CudaStream) -> Result<impl Sized, DriverError> {
+    ours.join(theirs)?;
+    Ok(DropGuard::new((ours, theirs), |(ours, theirs)| {
+        if theirs.join(ours).is_err() {
             // If that fails, too, the context is lost and its work is over.
-            let _ = self.ours.synchronize();
+            let _ = ours.synchronize();
         }
-    }
+    }))
 }

@@ -5,6 +5,7 @@ use cluster_topk::half::{bf16, f16};
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::{Direction, prelude::*};
 use cluster_topk_candle::{Error, TopK, cluster_topk};
+use std::assert_matches;
 use std::cmp::Ordering;
 
 /// Numbers from −50 to 49 with many ties among them, the same in every run. Types without a sign make 0 of
@@ -87,7 +88,7 @@ fn rows_are_read_where_they_are() -> Result<()> {
         [keys.transpose(0, 1)?, keys.narrow(1, 0, 7)?, keys.narrow(2, 0, 1)?.broadcast_as((2, 30, 9))?]
     {
         let error = TopK::new().largest(&refused, 1).unwrap_err();
-        assert!(matches!(error, Error::NotContiguous { .. }), "{error}");
+        assert_matches!(error, Error::NotContiguous { .. }, "{error}");
         assert!(error.to_string().contains("`.contiguous()?`"), "{error}");
         check(&refused.contiguous()?)?;
     }
@@ -123,7 +124,7 @@ fn contracts_are_kept() -> Result<()> {
     assert_eq!(indices(&TopK::new().require_contract(contract)?)?, [1, 2, 3]);
     contract.determinism = Determinism::RunToRun;
     let refused = TopK::new().require_contract(contract);
-    assert!(matches!(refused, Err(Error::TopK(cluster_topk::Error::IllegalContract { .. }))));
+    assert_matches!(refused, Err(Error::TopK(cluster_topk::Error::IllegalContract { .. })));
     Ok(())
 }
 
@@ -132,9 +133,9 @@ fn faults_say_what_to_write() -> Result<()> {
     let top = TopK::new();
     let refused = |keys: &Tensor, k| top.largest(keys, k).unwrap_err();
     let row = Tensor::new(&[1f32, 2.0], &Device::Cpu)?;
-    assert!(matches!(refused(&row, 3), Error::KTooLarge { k: 3, length: 2 }));
-    assert!(matches!(refused(&row.get(0)?, 1), Error::Scalar));
-    assert!(matches!(refused(&row.to_dtype(DType::F8E4M3)?, 1), Error::DType { dtype: DType::F8E4M3 }));
+    assert_matches!(refused(&row, 3), Error::KTooLarge { k: 3, length: 2 });
+    assert_matches!(refused(&row.get(0)?, 1), Error::Scalar);
+    assert_matches!(refused(&row.to_dtype(DType::F8E4M3)?, 1), Error::DType { dtype: DType::F8E4M3 });
     let as_candle = candle_core::Error::from(refused(&row, 3)).to_string();
     assert!(as_candle.contains("`k.min(2)`"), "{as_candle}");
     Ok(())

@@ -3,6 +3,7 @@
 use candle_core::{DType, Device, IndexOp, Result, Tensor};
 use cluster_topk_candle::cluster_topk::MaskBits;
 use cluster_topk_candle::{Error, Sampler, TopK};
+use std::assert_matches;
 
 #[test]
 fn each_row_has_its_own_sampler_and_mask() -> Result<()> {
@@ -63,8 +64,8 @@ fn a_k_of_zero_or_beyond_the_row_turns_top_k_off() -> Result<()> {
 fn wrong_arguments_are_refused() -> Result<()> {
     let (top, logits, sampler) = (TopK::new(), Tensor::new(&[1f32, 2.0], &Device::Cpu)?, Sampler::new(1, 0));
     assert_eq!(top.sample(&logits, &[sampler], None)?.to_scalar::<u32>()?, 1);
-    assert!(matches!(top.sample(&logits, &[], None), Err(Error::Samplers { samplers: 0, rows: 1 })));
-    assert!(matches!(top.sample(&logits, &[Sampler { top_p: 2.0, ..sampler }], None), Err(Error::TopK(_))));
-    assert!(matches!(top.sample(&logits.to_dtype(DType::F64)?, &[sampler], None), Err(Error::DType { .. })));
+    assert_matches!(top.sample(&logits, &[], None), Err(Error::Samplers { samplers: 0, rows: 1 }));
+    assert_matches!(top.sample(&logits, &[Sampler { top_p: 2.0, ..sampler }], None), Err(Error::TopK(_)));
+    assert_matches!(top.sample(&logits.to_dtype(DType::F64)?, &[sampler], None), Err(Error::DType { .. }));
     Ok(())
 }

@@ -9,6 +9,7 @@ use crate::site::{Site, set_line};
 use crate::stack;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::mem::DropGuard;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
 use std::rc::Rc;
@@ -83,21 +84,11 @@ pub(crate) fn with<R>(f: impl FnOnce(&mut Machine) -> R) -> R {
     f(&mut machine.borrow_mut())
 }
 
-/// Names the machine of a launch for as long as it runs.
-struct Current;
-
-impl Current {
-    fn set(machine: &RefCell<Machine>) -> Self {
-        assert!(MACHINE.get().is_null(), "a launch runs within a launch");
-        MACHINE.set(machine);
-        Self
-    }
-}
-
-impl Drop for Current {
-    fn drop(&mut self) {
-        MACHINE.set(ptr::null());
-    }
+/// Names the machine of a launch until the result is dropped.
+fn make_current(machine: &RefCell<Machine>) -> impl Sized + use<> {
+    assert!(MACHINE.get().is_null(), "a launch runs within a launch");
+    MACHINE.set(machine);
+    DropGuard::new((), |()| MACHINE.set(ptr::null()))
 }
 
 /// Runs `kernel` once for every thread of the launch, interleaved as `options` say, until all have returned.
@@ -133,7 +124,7 @@ pub fn launch(
     memory.begin();
     set_line(0);
     let machine = RefCell::new(Machine::new(launch, options.into(), std::mem::take(memory)));
-    let current = Current::set(&machine);
+    let current = make_current(&machine);
     let kernel: Rc<dyn Fn()> = Rc::new(move || {
         if let Err(payload) = catch_unwind(AssertUnwindSafe(&kernel)) {
             let text = message(&*payload);

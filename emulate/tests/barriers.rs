@@ -8,6 +8,7 @@ use cluster_topk_emulate::device::{
 };
 use cluster_topk_emulate::{Rule, ThreadId};
 use common::{blocks, me, runs, stops, stops_with};
+use std::mem::DropGuard;
 
 const ALL: u32 = u32::MAX;
 
@@ -119,15 +120,9 @@ fn votes_and_reductions() {
 
 #[test]
 fn a_panic_is_the_launch_s() {
-    struct Syncs;
-    impl Drop for Syncs {
-        fn drop(&mut self) {
-            // Never waits: the thread unwinds.
-            block_sync();
-        }
-    }
     let fault = stops(blocks(1, 64), Rule::Panic, || {
-        let _syncs = Syncs;
+        // It never waits in the thread that unwinds.
+        let _syncs = DropGuard::new((), |()| block_sync());
         if me() == 33 {
             std::panic::panic_any("as it happens");
         }

@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     request.run(&env)?;
 
     let answers: Vec<u8> = indices
-        .chunks_exact(NEIGHBOURS)
+        .chunks(NEIGHBOURS)
         .map(|indices| majority(indices.iter().map(|&index| labels[known[index as usize]])))
         .collect();
     let is_right = |q: &usize| answers[*q] == labels[queries[*q]];

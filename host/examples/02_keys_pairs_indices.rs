@@ -8,6 +8,7 @@ use cluster_topk::{
     Direction::{Largest, Smallest},
     prelude::*,
 };
+use std::assert_matches;
 
 fn main() -> Result<(), cluster_topk::Error> {
     let env = Env::cpu();
@@ -62,6 +63,6 @@ fn main() -> Result<(), cluster_topk::Error> {
     // Mistakes are typed errors that name the argument, what was required and what was given.
     let error = select(Largest, Segments::rows(&keys, 2, 5), 3).keys(&mut best).run(&env).unwrap_err();
     println!("an output of 3 for 2 rows of 3  {error}");
-    assert!(matches!(error, cluster_topk::Error::BufferTooShort { required: 6, given: 3, .. }));
+    assert_matches!(error, cluster_topk::Error::BufferTooShort { required: 6, given: 3, .. });
     Ok(())
 }

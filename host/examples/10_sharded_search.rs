@@ -63,8 +63,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     assert!(answers.iter().all(|answer| *answer == answers[0]), "every rank has the same answer");
 
     println!("{} images in {ranks} shards", index.len());
-    let neighbours =
-        answers[0].chunks_exact(NEIGHBOURS).map(|indices| indices.iter().map(|&i| index[i as usize]));
+    let neighbours = answers[0].chunks(NEIGHBOURS).map(|indices| indices.iter().map(|&i| index[i as usize]));
     let mut right = 0;
     for (i, (&query, neighbours)) in queries.iter().zip(neighbours).enumerate() {
         let neighbours: Vec<usize> = neighbours.collect();

@@ -6,6 +6,7 @@ use cluster_topk::cudarc::driver::sys::{self, CUgraphInstantiate_flags, CUstream
 use cluster_topk::{Error, Gpu, prelude::*};
 use cust::memory::{CopyDestination, DeviceBuffer};
 use cust::stream::{Stream, StreamFlags};
+use std::assert_matches;
 use std::ffi::c_void;
 use std::time::Duration;
 
@@ -126,7 +127,7 @@ fn a_scope_returns_the_error_of_its_calls() {
     let answer = gpu.cust_scope(|scope| {
         max_keys(&scope.read(&keys), K, &mut scope.write(&mut out)).run(&Env::gpu(gpu.clone()))
     });
-    assert!(matches!(answer, Err(Error::BufferTooShort { .. })), "{answer:?}");
+    assert_matches!(answer, Err(Error::BufferTooShort { .. }));
     // SAFETY: the stream is the engine's own.
     let idle = unsafe { sys::cuStreamQuery(gpu.stream().cu_stream()) };
     assert_eq!(idle, sys::CUresult::CUDA_SUCCESS);

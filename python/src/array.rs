@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use std::fmt;
 
 /// A number for each dimension.
-pub(crate) type Dims<T = usize> = SmallVec<[T; 4]>;
+pub(crate) type Dims<T = usize> = SmallVec<T, 4>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Device {

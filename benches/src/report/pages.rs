@@ -72,7 +72,7 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
 /// Those of `table`, and if a table has no end.
 pub fn fill(page: &str, table: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     fn name_in(line: &str) -> Option<&str> {
-        line.strip_prefix("<!-- table: ")?.strip_suffix(" -->")
+        line.strip_circumfix("<!-- table: ", " -->")
     }
     let (mut text, mut lines) = (String::new(), page.lines());
     while let Some(line) = lines.next() {

@@ -8,6 +8,7 @@ mod seconds;
 use cluster_topk_benches::fit::{Case, Kind};
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::results::Run;
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -278,7 +279,7 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
     let runs = [("jobs.csv".to_owned(), measured(&folder, "jobs"))];
     let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
     let with_peer = Vec::from_iter(table.lines().filter(|line| line.ends_with("| 7.0 |")));
-    assert!(matches!(with_peer[..], [line] if line.contains(", route |")), "{table}");
+    assert_matches!(with_peer[..], [line] if line.contains(", route |"), "{table}");
     assert_eq!(table.lines().filter(|line| line.starts_with('|')).count(), 2 + 5, "{table}");
 }
 

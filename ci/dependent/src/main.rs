@@ -1,5 +1,6 @@
 //! Uses the library as a user would: its public API, a payload type of its own, its error type behind `?`.
 
+use std::assert_matches;
 use cluster_topk::prelude::*;
 use std::error::Error;
 
@@ -27,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     assert_eq!(theirs.map(|candidate| candidate.document), [1, 2, 3, 5]);
 
     let too_short = max_keys(&scores, 3, &mut best[..2]).run(&env);
-    assert!(matches!(too_short, Err(cluster_topk::Error::BufferTooShort { required: 3, given: 2, .. })));
+    assert_matches!(too_short, Err(cluster_topk::Error::BufferTooShort { required: 3, given: 2, .. }));
 
     // Long enough to be shared between threads, where there are several.
     let long: Vec<u32> = (0..1 << 20).map(|i: u32| i.wrapping_mul(0x9E37_79B9)).collect();

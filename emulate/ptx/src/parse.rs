@@ -123,7 +123,7 @@ impl<'t> Names<'t> {
         if let Some(Target { register, .. }) = self.register(word) {
             return Some(Source { register, number: 0 });
         }
-        let number = match word.strip_prefix("0f").or_else(|| word.strip_prefix("0x")?.strip_suffix('U')) {
+        let number = match word.strip_prefix("0f").or_else(|| word.strip_circumfix("0x", 'U')) {
             _ if word == SHARED_MEMORY || word.ends_with("_param_0") => 0,
             Some(bits) => u64::from_str_radix(bits, 16).ok()?,
             None => word.parse::<i128>().ok()? as u64,
@@ -132,7 +132,7 @@ impl<'t> Names<'t> {
     }
 
     fn address(&self, word: &str) -> Option<Source> {
-        let word = word.strip_prefix('[')?.strip_suffix(']')?;
+        let word = word.strip_circumfix('[', ']')?;
         let (base, offset) = word.split_once('+').unwrap_or((word, "0"));
         let Source { register, number } = self.source(base)?;
         Some(Source { register, number: number.wrapping_add_signed(offset.parse().ok()?) })
@@ -140,7 +140,7 @@ impl<'t> Names<'t> {
 
     /// The words in braces, or the one there is.
     fn list<T>(&self, word: &str, of: impl Fn(&str) -> Option<T>) -> Option<Box<[T]>> {
-        let word = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')).unwrap_or(word);
+        let word = word.strip_circumfix('{', '}').unwrap_or(word);
         word.split(',').map(|word| of(word.trim())).collect()
     }
 
@@ -332,7 +332,7 @@ fn file(name: &str) -> &str {
 
 /// The scope of an atomic addition, and its memory.
 fn atomic(rest: &str) -> Option<(Scope, &str)> {
-    let rest = rest.strip_prefix("relaxed.")?.strip_suffix(".add.u32")?;
+    let rest = rest.strip_circumfix("relaxed.", ".add.u32")?;
     let (scope, memory) = rest.split_once('.')?;
     let scope = match scope {
         "cta" => Scope::Block,

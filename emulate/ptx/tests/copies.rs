@@ -4,6 +4,7 @@ use cluster_topk_emulate::{
     Fault, Launch, Memory, Mutation, Op, Options, Report, Rule, Schedule, Use, launch,
 };
 use cluster_topk_emulated_ptx::Module;
+use std::assert_matches;
 
 /// The first of two threads starts two copies, each in a group of its own: to bytes 0 to 15, and 16 to 31.
 const START: &str = "
@@ -111,7 +112,7 @@ fn another_thread_needs_a_barrier_behind_the_wait() {
     for options in options() {
         let fault =
             run(&["bar.sync 0;", WAIT, "@!%p0 ld.shared.u32 %r2, [%r0];"], options).expect_err("a race");
-        assert!(matches!(fault.rule, Rule::Race | Rule::CopyNotComplete), "{fault}");
+        assert_matches!(fault.rule, Rule::Race | Rule::CopyNotComplete, "{fault}");
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) fn digits() -> (Vec<&'static [u8]>, &'static [u8]) {
     // In a `.npy` file the array follows the header.
     let array = |file: &'static [u8], bytes: usize| &file[file.len() - bytes..];
     let pixels = array(include_bytes!("digits.npy"), IMAGES * PIXELS);
-    (pixels.chunks_exact(PIXELS).collect(), array(include_bytes!("digits-labels.npy"), IMAGES))
+    (pixels.chunks(PIXELS).collect(), array(include_bytes!("digits-labels.npy"), IMAGES))
 }
 
 /// The squared distance of two images. With 64 pixels of at most 16, it fits.

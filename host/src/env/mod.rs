@@ -78,7 +78,7 @@ impl Strictness for Lenient {
 /// # let _ = ranker.env;
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
-/// 
+///
 /// Make an environment once and keep it. A GPU engine loads a kernel when it is first used, and unloads it
 /// when the last engine of the device is dropped. Clones are cheap, and threads may share an environment.
 #[derive(Debug)]

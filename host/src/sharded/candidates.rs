@@ -173,10 +173,10 @@ impl Candidates {
         }
         let mut words = vec![0u32; self.items() * self.payload.bytes() / 4];
         for row in words.chunks_exact_mut(self.row() * self.payload.bytes() / 4) {
-            for (items, first) in self.columns.windows(2).zip(&self.firsts) {
+            for (&[start, end], first) in self.columns.array_windows().zip(&self.firsts) {
                 // Little-endian or not: the low word of an index of 8 bytes.
                 let low = if cfg!(target_endian = "big") { self.payload.bytes() / 4 - 1 } else { 0 };
-                for item in items[0]..items[1] {
+                for item in start..end {
                     row[item * self.payload.bytes() / 4 + low] = *first as u32;
                 }
             }

@@ -197,7 +197,7 @@ pub(super) fn exchange(
     // A word that says whether there are terms, and these.
     const WORDS: usize = 1 + TERMS;
     let mut words = vec![0; ranks * WORDS + 1];
-    if let (Ok(terms), Some(slot)) = (&mine, words.chunks_exact_mut(WORDS).nth(rank)) {
+    if let (Ok(terms), Some(slot)) = (&mine, words.as_chunks_mut::<WORDS>().0.get_mut(rank)) {
         slot[0] = 1;
         slot[1..].copy_from_slice(&terms.0);
     }
@@ -207,7 +207,7 @@ pub(super) fn exchange(
     communicator.all_reduce_sum(&mut words)?;
     let mine = mine?;
     let worth = words[ranks * WORDS] as usize;
-    let all = words.chunks_exact(WORDS).enumerate().map(|(rank, slot)| {
+    let all = words.as_chunks::<WORDS>().0.iter().enumerate().map(|(rank, slot)| {
         let mut terms = Terms([0; TERMS]);
         terms.0.copy_from_slice(&slot[1..]);
         if slot[0] != 1 {

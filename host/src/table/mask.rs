@@ -87,7 +87,7 @@ impl<'a> Mask<'a, HostMemory> {
             return Ok(());
         };
         let mask = *self.row_lengths.get(row).unwrap_or(&lengths.longest);
-        if mask < keys { Err(Error::MaskLength { segment: Some(segment), mask, keys }) } else { Ok(()) }
+        (mask >= keys).ok_or(Error::MaskLength { segment: Some(segment), mask, keys })
     }
 
     /// The same mask, borrowed for less time. The compiler cannot tell that for every memory.

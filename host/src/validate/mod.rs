@@ -93,7 +93,7 @@ pub(crate) fn known_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -
 /// A buffer of at least `required` elements.
 pub(crate) fn long_enough(buffer: BufferName, required: u128, given: usize) -> Result<(), Error> {
     let given = given as u128;
-    if required <= given { Ok(()) } else { Err(Error::BufferTooShort { buffer, required, given }) }
+    (required <= given).ok_or(Error::BufferTooShort { buffer, required, given })
 }
 
 /// The elements of the key buffer up to the last key of `rows` rows of `size` keys; 0 where there is no key.

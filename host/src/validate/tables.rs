@@ -96,6 +96,7 @@ impl IndexRange {
 mod tests {
     use super::*;
     use TableRows::{Pitched, Shared};
+    use std::assert_matches;
 
     fn too_short(buffer: BufferName, required: u128, given: u128) -> Result<u64, Error> {
         Err(Error::BufferTooShort { buffer, required, given })
@@ -131,7 +132,7 @@ mod tests {
         assert_eq!(pages(0, 3, 0), narrow(ArgumentName::PageTablePitch, 1, 0));
         for page_size in [0, 1 << 31] {
             let refused = pages_per_segment((12, Pitched(Spacing::dense(4))), page_size, 3, 1);
-            assert!(matches!(refused, Err(Error::OutOfBounds { lo: 1, .. })));
+            assert_matches!(refused, Err(Error::OutOfBounds { lo: 1, .. }));
         }
     }
 }

@@ -3,6 +3,7 @@
 use cluster_topk::Error;
 use cluster_topk::prelude::*;
 use ndarray::{Array, Array3, ArrayRef, Axis, Dimension, SliceInfoElem, arr0, s};
+use std::assert_matches;
 
 fn smallest<D: Dimension>(array: &ArrayRef<i32, D>) -> Result<Vec<i32>, Error> {
     let mut smallest = vec![0; array.len() / array.shape().last().copied().unwrap_or(1).max(1)];
@@ -46,7 +47,7 @@ fn slices_with_gaps_are_read_in_place() {
     for slice in
         [s![.., 4, ..].as_ref(), s![.., -5, ..].as_ref(), s![..4, .., ..].as_ref(), s![.., 0].as_ref()]
     {
-        assert!(matches!(of_slice(slice), Err(Error::BadSlice { .. })), "{slice:?}");
+        assert_matches!(of_slice(slice), Err(Error::BadSlice { .. }), "{slice:?}");
     }
 }
 

@@ -22,16 +22,16 @@ fn items_are_in_the_order_of_the_contract() {
                 max_indices(Segments::ragged(&keys, &offsets), K, &mut found)
                     .run(&env)
                     .expect("it is served");
-                for (ends, found) in offsets.windows(2).zip(found.chunks(K)) {
-                    let descending = |index: u32| !keys[(ends[0] + index) as usize];
-                    let mut expected: Vec<u32> = (0..ends[1] - ends[0]).collect();
+                for (&[start, end], found) in offsets.array_windows().zip(found.chunks(K)) {
+                    let descending = |index: u32| !keys[(start + index) as usize];
+                    let mut expected: Vec<u32> = (0..end - start).collect();
                     expected.sort_by_key(|&index| (descending(index), index ^ mirror));
                     expected.truncate(K);
                     expected.sort_unstable();
                     if ordering == OutputOrdering::StableSorted {
                         expected.sort_by_key(|&index| descending(index));
                     }
-                    assert_eq!(found, expected, "{ends:?}, {contract:?}");
+                    assert_eq!(found, expected, "{start}..{end}, {contract:?}");
                 }
             }
         }

@@ -75,7 +75,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     let [outer, length, inner] = around(shape, dim);
     let count = outer.saturating_mul(inner);
 
-    let mut of_results = Dims::from_slice(shape);
+    let mut of_results = Dims::from_slice_copy(shape);
     if let Some(items) = of_results.get_mut(dim) {
         *items = k;
     }
@@ -122,7 +122,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     let (rows, keys, uneven) = match found {
         Some(found) => found,
         None => {
-            let strides = dense_strides(shape, Some(dim).filter(|_| inner > 1));
+            let strides = dense_strides(shape, (inner > 1).then_some(dim));
             copy = scratch(shape, &strides, key_type)?;
             copy_keys_or_items(&copy, x, key_type)?;
             in_place(&copy, key_type, demand)?.expect("a new tensor is aligned, and has rows without gaps")

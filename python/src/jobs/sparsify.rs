@@ -35,7 +35,7 @@ pub(crate) fn sparsify<'py>(
         // Without a dimension the whole array is one row.
         let is_whole = dim.is_none() || shape.is_empty();
         let all = element_count(&shape);
-        let of_keys = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
+        let of_keys = if is_whole { Dims::from([all]) } else { shape.clone() };
         let (dim, k) = checked(&of_keys, dim.unwrap_or(0), arguments.get("k")?.integer()?, LargeK::Refused)?;
         let mut rows = of_keys.clone();
         let length = rows.remove(dim);

@@ -149,7 +149,7 @@ unsafe fn arrays<'x>(
     types: *const c_int,
     of_a_buffer: c_int,
     entries: *const *const XLA_FFI_Buffer,
-) -> Option<SmallVec<[Option<Array<'x>>; 4]>> {
+) -> Option<SmallVec<Option<Array<'x>>, 4>> {
     let count = usize::try_from(count).ok().filter(|&count| count > 0)?;
     // SAFETY: the caller's promise, and a list with entries is not null.
     let types = unsafe { slice::from_raw_parts(types, count) };

@@ -10,6 +10,7 @@ macro_rules! ambiguous_calls {
         use cluster_topk::sampling::{Draw, filter_logits, sample};
         use cluster_topk::sparsity::sparsify;
         use cluster_topk::{Error, MaskBits};
+        use std::assert_matches;
         let keys = $upload(&[1f32, 2., 3., 9., 9., 9., /*  */ 6., 5., 4., 9., 9., 9.][..]);
         let (mut best, mut space) = ($upload(&[0f32; 2][..]), $upload(&vec![0u8; 1 << 16][..]));
 
@@ -86,7 +87,7 @@ macro_rules! ambiguous_calls {
                 if has_ids { adding.ids(&all_ids) } else { adding }.run($env)
             };
             // Neither a refused chunk nor one without keys decides.
-            assert!(matches!(add(Segments::rows(&keys, 1, 6), !has_ids), Err(Error::OutOfBounds { .. })));
+            assert_matches!(add(Segments::rows(&keys, 1, 6), !has_ids), Err(Error::OutOfBounds { .. }));
             add(no_keys, !has_ids).unwrap();
             add(Segments::rows(&keys, 2, 2), has_ids).unwrap();
             assert_eq!(add(rows, !has_ids), Err(Error::MixedIds { has_ids: !has_ids }));

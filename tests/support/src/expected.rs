@@ -71,8 +71,8 @@ impl<K: TestKey> Expected<K> {
                 None => Ok(()),
             };
         }
-        if let Some(pair) = given.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(format!("index {} twice", pair[0].0));
+        if let Some([(index, _), _]) = given.array_windows().find(|[left, right]| left.0 == right.0) {
+            return Err(format!("index {index} twice"));
         }
         let among = |items: &[(u32, K)]| {
             let items = bits(items);

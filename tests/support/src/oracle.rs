@@ -201,7 +201,7 @@ mod tests {
             f32::INFINITY,
             f32::NAN,
         ];
-        assert!(ascending.windows(2).all(|pair| pair[0].order(pair[1]) == Ordering::Less));
+        assert!(ascending.array_windows().all(|&[left, right]| left.order(right) == Ordering::Less));
         assert_eq!((-0.0f32).order(0.0), Ordering::Equal);
         // The 16-bit orders, written by bits, agree with the wider type's over every pattern.
         for (l, r) in (0..=u16::MAX).map(|b| (b, b.wrapping_mul(0x9E37).wrapping_add(77))) {

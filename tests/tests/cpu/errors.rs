@@ -5,6 +5,7 @@
 use cluster_topk::args::Immediate;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error, Mask, PageTable};
+use std::assert_matches;
 
 const LIMIT: i128 = i32::MAX as i128;
 const KEYS: [i32; 12] = [3, 1, 4, 1, 5, 9, 2, 6, 5, 3, 5, 8];
@@ -291,5 +292,5 @@ fn a_workspace_on_the_cpu() {
     assert_eq!((out, room), ([19_999, 19_998, 19_997], [7; 5]));
     // What is wrong with the request is said here, too.
     let asked = max_indices(&keys, 4, &mut out).workspace_bytes(&Env::cpu());
-    assert!(matches!(asked, Err(Error::BufferTooShort { .. })), "{asked:?}");
+    assert_matches!(asked, Err(Error::BufferTooShort { .. }));
 }

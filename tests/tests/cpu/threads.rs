@@ -6,6 +6,7 @@ use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Form, Int, Number, Order, Pair, Request, Requirement};
 use cluster_topk_tests::runner::cpu::CpuRunner;
+use std::assert_matches;
 
 /// Long enough to be shared between threads.
 const LONG: usize = (1 << 18) + 4321;
@@ -176,7 +177,7 @@ fn without_threads_the_caller_does_the_work() {
             .args(["--test-threads=1", "without_threads_the_caller_does_the_work"])
             .env("RUST_MIN_STACK", STACK);
         let output = again.output().unwrap();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
         return assert!(output.status.success() && text.contains("1 passed"), "{text}");
     }
     let keys: Vec<u32> = (0..1 << 20).collect();
@@ -187,5 +188,5 @@ fn without_threads_the_caller_does_the_work() {
     }
     assert_eq!(Cpu::new().threads(), 1);
     assert_eq!(Cpu::with_threads(1).unwrap().threads(), 1);
-    assert!(matches!(Cpu::with_threads(2), Err(cluster_topk::Error::ThreadPool { threads: 2, .. })));
+    assert_matches!(Cpu::with_threads(2), Err(cluster_topk::Error::ThreadPool { threads: 2, .. }));
 }

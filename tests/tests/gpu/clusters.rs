@@ -19,6 +19,7 @@ use cluster_topk_tests::request::{
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::f16;
 use rand::RngExt;
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 /// Bytes of a chunk, which is what a block takes at a time.
@@ -59,7 +60,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
                 let runner = device.runner.on_clusters(caps).with_variant(Family::ClusterRadix);
                 // The planner might take narrower clusters than the cap allows.
                 let width = max_cluster_width.unwrap_or(u32::MAX).min(device.widest_cluster());
-                let runner = runner.with_variant(Forced::Width(1 << width.ilog2()));
+                let runner = runner.with_variant(Forced::Width(width.isolate_highest_one()));
                 for (pair, k) in PAIRS.into_iter().zip([1, 100, len / 3, len - 1, len]) {
                     let requirement = Requirement::of(pair, Order::Unsorted);
                     let written = Written::KeysAndIndices(IndexType::U32);
@@ -233,8 +234,9 @@ fn plans(device: &'static Device) -> Outcome {
                 assert_eq!(waves.count, (count as u64).div_ceil(waves.clusters.into()), "{plan}");
                 assert!(max_resident_chunks.is_none_or(|stages| cluster.resident_chunks <= stages), "{plan}");
                 let fits = cluster.reread_chunks == 0;
-                assert!(
-                    matches!(cluster.width_reason, WidthReason::SingleBlock | WidthReason::LeastTime),
+                assert_matches!(
+                    cluster.width_reason,
+                    WidthReason::SingleBlock | WidthReason::LeastTime,
                     "{plan}"
                 );
                 assert_eq!(fits, plan.to_string().contains("resident: up to"), "{plan}");

@@ -11,6 +11,7 @@ use cluster_topk_abi::plan::BlockSize::{T256, T512};
 use cluster_topk_abi::plan::{Family, PrefillSize};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
+use std::assert_matches;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::derived_lengths", |device| in_each_kernel(device.runner.gpu()));
@@ -131,9 +132,10 @@ fn wrong_numbers(gpu: &Gpu) {
                 [rows.next_n(2), rows.ends($four).next_n(0), rows.ends($two), rows.ends($four).starts($two)];
             let [plain, none, few_ends, few_starts] =
                 all.map(|rows| max_indices(rows, 1, $out).run($env).unwrap_err());
-            assert!(matches!(plain, Error::BadParameter { argument: ArgumentName::NextN, .. }), "{plain}");
-            assert!(
-                matches!(none, Error::OutOfBounds { argument: ArgumentName::NextN, value: 0, .. }),
+            assert_matches!(plain, Error::BadParameter { argument: ArgumentName::NextN, .. }, "{plain}");
+            assert_matches!(
+                none,
+                Error::OutOfBounds { argument: ArgumentName::NextN, value: 0, .. },
                 "{none}"
             );
             assert_eq!(few_ends, Error::BufferTooShort { buffer: BufferName::Ends, required: 4, given: 2 });

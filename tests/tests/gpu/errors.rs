@@ -7,6 +7,7 @@ use cluster_topk::env::{BackendOverride, ForceBaseline};
 use cluster_topk::gpu::{ClusterCaps, DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Mask, PageTable};
+use std::assert_matches;
 
 const KEYS: [f32; 12] = [3.0, 1.0, 4.0, 1.0, 5.0, 9.0, 2.0, 6.0, 5.0, 3.0, 5.0, 8.0];
 
@@ -60,10 +61,10 @@ macro_rules! refused {
     ($buffers:ident, $env:expr, $request:expr, $error:pat) => {{
         let env = $env;
         let request = $request;
-        assert!(matches!(request.plan(&env), Err($error)), "{:?}", request.plan(&env));
-        assert!(matches!(request.prepare(&env), Err($error)), "{:?}", request.prepare(&env));
+        assert_matches!(request.plan(&env), Err($error), "{:?}", request.plan(&env));
+        assert_matches!(request.prepare(&env), Err($error), "{:?}", request.prepare(&env));
         let given = request.run(&env);
-        assert!(matches!(given, Err($error)), "{given:?}");
+        assert_matches!(given, Err($error));
         $buffers.untouched();
     }};
 }
@@ -132,7 +133,7 @@ fn caps(device: &'static Device) {
         ClusterCaps { single_block_max_seg_size: u32::MAX, ..ClusterCaps::NONE },
     ] {
         let given = gpu().with_cluster_caps(caps);
-        assert!(matches!(given, Err(Error::BadClusterCaps { .. })), "{given:?}");
+        assert_matches!(given, Err(Error::BadClusterCaps { .. }));
     }
 }
 
@@ -289,7 +290,7 @@ fn wrong_context(device: &'static Device) {
     let stream = other.new_stream().expect("a stream can be made");
     // SAFETY: the stream outlives the call, which makes no engine.
     let refused = unsafe { Gpu::on_raw(0, stream.cu_stream().cast()) };
-    assert!(matches!(refused, Err(Error::NotPrimaryContext)), "{refused:?}");
+    assert_matches!(refused, Err(Error::NotPrimaryContext));
 }
 
 /// What the host knows is refused; what only the device knows keeps its low bits.

@@ -121,7 +121,7 @@ fn is_main_thread() -> bool {
 /// side by side.
 fn run_apart(name: &str, command: &mut Command) -> Result<Completion, Failed> {
     let output = command.args(["--include-ignored", "--exact", name]).env(APART, "1").output()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     match text.lines().find_map(|line| line.split_once("ignored (")) {
         _ if !output.status.success() => Err(text.into()),
         Some((_, reason)) => Ok(Completion::ignored_with(reason.trim_end_matches(')'))),

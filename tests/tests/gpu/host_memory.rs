@@ -8,6 +8,7 @@ use cluster_topk::env::{BackendOverride, BestAvailable};
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{BufferName, Error, Gpu};
+use std::assert_matches;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("host_memory::values_end_with_the_last_segment", |_| last_segment());
@@ -75,7 +76,7 @@ fn last_segment() {
     let env = Env::best_available();
     let request = max_pairs(Segments::ragged(&keys, &[0i32, 11]), &values, 3, &mut best, &mut theirs);
     let plan = request.plan(&env).expect("it is served");
-    assert!(matches!(plan.engine, EnginePlan::Gpu(_)), "{plan}");
+    assert_matches!(plan.engine, EnginePlan::Gpu(_), "{plan}");
     request.run(&env).expect("what can be planned can be run");
     assert_eq!((best, theirs), ([9.0, 8.0, 7.0], [102, 104, 106]));
 }

@@ -12,6 +12,7 @@ use cluster_topk::{Error, Gpu};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use emulated_driver::GPUS;
+use std::assert_matches;
 use std::path::PathBuf;
 use std::process::Command;
 use std::{env, fs};
@@ -51,7 +52,7 @@ pub(crate) fn add(tests: &mut Tests) {
         if is_forced || ![(8, 0), (8, 6), (8, 9), (9, 0)].contains(&(capability.major, capability.minor)) {
             return Err(Skip("this machine gets PTX, unless the build has further cubins".into()));
         }
-        assert!(matches!(select(gpu).0, Ok(KernelCode::Cubin { .. })), "{}", gpu.kernel_code());
+        assert_matches!(select(gpu).0, Ok(KernelCode::Cubin { .. }), "{}", gpu.kernel_code());
         Ok(())
     });
     tests.add("small::a_group_by_the_fallback", a_group_by_the_fallback);

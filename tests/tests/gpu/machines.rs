@@ -10,6 +10,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Gpu};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::runner::gpu::of_gpu;
+use std::assert_matches;
 use std::sync::Arc;
 use std::thread;
 
@@ -44,7 +45,7 @@ pub(crate) fn add(tests: &mut Tests) {
         let keys = gpu.stream().clone_htod(&keys(40)).unwrap();
         let mut best = gpu.stream().alloc_zeros::<u32>(1).unwrap();
         let refused = max_keys(&keys, 1, &mut best).run(&Env::gpu(gpu.clone()));
-        assert!(matches!(refused, Err(Error::Jit { .. })), "{refused:?}");
+        assert_matches!(refused, Err(Error::Jit { .. }));
         // Another kernel of the same module.
         select(gpu, 100, 3);
     });
@@ -144,7 +145,7 @@ fn narrow_clusters() {
 
 fn three_free_multiprocessors() {
     let none = Gpu::new(0).unwrap().with_max_multiprocessors(0);
-    assert!(matches!(none, Err(Error::OutOfBounds { argument: ArgumentName::Multiprocessors, .. })));
+    assert_matches!(none, Err(Error::OutOfBounds { argument: ArgumentName::Multiprocessors, .. }));
     let gpu = Gpu::new(0).unwrap().with_max_multiprocessors(3).unwrap();
     select(gpu.clone(), 20_000, 8);
     assert_eq!(select_by(BackendOverride::ForceGrid, gpu, 60_000, 5000), (3, 1));

@@ -8,6 +8,7 @@ use cluster_topk::cudarc::driver::{CudaContext, CudaSlice};
 use cluster_topk::prelude::*;
 use cluster_topk::sharded::{Communicator, Nccl, NcclId, Place, Sharded};
 use cluster_topk::{Error, Gpu, ShardError};
+use std::assert_matches;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("nccl::a_rank_dies", &[], || {
         let mut rank = Rank::beside("dead", None);
         let waited = rank.nccl().wait();
-        assert!(matches!(waited, Err(Error::Shard(ShardError::Nccl { code: 6, .. }))), "{waited:?}");
+        assert_matches!(waited, Err(Error::Shard(ShardError::Nccl { code: 6, .. })));
         rank.is_aborted();
     });
     tests.add_on_emulated("nccl::a_rank_falls_silent", &[], || {

@@ -16,6 +16,7 @@ use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::of_gpu;
+use std::assert_matches;
 
 /// Items that a block of an H200 holds if keys have up to 32 bits. Of wider ones it holds half as many.
 const CAPACITY: usize = 16_384;
@@ -189,7 +190,7 @@ fn host_buffers() {
         let request = max_indices(Segments::rows(&keys, 2, 60_000), k, &mut found);
         assert_eq!(request.workspace_bytes(&env), Ok(0));
         let plan = request.plan(&env).expect("it is served");
-        assert!(matches!(plan.engine, EnginePlan::Gpu(_)), "{plan}");
+        assert_matches!(plan.engine, EnginePlan::Gpu(_), "{plan}");
         request.run(&env).expect("it is served");
         max_indices(Segments::rows(&keys, 2, 60_000), k, &mut wanted).run(&Env::cpu()).expect("it is served");
         assert!(found == wanted, "k = {k}");

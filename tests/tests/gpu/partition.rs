@@ -17,6 +17,7 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Options, Order, Pair, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
+use std::assert_matches;
 use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -144,7 +145,7 @@ fn a_job_with_less_workspace(gpu: &Gpu) {
     let plan = job!().plan(&env).unwrap();
     assert!(of_gpu(&plan).grid.is_some() && job!().workspace_bytes(&env).unwrap() > ITEM_BYTES, "{plan}");
     let refused = job!().workspace(&mut workspace.slice_mut(16..)).run(&env);
-    assert!(matches!(refused, Err(Error::BufferTooShort { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::BufferTooShort { .. }));
 
     job!().workspace(&mut workspace).prepare(&env).unwrap();
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses

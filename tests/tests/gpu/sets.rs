@@ -17,6 +17,7 @@ use cluster_topk_tests::request::{Direction, Tie};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use rand::RngExt;
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -37,13 +38,6 @@ pub(crate) fn add(tests: &mut Tests) {
 /// Runs `test` while another stream copies 128 MiB and looks for the largest key of each of many rows of it,
 /// over and over.
 fn beside_others(context: &Arc<CudaContext>, test: impl FnOnce()) {
-    /// Ends the copies when the test ends, in whatever way.
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -67,7 +61,8 @@ fn beside_others(context: &Arc<CudaContext>, test: impl FnOnce()) {
             }
             println!("# beside {rounds} copies of 128 MiB and kernels that read them");
         });
-        let _stop = Stop(&stop);
+        // It ends the copies when the test ends, in whatever way.
+        let _stop = DropGuard::new(&stop, |stop| stop.store(true, Ordering::Relaxed));
         test();
     });
 }

@@ -13,6 +13,7 @@ use cluster_topk::sharded::{Communicator, Nccl, NcclId, Place, Sharded, Threads,
 use cluster_topk::{Error, Gpu, ShardError, ShardTerm};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use half::bf16;
+use std::assert_matches;
 use std::thread;
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -151,10 +152,7 @@ fn other_memory() {
         let mut best = gpu.stream().alloc_zeros::<u32>(2).unwrap();
         let mut workspace = gpu.stream().alloc_zeros::<u8>(1 << 20).unwrap();
         let given = sharded.run(max_indices(&keys, 2, &mut best).workspace(&mut workspace), &env);
-        assert!(
-            matches!(given, Err(Error::Shard(ShardError::NotAgreed { term: ShardTerm::Memory, .. }))),
-            "{given:?}"
-        );
+        assert_matches!(given, Err(Error::Shard(ShardError::NotAgreed { term: ShardTerm::Memory, .. })));
     });
 }
 
@@ -187,7 +185,7 @@ impl Communicator for Garbled {
         self.0.all_reduce_sum(words)?;
         // Three rows of 32 samples of both ranks. No sample has 31 before it.
         if words.len() == 3 * 2 * 32 {
-            for row in words.chunks_exact_mut(2 * 32) {
+            for row in words.as_chunks_mut::<{ 2 * 32 }>().0 {
                 let (first, second) = row.split_at_mut(32);
                 first.iter_mut().zip(0..).for_each(|(word, i)| *word = 2 * i);
                 second.fill(19);
@@ -213,7 +211,7 @@ fn workspaces() {
         assert_eq!(missing, Err(Error::WorkspaceMissing { required: required as u64 }));
         let mut short = stream.alloc_zeros::<u8>(required - 1).unwrap();
         let given = sharded.run(max_indices(&keys, 4, &mut best).workspace(&mut short), &env);
-        assert!(matches!(given, Err(Error::BufferTooShort { .. })), "{given:?}");
+        assert_matches!(given, Err(Error::BufferTooShort { .. }));
     });
 }
 
@@ -234,11 +232,11 @@ fn refused_before_the_exchange() {
                 let out = unsafe { DeviceViewMut::<u32>::from_raw(address, 2) };
                 sharded.run(max_keys(&keys, 2, out).workspace(&mut workspace), &env)
             };
-            assert!(matches!(run(unaligned), Err(Error::Unaligned { .. })));
-            assert!(matches!(run(shared), Err(Error::Overlap { .. })));
+            assert_matches!(run(unaligned), Err(Error::Unaligned { .. }));
+            assert_matches!(run(shared), Err(Error::Overlap { .. }));
             let mut per_thread = stream.context().per_thread_stream().alloc_zeros::<u32>(2).unwrap();
             let refused = sharded.run(max_keys(&keys, 2, &mut per_thread).workspace(&mut workspace), &env);
-            assert!(matches!(refused, Err(Error::PerThreadStream { .. })), "{refused:?}");
+            assert_matches!(refused, Err(Error::PerThreadStream { .. }));
         }
         sharded.run(max_keys(&keys, 2, &mut best).workspace(&mut workspace), &env).unwrap();
         stream.clone_dtoh(&best).unwrap()

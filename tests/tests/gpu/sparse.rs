@@ -17,6 +17,7 @@ use cluster_topk_tests::generators::{Case, FormKind, Shape};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Mask, Number, Part};
 use half::{bf16, f16};
+use std::assert_matches;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::magnitudes", |device| {
@@ -171,7 +172,7 @@ fn in_a_graph(gpu: &Gpu) {
             $then;
         }};
     }
-    jobs!(job => assert!(matches!(job.run(&env), Err(Error::WorkspaceMissing { .. }))));
+    jobs!(job => assert_matches!(job.run(&env), Err(Error::WorkspaceMissing { .. })));
     assert_eq!(download(gpu, &rows), [9; 3]);
     jobs!(job => job.prepare(&env).unwrap());
     let graph = captured(gpu, || {

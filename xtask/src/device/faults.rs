@@ -63,6 +63,7 @@ pub(super) fn convergence_fault(name: &str, assembly: &Assembly, verdict: &Verdi
 #[cfg(test)]
 mod tests {
     use super::{Usage, text_faults, usage_fault};
+    use std::assert_matches;
 
     #[test]
     fn a_stack_frame_without_spills_is_a_fault() {
@@ -94,7 +95,7 @@ mod tests {
             ("\tadd.s16x2 %r1, %r2, %r3;", "can lose a constant"),
         ] {
             let faults = text_faults("m", line);
-            assert!(matches!(&faults[..], [fault] if fault.contains(reason)), "{line}: {faults:?}");
+            assert_matches!(&faults[..], [fault] if fault.contains(reason), "{line}: {faults:?}");
         }
         let harmless = "max.u32 %r1, %r2, %r3;\nmin.s64 %rd1, %rd2, 0;\nadd.s32 %r1, %r2, 1; // max.s32\n";
         assert_eq!(text_faults("m", harmless), [""; 0]);

@@ -107,7 +107,7 @@ impl<K: Key> Reference<K> {
         segment: usize,
     ) -> Result<(), &'static str> {
         let (Setting { contract, outputs, options, .. }, Self { shape, wanted, .. }) = (setting, self);
-        let require = |holds: bool, fault| if holds { Ok(()) } else { Err(fault) };
+        let require = |holds: bool, fault| holds.ok_or(fault);
         let compare = |a: K, b: K| compared(options, a, b);
         let own = &host[segment * shape.length..][..self.lengths[segment] as usize];
         let start = if options.has(Extra::Starts) { setting.lengths.start(*shape, segment) } else { 0 };

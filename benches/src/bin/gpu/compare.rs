@@ -80,7 +80,7 @@ fn machine() -> String {
     let query = ["--query-gpu=name,driver_version", "--format=csv,noheader"];
     let answer =
         Command::new("nvidia-smi").args(query).output().ok().filter(|answer| answer.status.success());
-    let text = answer.map(|answer| String::from_utf8_lossy(&answer.stdout).into_owned()).unwrap_or_default();
+    let text = answer.map(|answer| String::from_utf8_lossy_owned(answer.stdout)).unwrap_or_default();
     // A line for each GPU.
     text.lines().next().map_or("a GPU".into(), |gpu| gpu.replace(", ", ", driver "))
 }

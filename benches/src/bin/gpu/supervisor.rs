@@ -148,7 +148,7 @@ fn lines_of(output: io::PipeReader) -> Receiver<String> {
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         let mut lines = BufReader::new(output).split(b'\n').map_while(Result::ok);
-        lines.try_for_each(|line| sender.send(String::from_utf8_lossy(&line).into_owned()))
+        lines.try_for_each(|line| sender.send(String::from_utf8_lossy_owned(line)))
     });
     lines
 }

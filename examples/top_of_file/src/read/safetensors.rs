@@ -13,9 +13,7 @@ use std::io::{Read, Seek, SeekFrom};
 /// The file holds the length of the header, the header, and the tensors. The library checks that the header
 /// fits itself.
 pub(super) fn read(mut reader: impl Read + Seek, bytes: u64, name: Option<&str>) -> Result<Table, ReadError> {
-    let require = |required| {
-        if required > bytes { Err(ReadError::Truncated { required, given: bytes }) } else { Ok(()) }
-    };
+    let require = |required| (required <= bytes).ok_or(ReadError::Truncated { required, given: bytes });
     require(8)?;
     let mut length = [0; 8];
     reader.read_exact(&mut length)?;

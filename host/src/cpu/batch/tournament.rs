@@ -176,7 +176,7 @@ fn position<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N], rank: R, t
     let equal = Predicate::Equal(rank).bitmask(simd, node);
     let position = match ties {
         Ties::First => equal.trailing_zeros(),
-        Ties::Last => 63u32.wrapping_sub(equal.leading_zeros()),
+        Ties::Last => equal.bit_width().wrapping_sub(1),
     };
     position as usize % N
 }

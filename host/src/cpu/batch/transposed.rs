@@ -179,8 +179,8 @@ impl<R: Pooled> Transposed<R> {
             for (length, segment) in lengths.iter_mut().zip(segments) {
                 *length = R::from_u64(segment.len as u64);
             }
-            for index in shortest..longest {
-                let (ranks, index) = (&mut self.ranks[index], R::from_u64(index as u64));
+            for (index, ranks) in (shortest..).zip(&mut self.ranks[shortest..longest]) {
+                let index = R::from_u64(index as u64);
                 for lane in 0..LANES {
                     ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
                 }

@@ -10,7 +10,7 @@ use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use crate::validate::HostSegment;
-use core::ops::Range;
+use core::range::Range;
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other
@@ -35,7 +35,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     fn prefetch_rows(&self, segments: Range<usize>) {
         // More of each was no faster.
         const BYTES: usize = 4 * LINE;
-        let lanes = &mut [HostSegment { start: 0, len: 0, k: 0 }; LANES][..segments.len()];
+        let lanes = &mut [HostSegment { start: 0, len: 0, k: 0 }; LANES][..segments.iter().len()];
         self.shape.look_up(segments.start, lanes);
         for &mut HostSegment { start, len, .. } in lanes {
             Prefetcher::new(&self.keys[start..][..len], BYTES).step();
@@ -137,7 +137,7 @@ impl<K: Key<Ordered: Pooled>, const HAS_OPTIONS: bool> Vectorized
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);
         let is_scattered = prefetches && shape.is_scattered();
-        for first in segments.clone().step_by(LANES) {
+        for first in segments.iter().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
             // Looking up a short segment takes as long as selecting from it. So a batch reuses the first
             // segments of the call if it can. Their starts then count from element `base` of the
@@ -151,7 +151,7 @@ impl<K: Key<Ordered: Pooled>, const HAS_OPTIONS: bool> Vectorized
             }
             let base = base.unwrap_or(0);
             if is_scattered {
-                context.prefetch_rows(first + LANES..segments.end.min(first + 2 * LANES));
+                context.prefetch_rows((first + LANES..segments.end.min(first + 2 * LANES)).into());
             }
             // Empty segments may start beyond the buffer.
             let keys = context.keys.get(base..).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::cpu::runtime::workers::Workers;
 use crate::cpu::segment::select::{select_with_scratch, select_without_scratch};
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
-use core::ops::Range;
+use core::range::Range;
 
 /// Everything the rows of a call share.
 pub(super) struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
@@ -40,10 +40,10 @@ pub(super) struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     pub(super) fn row_by_row(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
-        for (row, segment) in segments.clone().enumerate() {
+        for (row, segment) in segments.iter().enumerate() {
             out.row = Row::of(row, self.pitches);
             let found = self.shape.segment(segment);
-            let items = self.segment(found, segment + 1..segments.end, &mut out);
+            let items = self.segment(found, Range { start: segment + 1, ..segments }, &mut out);
             self.finish_row(segment, items, found.k, &mut out);
         }
     }
@@ -81,9 +81,9 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
 
     /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the
     /// segments `following`.
-    pub(super) fn upcoming(&self, len: usize, mut following: Range<usize>) -> &[K] {
+    pub(super) fn upcoming(&self, len: usize, following: Range<usize>) -> &[K] {
         let is_prefetched = self.prefetches && self.workers(len) == Workers::One;
-        let Some(next) = following.next().filter(|_| is_prefetched) else { return &[] };
+        let Some(next) = following.iter().next().filter(|_| is_prefetched) else { return &[] };
         let HostSegment { start, len, .. } = self.shape.segment(next);
         // An empty segment may start beyond the buffer.
         &self.keys.get(start..).unwrap_or_default()[..len]

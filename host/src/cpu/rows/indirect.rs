@@ -23,7 +23,7 @@ use crate::cpu::segment::select::{select_allowed, select_indices};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use bytemuck::cast_slice;
-use core::ops::Range;
+use core::range::Range;
 
 /// One long segment.
 struct Part<'s, K: Key> {
@@ -53,7 +53,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         let IndirectScratch { segments: inputs, gathered, copy, batch, positions } = scratch;
         let mut memory = path.method.map(|method| BatchMemory::new(method, self, batch));
         let (per_part, at_once) = (path.batch_len(), path.at_once());
-        for first in segments.clone().step_by(at_once) {
+        for first in segments.iter().step_by(at_once) {
             inputs.clear();
             inputs.extend((first..segments.end.min(first + at_once)).map(|number| {
                 let segment = self.shape.segment(number);
@@ -90,7 +90,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
                 }
                 // An empty segment may start beyond the buffer.
                 let keys = Ranks::new(keys.get(placed[0].start..).unwrap_or_default(), self.order);
-                let (input, following) = (inputs[0], first + 1..segments.end);
+                let (input, following) = (inputs[0], Range { start: first + 1, ..segments });
                 let part = Part {
                     number: first,
                     following,
@@ -179,7 +179,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         positions.resize(k, 0);
         if k > 0 {
             let (ranks, workers) = (searched.ranks, self.workers(searched.ranks.len()));
-            let ranks = ranks.followed_by(cast_slice(self.upcoming(ranks.len(), part.following.clone())));
+            let ranks = ranks.followed_by(cast_slice(self.upcoming(ranks.len(), part.following)));
             self.on(workers, || select_indices(ranks, self.rules, workers, positions));
         }
         if self.eligibility.changes_keys() {

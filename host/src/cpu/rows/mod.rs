@@ -24,7 +24,7 @@ use crate::requirement::Contract;
 use crate::validate::HostShape;
 use context::Context;
 use core::iter;
-use core::ops::Range;
+use core::range::Range;
 pub(super) use memory::Needs;
 pub(super) use path::Path;
 use scratch::PooledIndirect;
@@ -111,7 +111,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
         // Along an axis, short tasks keep their rows in the cache.
         grain: if threads > 1 || axis.is_some() { grain } else { usize::MAX },
     };
-    let all = Task { segments: 0..shape.num_segments, out, axis };
+    let all = Task { segments: (0..shape.num_segments).into(), out, axis };
     let tasks = shape.num_segments.div_ceil(context.grain);
     if tasks <= 1 {
         context.serial(iter::once(all));
@@ -165,11 +165,15 @@ impl<K: Key<Ordered: PooledIndirect>> Context<'_, '_, K> {
         let count = (grains * self.grain).min(end - start);
         let (front, back) = out.split_at(count, self.pitches);
         let taken = Task {
-            segments: start..start + count,
+            segments: Range { start, end: start + count },
             out: front,
             axis: axis.as_mut().map(|axis| Box::new(axis.split_off(count))),
         };
-        *untaken = (start + count < end).then_some(Task { segments: start + count..end, out: back, axis });
+        *untaken = (start + count < end).then_some(Task {
+            segments: Range { start: start + count, end },
+            out: back,
+            axis,
+        });
         Some(taken)
     }
 

@@ -1,6 +1,7 @@
 //! Threads that another library lends for the time of a call, such as those of OpenMP.
 
 use core::cell::Cell;
+use core::mem::DropGuard;
 use core::sync::atomic::{AtomicUsize, Ordering};
 
 /// Calls its second argument so many times, as far as it can at once, and returns when all are done.
@@ -25,13 +26,8 @@ impl Lent {
 
     /// Runs `work` where [`installed`](Self::installed) gives these threads.
     pub(super) fn install(self, work: &mut dyn FnMut()) {
-        struct Restore(Option<Lent>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                INSTALLED.set(self.0);
-            }
-        }
-        let _also_after_a_panic = Restore(INSTALLED.replace(Some(self)));
+        let _also_after_a_panic =
+            DropGuard::new(INSTALLED.replace(Some(self)), |before| INSTALLED.set(before));
         work();
     }
 

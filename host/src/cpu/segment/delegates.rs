@@ -161,7 +161,7 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, rows, mut start, out } = self;
-        for out in out.chunks_exact_mut(W) {
+        for out in out.as_chunks_mut::<W>().0 {
             let mut largest = ranks.block::<W>(start);
             for row in 1..rows {
                 let block = ranks.block::<W>(start + row * W);

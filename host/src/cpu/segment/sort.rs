@@ -65,7 +65,7 @@ fn sort_wide<R: Pooled, W: Candidate<R>>(items: &mut [W]) {
     let (worst, best) = ranks.fold((u64::MAX, 0), |(worst, best), rank| (worst.min(rank), best.max(rank)));
     // Each byte takes a pass. These tell most items apart, even if 11 go to the exponent of a float.
     let bits = if items.len() < 1 << 14 { 24 } else { 32 };
-    let shift = (u64::BITS - (best - worst).leading_zeros()).saturating_sub(bits);
+    let shift = (best - worst).bit_width().saturating_sub(bits);
     let prefix = move |item: &W| ((best - item.rank().to_u64()) >> shift) as u32;
     // Ties that are out of order, as in a narrow cluster beside an outlier, would have to be compared anyway.
     let pays = ties_in(sample_of(items), prefix).all(|is_in_order| is_in_order);

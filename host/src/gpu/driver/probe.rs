@@ -17,7 +17,7 @@ pub(in crate::gpu) fn check_driver(capability: Option<ComputeCapability>) -> Res
     let required =
         if capability.is_some_and(|capability| capability.cluster_capable()) { 12_000 } else { 11_080 };
     let found = driver::version()?;
-    if found < required { Err(Error::DriverTooOld { found, required }) } else { Ok(()) }
+    (found >= required).ok_or(Error::DriverTooOld { found, required })
 }
 
 pub(in crate::gpu) fn machine(context: &CudaContext) -> Result<Machine, Error> {

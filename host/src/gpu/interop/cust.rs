@@ -53,6 +53,7 @@ use ::cust::memory::{DeviceBuffer, DeviceCopy, DeviceSlice};
 use ::cust::stream::Stream;
 use bytemuck::Pod;
 use core::marker::PhantomData;
+use core::mem::DropGuard;
 use cudarc::driver::{CudaContext, CudaEvent, CudaStream, result, sys};
 use std::sync::Arc;
 
@@ -112,7 +113,8 @@ impl Gpu {
         self.stream.join(&context.default_stream()).map_err(failed("cuStreamWaitEvent"))?;
         let done = context.new_event(None).map_err(failed("cuEventCreate"))?;
         let scope = Scope { stream: self.stream.clone(), done, scope: PhantomData, env: PhantomData };
-        let waiting = Waiting(&scope.done);
+        // It also waits after a panic. An error is one of the stream's work, which is over then.
+        let waiting = DropGuard::new(&scope.done, |done| drop(driver::wait_for_event(done)));
         let answer = work(&scope);
         core::mem::forget(waiting);
         let done = driver::wait_for_event(&scope.done);
@@ -132,16 +134,6 @@ fn device_of(context: sys::CUcontext) -> Result<usize, Error> {
     let is_it = |ordinal: &i32| result::device::get(*ordinal).is_ok_and(|other| other == device);
     let found = (0..count).find(is_it).ok_or(Error::NotPrimaryContext)?;
     Ok(found.unsigned_abs() as usize)
-}
-
-/// Waits for an event when dropped, be it by a panic.
-struct Waiting<'a>(&'a CudaEvent);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        // An error is one of the stream's work, which is over then.
-        let _ = driver::wait_for_event(self.0);
-    }
 }
 
 /// Borrows buffers until the work on them is done: see [`Gpu::cust_scope`].

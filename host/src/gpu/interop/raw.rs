@@ -51,6 +51,7 @@ mod tests {
     use crate::prelude::*;
     use core::ptr::without_provenance_mut;
     use cudarc::driver::{CudaContext, DevicePtr};
+    use std::assert_matches;
 
     #[test]
     fn calls_run_on_streams_made_elsewhere() {
@@ -61,7 +62,7 @@ mod tests {
         };
         // SAFETY: a handle that stands for a stream of each thread.
         let per_thread = unsafe { Gpu::on_raw(0, without_provenance_mut(2)) };
-        assert!(matches!(per_thread, Err(Error::PerThreadStream { buffer: None })), "{per_thread:?}");
+        assert_matches!(per_thread, Err(Error::PerThreadStream { buffer: None }));
 
         let owner = CudaContext::new(0).and_then(|context| context.new_stream()).unwrap();
         // SAFETY: `owner` outlives the engine.

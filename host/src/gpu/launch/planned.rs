@@ -311,12 +311,13 @@ mod tests {
     use super::*;
     use cluster_topk_abi::arch::ComputeCapability;
     use cluster_topk_abi::key_order::KeyWidth;
+    use std::assert_matches;
 
     #[test]
     fn refusals_are_typed() {
         let many = NoPlan::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
         assert_eq!(refused(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
-        assert!(matches!(refused(NoPlan::NothingLaunchable), Error::Unsupported { .. }));
+        assert_matches!(refused(NoPlan::NothingLaunchable), Error::Unsupported { .. });
         let ampere = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
         let error = |size, backend| {
             refused(ampere.choose(&Demand::rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err())

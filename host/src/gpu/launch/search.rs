@@ -131,7 +131,7 @@ fn teams_for(limits: &DeviceLimits, rows: u64, length: u64) -> Option<Teams> {
     if length > if rows > multiprocessors { Teams::LONGEST_ROW.into() } else { ALWAYS_SHORT } {
         return None;
     }
-    let busy = 1 << (multiprocessors * BUSY_THREADS / rows.max(1)).max(1).ilog2();
+    let busy = (multiprocessors * BUSY_THREADS / rows.max(1)).max(1).isolate_highest_one();
     let most = length.div_ceil(Teams::CHUNK.into()).min(Teams::MOST_THREADS.into());
     Some(Teams::of(rows as u32, length as u32, most.min(busy) as u32))
 }

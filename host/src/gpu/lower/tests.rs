@@ -9,6 +9,7 @@ use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
 use cluster_topk_abi::plan::{BlockSize, CallFlags, Demand, Family, Planner};
+use std::assert_matches;
 
 /// Addresses far apart, aligned to 256 bytes.
 const fn region(nth: u64, len: usize) -> Region {
@@ -208,7 +209,7 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, scalar: ScalarType::I64, ..pages };
     assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
     // Five keys a segment take three pages of two, if nothing is added to their indices.
-    assert!(matches!(mapped(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. })));
+    assert_matches!(mapped(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. }));
     assert!(mapped(&DeviceCall { index_offset: of_each(3).index_offset, ..paged(6, 2) }).is_ok());
 }
 

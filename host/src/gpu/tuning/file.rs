@@ -168,6 +168,7 @@ fn blocked(table: &Path, beside: &Path, source: &io::Error) -> TableError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     const FIRST: &str = include_str!("../../../tests/fixtures/tuning-1.json");
     const SECOND: &str = include_str!("../../../tests/fixtures/tuning-2.json");
@@ -180,7 +181,7 @@ mod tests {
     fn a_file_that_is_no_table_is_named_and_kept() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("table.json");
-        assert!(matches!(Table::load(&file), Err(TableError::Io { .. })));
+        assert_matches!(Table::load(&file), Err(TableError::Io { .. }));
         for (damaged, why) in [
             (FIRST[..100].into(), "is damaged: it is not JSON"),
             ("[]".into(), "is damaged: `version`"),
@@ -203,7 +204,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         // No file can get a name that ends in a slash, not even by root.
         let error = table(SECOND).save(folder.path().join("table.json/")).unwrap_err();
-        assert!(matches!(&error, TableError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory));
+        assert_matches!(&error, TableError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory);
         let left = Vec::from_iter(fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()));
         assert_eq!(left, ["table.json.lock"]);
     }

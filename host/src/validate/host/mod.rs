@@ -10,7 +10,6 @@ use crate::args::{IntView, Lowered};
 use crate::call::Form;
 use crate::memory::{HostMemory, Memory};
 use cluster_topk_abi::params::Axis;
-use core::convert::Infallible;
 use grid::Grid;
 
 /// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
@@ -194,7 +193,7 @@ impl HostShape<'_> {
     /// Stores the segments from `first` on in `out`. The call must have that many.
     pub(crate) fn look_up(&self, first: usize, out: &mut [HostSegment]) {
         if let Layout::Rows { pitch, size: Values::Each(sizes) } = self.layout {
-            let Ok(()) = sizes.try_for_each::<Infallible>(first..first + out.len(), |i, size| {
+            let Ok(()) = sizes.try_for_each::<!>(first..first + out.len(), |i, size| {
                 out[i - first] = HostSegment {
                     start: i.saturating_mul(pitch),
                     len: size.max(0) as usize,
@@ -205,7 +204,7 @@ impl HostShape<'_> {
             return;
         }
         if let (Layout::Rows { pitch, size: Values::Same(len) }, Values::Each(ks)) = (self.layout, self.k) {
-            let Ok(()) = ks.try_for_each::<Infallible>(first..first + out.len(), |i, k| {
+            let Ok(()) = ks.try_for_each::<!>(first..first + out.len(), |i, k| {
                 out[i - first] = HostSegment { start: i.saturating_mul(pitch), len, k: k as usize };
                 Ok(())
             });
@@ -223,7 +222,7 @@ impl HostShape<'_> {
             return (first..).zip(out).for_each(|(i, to)| *to = self.segment(i));
         };
         let mut start = offsets.get(first).unwrap_or(0) as usize;
-        let Ok(()) = offsets.try_for_each::<Infallible>(first + 1..first + 1 + out.len(), |next, end| {
+        let Ok(()) = offsets.try_for_each::<!>(first + 1..first + 1 + out.len(), |next, end| {
             let (i, end) = (next - 1, end as usize);
             out[i - first] =
                 HostSegment { start: start.saturating_mul(stride), len: end - start, k: self.k.get(i) };

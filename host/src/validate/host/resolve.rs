@@ -317,7 +317,7 @@ impl<'a> HostShape<'a> {
 fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) -> Result<usize, Error> {
     offsets.try_for_each(0..offsets.len(), |index, offset| {
         let is_within = (0..=i128::from(keys)).contains(&offset);
-        if is_within { Ok(()) } else { Err(Error::OffsetOutOfRange { index, offset, limit: keys }) }
+        is_within.ok_or(Error::OffsetOutOfRange { index, offset, limit: keys })
     })?;
     let (mut start, mut longest) = (offsets.get(0).unwrap_or(0), 0);
     offsets.try_for_each(1..offsets.len(), |index, end| {
@@ -343,7 +343,7 @@ fn check_starts(
     starts.try_for_each(0..segments, |segment, begin| {
         let end = begin + sizes.get(segment) as i128;
         let is_within = begin >= 0 && end <= limit.into();
-        if is_within { Ok(()) } else { Err(Error::WindowOutOfRange { segment, begin, end, limit }) }
+        is_within.ok_or(Error::WindowOutOfRange { segment, begin, end, limit })
     })
 }
 

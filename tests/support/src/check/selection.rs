@@ -11,7 +11,7 @@ pub(super) fn check<K: TestKey>(judged: &Judged<'_, K>, given: &[usize]) -> Resu
     let expected = &judged.expected.always;
     let (always, winners): (Vec<usize>, Vec<usize>) = match judged.request.requirement.ordering() {
         Order::SortedByIndex => {
-            if let Some(slot) = given.windows(2).position(|pair| pair[0] > pair[1]) {
+            if let Some(slot) = given.array_windows().position(|[left, right]| left > right) {
                 return Err(misplaced(judged, slot, &given[slot..]));
             }
             given.iter().partition(|index| expected.contains(index))
@@ -58,8 +58,7 @@ fn check_set<K: TestKey>(judged: &Judged<'_, K>, winners: &[usize]) -> Result<()
 fn check_order<K: TestKey>(judged: &Judged<'_, K>, winners: &[usize]) -> Result<(), Mismatch> {
     let Judged { request, keys, .. } = judged;
     let order = KeyOrder::of(request);
-    for (slot, pair) in winners.windows(2).enumerate() {
-        let (left, right) = (pair[0], pair[1]);
+    for (slot, &[left, right]) in winners.array_windows().enumerate() {
         let by_key = order.best_first(keys[left], keys[right]);
         let is_right = match request.requirement.ordering() {
             Order::Unsorted | Order::SortedByIndex => true,
@@ -67,7 +66,7 @@ fn check_order<K: TestKey>(judged: &Judged<'_, K>, winners: &[usize]) -> Result<
             Order::Sorted | Order::StableSorted => by_key.is_le(),
         };
         if !is_right {
-            return Err(misplaced(judged, slot, pair));
+            return Err(misplaced(judged, slot, &[left, right]));
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
 use cluster_topk::{ArgumentName, BufferName, Error, Mask};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
+use std::assert_matches;
 
 const GONE: f32 = f32::NEG_INFINITY;
 
@@ -75,16 +76,13 @@ fn wrong_calls_write_nothing() {
     assert_eq!(filter_logits(rows.next_n(2), 1, &mut out).run(env), Err(Error::NotRows));
     let refused =
         filter_logits_in_place(&mut out, [2, 3], 1).top_p(DeferredSequence::new(&[0.5, 2.0])).run(env);
-    assert!(matches!(
-        refused,
-        Err(Error::BadParameter { argument: ArgumentName::TopP, segment: Some(1), .. })
-    ));
+    assert_matches!(refused, Err(Error::BadParameter { argument: ArgumentName::TopP, segment: Some(1), .. }));
     let refused = filter_logits(rows.starts(&[0, 1]), 0, &mut out).run(env);
-    assert!(matches!(refused, Err(Error::WindowOutOfRange { segment: 1, .. })));
+    assert_matches!(refused, Err(Error::WindowOutOfRange { segment: 1, .. }));
     let refused = filter_logits(rows, 1, &mut out).mask(Mask::rows(&[1u32], 1)).run(env);
     assert_eq!(refused, too_short(BufferName::Mask, 2, 1));
     let refused = filter_logits(rows, 1, &mut out).mask(Mask::rows(&[1u32], 1).row_map(&[0, 1])).run(env);
-    assert!(matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. })));
+    assert_matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. }));
     for shape in [[0, 3], [2, 0]] {
         filter_logits_in_place(&mut out, shape, 0).run(env).unwrap();
     }

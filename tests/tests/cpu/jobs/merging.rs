@@ -5,6 +5,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error, Key, Mask, MaskBits, NanOrder};
 use cluster_topk_tests::merging::Case;
 use half::bf16;
+use std::assert_matches;
 
 fn cases() -> impl Iterator<Item = Case> {
     (0..500).map(|seed| Case::random(seed, 30, seed as usize % 25))
@@ -203,7 +204,7 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     assert_eq!(accumulator.add(&keys).ids(&[1, 2, 3]).run(&env), too_short(BufferName::Ids, 4, 3));
     let beyond = Mask::shared(&[1u32]).row_map(&[1]);
     let refused = accumulator.add(&keys).ids(&[-1; 4]).mask(beyond).run(&env);
-    assert!(matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. })));
+    assert_matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. }));
     assert_eq!(accumulator.add(Segments::ragged(&keys, &[0, 4])).run(&env), Err(Error::NotRows));
     assert_eq!(
         accumulator.resume(i64::MAX as u64).add(&keys).run(&env),

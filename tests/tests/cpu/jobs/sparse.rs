@@ -10,6 +10,7 @@ use cluster_topk_tests::check_sparse_jobs;
 use cluster_topk_tests::generators::{Case, FormKind, Shape, log_uniform, rng};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
+use std::assert_matches;
 
 fn agree<K: TestKey>(portion: Portion) {
     let cpu = Cpu::with_threads(3).unwrap();
@@ -80,7 +81,7 @@ fn wrong_masks_are_refused_and_nothing_is_written() {
         let short = too_short(BufferName::Mask, words.len() as u128, 1);
         assert_eq!(masked(Mask::shared(&words[..1]), &[9]), short);
         let beyond = Mask::shared(&words).row_map(&[1]);
-        assert!(matches!(masked(beyond, &[9]), Err(Error::OutOfBounds { value: 1, .. })));
+        assert_matches!(masked(beyond, &[9]), Err(Error::OutOfBounds { value: 1, .. }));
         assert!(keys.iter().all(|&key| key == 1));
         // A row without items needs no row in the mask.
         let no_items = DeferredSequence::new(&[0]).bounds(0..=length);
@@ -112,19 +113,19 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     assert_eq!(flag_best(Largest, rows, 1, &mut flags).run(&env), too_short(BufferName::Sparse, 4, 3));
     assert_eq!(sparsify(Largest, ragged, 1, &mut out).run(&env), Err(Error::NotRows));
     assert_eq!(sparsify(Largest, rows.element_stride(0), 1, &mut out).run(&env), Err(Error::ZeroStride));
-    assert!(matches!(
+    assert_matches!(
         sparsify(Largest, rows, 1, &mut out).output_pitch(1).run(&env),
         Err(Error::PitchTooSmall { .. })
-    ));
+    );
     let ks = |ks| DeferredSequence::new(ks).bounds(0..=1);
     assert_eq!(
         sparsify_in_place(Largest, &mut out, [2, 2], ks(&[1][..])).run(&env),
         too_short(BufferName::Ks, 2, 1)
     );
-    assert!(matches!(
+    assert_matches!(
         sparsify_in_place(Largest, &mut out, [2, 2], ks(&[1, 2])).run(&env),
         Err(Error::OutOfBounds { value: 2, .. })
-    ));
+    );
     for shape in [[usize::MAX, 1], [1, usize::MAX], [3, 2]] {
         assert!(sparsify_in_place(Largest, &mut out, shape, 1).run(&env).is_err());
     }
@@ -138,11 +139,11 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     assert_eq!(packed(ragged, 2, [4, 2]), too_short(BufferName::OffsetsOut, 3, 2));
     assert_eq!(packed(Segments::single(&keys), 2, [4, 3]), Err(Error::NotRagged));
     assert_eq!(packed(ragged.element_stride(0), 2, [4, 3]), Err(Error::ZeroStride));
-    assert!(matches!(packed(ragged.max_length(2), 2, [4, 3]), Err(Error::OutOfBounds { value: 3, .. })));
-    assert!(matches!(
+    assert_matches!(packed(ragged.max_length(2), 2, [4, 3]), Err(Error::OutOfBounds { value: 3, .. }));
+    assert_matches!(
         packed(Segments::ragged(&keys, &[0, 3, 2]), 2, [4, 3]),
         Err(Error::OffsetsNotMonotone { .. })
-    ));
+    );
     assert_eq!((out, flags, indices, offsets), ([9; 4], [9; 3], [9; 3], [9; 3]));
     select(Largest, Segments::ragged(&keys, &[0u8; 0]), 2)
         .packed(&mut out, &mut indices, &mut offsets)

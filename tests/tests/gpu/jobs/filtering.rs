@@ -10,6 +10,7 @@ use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
 use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
 use cluster_topk_tests::sampling;
 use half::{bf16, f16};
+use std::assert_matches;
 use std::ops::Range;
 
 /// Of rows for a team, and of rows that are too long for one.
@@ -145,7 +146,7 @@ fn filters_with_a_row_map(gpu: &Gpu, length: usize) {
     }
     let rows = Segments::rows(&logits, 3, length).pitch(0);
     let refused = filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 2 * pitch)).run(&env(gpu));
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. })));
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. }));
 }
 
 /// With starts and a stride, too.

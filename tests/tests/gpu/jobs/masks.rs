@@ -5,6 +5,7 @@ use crate::harness::Tests;
 use cluster_topk::gpu::BooleanRows;
 use cluster_topk::{Error, Gpu, MaskBits};
 use cluster_topk_tests::generators::{pick, rng};
+use std::assert_matches;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::packed_masks", |device| {
@@ -25,7 +26,7 @@ pub(super) fn add(tests: &mut Tests) {
             // SAFETY: nothing is captured.
             let refused =
                 unsafe { gpu.pack_mask(&booleans, BooleanRows { shape, strides: [1; 3] }, &mut words) };
-            assert!(matches!(refused, Err(Error::BufferTooShort { .. })), "{refused:?}");
+            assert_matches!(refused, Err(Error::BufferTooShort { .. }));
         }
         assert_eq!(download(gpu, &words), [7; 2]);
     });

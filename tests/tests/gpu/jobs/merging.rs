@@ -10,6 +10,7 @@ use cluster_topk_abi::policy::Workspace;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::merging;
 use rand::RngExt;
+use std::assert_matches;
 use std::cmp::Reverse;
 
 pub(super) fn add(tests: &mut Tests) {
@@ -218,7 +219,7 @@ fn merges_in_a_graph(gpu: &Gpu) {
     let adding = accumulator.add(Segments::rows(&chunk, 1, 2)).ids(&ids);
     let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
     adding.prepare(&env).unwrap();
-    assert!(matches!(adding.run(&env), Err(Error::WorkspaceMissing { .. })));
+    assert_matches!(adding.run(&env), Err(Error::WorkspaceMissing { .. }));
     let adding = accumulator.add(Segments::rows(&chunk, 1, 2)).ids(&ids).workspace(&mut workspace);
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
     // it.

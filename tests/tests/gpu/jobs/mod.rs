@@ -21,6 +21,7 @@ use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptur
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu, Job, gpu::DeviceMemory};
+use std::assert_matches;
 
 pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
@@ -119,6 +120,6 @@ fn unsigned_indices(gpu: &Gpu) {
     let rows = Segments::rows(&keys, 1, 2);
     max_indices(rows, 3, &mut indices).fill_with(usize::MAX).run(&env(gpu)).unwrap();
     let refused = max_indices(rows, 2, &mut indices).index_offsets(-1).run(&env(gpu));
-    assert!(matches!(refused, Err(Error::OutOfBounds { lo: 0, value: -1, .. })));
+    assert_matches!(refused, Err(Error::OutOfBounds { lo: 0, value: -1, .. }));
     assert_eq!(download(gpu, &indices), [1, 0, usize::MAX]);
 }

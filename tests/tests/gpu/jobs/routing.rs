@@ -11,6 +11,7 @@ use cluster_topk_abi::policy::RouterBlock;
 use cluster_topk_tests::logit_routing;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
+use std::assert_matches;
 
 /// With so many experts a token gets a warp, however few tokens there are.
 const BEYOND_BLOCKS: usize = RouterBlock::MAX_K as usize + 1;
@@ -45,11 +46,11 @@ fn routes_with_flags_and_a_pitch(gpu: &Gpu) {
     let (on_gpu, count) = ((upload(gpu, &scores), upload(gpu, &flags)), upload(gpu, &[68]));
     let mut found = (upload(gpu, &out.0), upload(gpu, &out.1));
     let refused = routing!(&scores, &flags[1..], &[68], out).run(&Env::cpu());
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Padding, .. })));
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Padding, .. }));
     let refused = routing!(&scores, &flags, &[68], out).output_pitch(1).run(&Env::cpu());
-    assert!(matches!(refused, Err(Error::PitchTooSmall { required: 2, given: 1, .. })));
+    assert_matches!(refused, Err(Error::PitchTooSmall { required: 2, given: 1, .. }));
     let refused = routing!(&on_gpu.0, &on_gpu.1, &count, found).output_pitch(4).run(&env(gpu));
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Experts, .. })));
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Experts, .. }));
     routing!(&scores, &flags, &[68], out).output_pitch(3).run(&Env::cpu()).unwrap();
     routing!(&on_gpu.0, &on_gpu.1, &count, found).output_pitch(3).run(&env(gpu)).unwrap();
     assert_eq!(out, expected);

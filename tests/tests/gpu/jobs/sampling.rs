@@ -11,6 +11,7 @@ use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
 use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::sampling;
 use half::{bf16, f16};
+use std::assert_matches;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
@@ -248,7 +249,7 @@ fn draws_in_a_graph(gpu: &Gpu) {
     assert_eq!(refused, Err(Error::WorkspaceMissing { required: required as u64 }));
     let mut small = workspace.slice_mut(16..);
     let refused = sampling!().survivors(&mut survivors, &mut shares).workspace(&mut small).run(&env);
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. })));
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. }));
     // SAFETY: nothing is captured, so nothing is launched.
     assert_eq!(unsafe { sampling!().capture(&env) }, Err(Error::NotCapturing));
     assert_eq!(download(gpu, &tokens), [9; 2]);

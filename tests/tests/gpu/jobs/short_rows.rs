@@ -17,6 +17,7 @@ use cluster_topk_tests::runner::gpu::of_gpu;
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, RULES, TEAM_LENGTHS};
 use half::{bf16, f16};
+use std::assert_matches;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::short_rows_in_every_team", |device| every_team(device.runner.gpu()));
@@ -238,7 +239,7 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
     // Only a sort gives the survivors.
     let (mut survivors, mut probabilities) = (upload(gpu, &[0; 100]), upload(gpu, &[0.0; 100]));
     let refused = sampling!(50).survivors(&mut survivors, &mut probabilities).workspace(&mut small).run(&env);
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. })));
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. }));
 }
 
 /// For the tests in `hostile`: calls with every step, for teams within a warp and of several warps.

@@ -15,6 +15,7 @@ use cluster_topk_tests::runner::gpu::of_gpu;
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
 use cluster_topk_tests::with_logit_type;
+use std::assert_matches;
 
 const SHORT: usize = LENGTHS[0];
 const LONG: usize = LENGTHS[1];
@@ -254,7 +255,7 @@ fn without_a_workspace(gpu: &Gpu) {
 
     let words = upload(gpu, &[u32::MAX; 100]);
     let refused = sample_all(rows(5000), draw, &mut token).mask(Mask::shared(&words)).run(&env);
-    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. }));
     assert_eq!(sample_all(rows(5000).element_stride(0), draw, &mut token).run(&env), Err(Error::ZeroStride));
     assert_eq!(download(gpu, &token), [-7]);
     // A row map names a row of a mask that has none.

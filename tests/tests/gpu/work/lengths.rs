@@ -9,6 +9,7 @@ use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
+use std::assert_matches;
 
 /// One row in ten is full, and the others have 1,024 to 8,192 keys. Each multiprocessor runs one block.
 pub(super) fn multiprocessors_read_alike() {
@@ -110,10 +111,8 @@ pub(super) fn ragged_segments_by_their_mean() {
             .unwrap()
     });
     // The second launch finds nothing to do. A block has eight segments there, and four otherwise.
-    assert!(
-        matches!(&unknown.steps[..], [warps, blocks] if warps == "warp_32_by_length" && blocks.starts_with("serving_32")),
-        "{unknown:?}"
-    );
+    assert_matches!(&unknown.steps[..], [warps, blocks] if warps == "warp_32_by_length" && blocks.starts_with("serving_32"),
+        "{unknown:?}");
     assert!(
         unknown.read <= stated.read && unknown.busiest <= 3.1 * stated.busiest,
         "{unknown:?}, {stated:?}"

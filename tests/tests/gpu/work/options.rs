@@ -5,6 +5,7 @@ use super::counts::stream;
 use crate::kernels::named;
 use cluster_topk_abi::plan::BlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
+use std::assert_matches;
 
 const OPTIONS: [&str; 13] = [
     "mask", "first", "last", "nans", "kth", "better", "offsets", "pages", "fill", "by index", "raw",
@@ -26,10 +27,8 @@ impl Call<'_> {
                 _ if family == "serving_cluster" => (family, self.pitch * 5 + 16 * self.k),
                 _ => (family, self.rows * (self.pitch * 9 / 2 + 16 * self.k)),
             };
-            assert!(
-                matches!(&work.steps[..], [kernel] if kernel.starts_with(family)),
-                "{options:?}: {work:?}"
-            );
+            assert_matches!(&work.steps[..], [kernel] if kernel.starts_with(family),
+                "{options:?}: {work:?}");
             assert!(work.workspace == 0 && work.read <= most_read, "{options:?}: {work:?}");
         }
     }

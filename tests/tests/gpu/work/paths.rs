@@ -7,6 +7,7 @@ use cluster_topk::NanOrder;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode, Style, Variant};
+use std::assert_matches;
 
 /// The calls of an indexer for one row.
 pub(super) fn the_fast_path() {
@@ -50,11 +51,11 @@ pub(super) fn plain_calls_take_the_fast_path() {
         (1, 131_072, "serving-cluster-t512-w16"),
     ] {
         let work = by(launch, Call::plain(rows, pitch, 2048));
-        assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving")), "{work:?}");
+        assert_matches!(&work.steps[..], [kernel] if kernel.starts_with("serving"), "{work:?}");
         assert_eq!(work.path[2], 1, "{rows} x {pitch}: {work:?}");
     }
     let work = by("serving-cluster-t1024-w16", Call::plain(1, 1 << 20, 1024));
-    assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving_cluster")), "{work:?}");
+    assert_matches!(&work.steps[..], [kernel] if kernel.starts_with("serving_cluster"), "{work:?}");
     assert!(work.stages.contains("long") && !work.stages.contains("general"), "{work:?}");
     // Indices of 64 bits, a row that ends within a vector, and Python's default take it, too. Integers do
     // not.
