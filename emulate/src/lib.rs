@@ -6,6 +6,7 @@
 //!
 //! ```
 //! use cluster_topk_emulate::{Launch, Memory, Mode, Rule, Schedule, Use, device, launch};
+//! use std::assert_matches;
 //!
 //! // Thread 0 writes what all others read. There should be a barrier in between.
 //! let kernel = || {
@@ -17,7 +18,7 @@
 //! let shape = Launch { blocks: 1, threads: 64, cluster_width: 1, shared_bytes: 16 };
 //! let schedule = Schedule { mode: Mode::Random, seed: 1 };
 //! let fault = launch(&mut Memory::new(), shape, schedule, kernel).unwrap_err();
-//! assert!(matches!(fault.rule, Rule::Race | Rule::Uninitialised));
+//! assert_matches!(fault.rule, Rule::Race | Rule::Uninitialised);
 //! println!("{fault}");
 //! ```
 //!

@@ -3,6 +3,7 @@
 //! ```
 //! use cluster_topk::prelude::*;
 //! use cluster_topk::sampling::{Draw, sample};
+//! use std::assert_matches;
 //!
 //! let logits = [1.0f32, 4.0, 3.9, 0.5, /**/ 2.0, 0.1, 0.3, 2.1];
 //! let mut tokens = [0; 2];
@@ -11,7 +12,7 @@
 //!     .temperature(DeferredSequence::new(&[0.8, 0.0])) // the second row is greedy
 //!     .top_p(0.9)
 //!     .run(&Env::cpu())?;
-//! assert!(matches!(tokens, [1 | 2, 3]));
+//! assert_matches!(tokens, [1 | 2, 3]);
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!

@@ -61,7 +61,7 @@ fn longest(device: &'static Device) -> Outcome {
                     assert!(indices.iter().rev().copied().eq(last));
                 }
                 None => {
-                    assert!(indices.windows(2).all(|pair| pair[0] < pair[1]), "{pair:?}");
+                    assert!(indices.array_windows().all(|[a, b]| a < b), "{pair:?}");
                     assert!(indices.iter().all(|index| zero(index) && (*index as usize) < LIMIT), "{pair:?}");
                 }
             }

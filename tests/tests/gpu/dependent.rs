@@ -41,11 +41,11 @@ fn streaming() -> [Variant; 3] {
 
 /// Enqueues the calls. Each selects from the keys that the one before it has written.
 fn enqueue(env: &Engine, buffers: &mut [CudaSlice<f32>], captures: bool) -> Result<(), Error> {
-    for (number, step) in LEFT.windows(2).enumerate() {
+    for (number, &[size, k]) in LEFT.array_windows().enumerate() {
         let [from, to] = &mut buffers[number..number + 2] else {
             unreachable!("there is one more than calls")
         };
-        let call = max_keys(Segments::rows(&*from, ROWS, step[0]), step[1], to);
+        let call = max_keys(Segments::rows(&*from, ROWS, size), k, to);
         if captures {
             // SAFETY: engine and buffers outlive the graph's last launch.
             unsafe { call.capture(env) }?;

@@ -196,7 +196,8 @@ fn on_the_cpu() {
     let (env, mut best) = (Env::new(BestAvailable::with(network)), [0u32]);
     let request = max_keys(&[3, 9, 4], 1, &mut best);
     let plan = request.plan(&env).unwrap();
-    assert!(matches!(plan.engine, EnginePlan::Cpu(_)) && plan.reason.contains("wrongly"), "{plan}");
+    assert_matches!(plan.engine, EnginePlan::Cpu(_), "{plan}");
+    assert!(plan.reason.contains("wrongly"), "{plan}");
     request.run(&env).unwrap();
     assert_eq!(best, [9]);
 }

@@ -44,7 +44,7 @@ pub(crate) fn add(tests: &mut Tests) {
 pub(crate) fn has_room(device: &Device, bytes: usize) -> Outcome {
     let (free, _) = device.stream().context().mem_get_info().expect("the GPU failed");
     let wanted = bytes + (1 << 30);
-    if free >= wanted { Ok(()) } else { Err(Skip(format!("{wanted} bytes are needed, {free} are free"))) }
+    (free >= wanted).ok_or_else(|| Skip(format!("{wanted} bytes are needed, {free} are free")))
 }
 
 /// `len` keys that repeat a pattern: of any bits, whose length is prime so that it divides nothing.

@@ -121,7 +121,8 @@ fn on_the_cpu(env: &Env<BestAvailable>, why: &str) {
     let mut best = [0];
     let request = max_keys(&[3, 9, 4], 1, &mut best);
     let plan = request.plan(env).unwrap();
-    assert!(matches!(plan.engine, EnginePlan::Cpu(_)) && plan.reason.contains(why), "{plan}");
+    assert_matches!(plan.engine, EnginePlan::Cpu(_), "{plan}");
+    assert!(plan.reason.contains(why), "{plan}");
     request.run(env).unwrap();
     assert_eq!(best, [9]);
 }
