@@ -24,6 +24,7 @@ use cluster_topk_abi::plan::KernelName;
 
 /// What is joined with the held items.
 #[derive(Clone, Copy)]
+#[allow(clippy::large_enum_variant, reason = "a call has one, on its stack; a box would allocate")]
 enum New<'i, K: Key> {
     Lists(Lists<'i, K, DeviceMemory>),
     /// With the length of its rows.
