@@ -11,7 +11,6 @@
 use super::packed::PackedSelector;
 use super::segments::{Batch, Extremes, LANES, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
 use super::sorted::select_first;
-use crate::cpu::io::gather::are_adjacent;
 use crate::cpu::ranks::Ranks;
 use crate::cpu::rules::Ties;
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
@@ -148,9 +147,11 @@ impl<R: Pooled> Transposed<R> {
     #[inline(always)]
     fn gather<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
         let Batch { keys, segments, stride, order, .. } = batch;
-        let (bits, ranks): (&[R], _) =
-            (bytemuck::cast_slice(keys), &mut self.ranks[..batch.extremes.longest]);
-        if segments.len() == LANES && segments.array_windows().all(|[a, b]| are_adjacent(a, b)) {
+        let &Extremes { shortest, longest, pitch, .. } = batch.extremes;
+        let (bits, ranks): (&[R], _) = (bytemuck::cast_slice(keys), &mut self.ranks[..longest]);
+        // Batches share their extremes. To compare the segments of each would take as long as a sweep.
+        let are_adjacent = pitch == Some(1) && shortest == longest;
+        if segments.len() == LANES && are_adjacent {
             for (index, to) in ranks.iter_mut().enumerate() {
                 let from = &bits[segments[0].start + index * stride..][..LANES];
                 for line in (0..size_of_val(from)).step_by(LINE) {

@@ -52,7 +52,7 @@ pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
 }
 
 #[inline(always)]
-pub(crate) const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
+const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
     a.len == b.len && a.start.wrapping_add(1) == b.start
 }
 

@@ -1,12 +1,13 @@
 //! Reads keys that lie a stride apart.
 
-/// The keys of one step of the loop, which checks its bounds once for all of them.
+/// The keys of one step of the loop. With one key a step, the loop takes half as long again.
 const UNROLLED: usize = 8;
 
 /// Fills `out` with what `convert` makes of every `stride`-th of `keys`, which has that many.
 ///
-/// With `step_by` the time depends on whether the compiler sees through that iterator: Rust 1.100 checks the
-/// bounds for each key, which takes more than twice as long.
+/// With `step_by` the time depends on whether the compiler sees through that iterator. Rust 1.100 clamps each
+/// address to the end of the slice before it computes the next, which takes more than twice as long. Here no
+/// address waits for a comparison, so the bounds checks that remain cost next to nothing.
 #[inline(always)]
 pub(crate) fn read_strided<K: Copy, T>(keys: &[K], stride: usize, out: &mut [T], convert: impl Fn(K) -> T) {
     let mut done = 0;
