@@ -39,9 +39,13 @@ pub enum Extra {
     WideLengths,
     /// `by_magnitude`.
     Magnitude,
+    /// `nan_order(NanOrder::BySignAndPayload)`, which CUB has. [`Nan`](Self::Nan) overrules it.
+    BySign,
+    /// `without_fill`. [`Fill`](Self::Fill) overrules it.
+    NoFill,
 }
 
-const NAMES: [(Extra, &str); 16] = [
+const NAMES: [(Extra, &str); 18] = [
     (Extra::Mask, "mask"),
     (Extra::First, "first"),
     (Extra::Last, "last"),
@@ -58,17 +62,19 @@ const NAMES: [(Extra, &str); 16] = [
     (Extra::WideIndices, "int64-indices"),
     (Extra::WideLengths, "int64-lengths"),
     (Extra::Magnitude, "magnitude"),
+    (Extra::BySign, "by-sign"),
+    (Extra::NoFill, "no-fill"),
 ];
 
 /// The options of one call: `none`, `all`, or names joined by `+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Options(u16);
+pub struct Options(u32);
 
 impl Options {
-    /// The plain call.
+    /// The plain call, which has the library's defaults.
     pub const NONE: Self = Self(0);
     /// All together up to [`Extra::ByIndex`].
-    pub const ALL: Self = Self((1 << Extra::Starts as u16) - 1);
+    pub const ALL: Self = Self((1 << Extra::Starts as u32) - 1);
 
     /// The plain call, each option of [`ALL`](Self::ALL) alone, and these together.
     pub fn each() -> impl Iterator<Item = Self> {
@@ -79,7 +85,7 @@ impl Options {
     /// These and one more.
     #[must_use]
     pub const fn with(self, extra: Extra) -> Self {
-        Self(self.0 | 1 << extra as u16)
+        Self(self.0 | 1 << extra as u32)
     }
 
     /// These, but none of `others`.

@@ -321,11 +321,13 @@ pub(crate) struct SizeRule {
     /// So many adjacent rows share a size. It is that of the last, and each has a key more than the one
     /// before.
     pub(crate) next_n: usize,
+    /// The keys within which a row with a start lies, if not those of its pitch.
+    pub(crate) span: Option<usize>,
 }
 
 impl SizeRule {
     /// Each row has a size, which is its length.
-    pub(crate) const PLAIN: Self = Self { are_ends: false, next_n: 1 };
+    pub(crate) const PLAIN: Self = Self { are_ends: false, next_n: 1, span: None };
 
     /// What errors call the sizes.
     pub(crate) const fn buffer(self) -> BufferName {

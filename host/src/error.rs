@@ -29,10 +29,10 @@ pub use shard::{ShardError, ShardTerm};
 pub enum Error {
     /// A buffer holds fewer elements than the request may read or write.
     ///
-    /// An output needs (segments − 1) × pitch + min(`k`, longest segment) elements, with `fill_with` `k`
-    /// instead of the minimum, and with `fill_to_pitch` segments × pitch. The longest segment is the
-    /// declared one: without `max_length`, a ragged segment counts as long as the key buffer.
-    #[error("{buffer} is too short: {required} elements are needed, {given} are there")]
+    /// An output needs (segments − 1) × pitch + `k` elements, and with `fill_to_pitch` segments × pitch.
+    /// Beside `without_fill` the longest segment counts in place of a larger `k`. That is the declared one:
+    /// without `max_length`, a ragged segment counts as long as the key buffer.
+    #[error("{buffer} is too short: {required} elements are needed, {given} are there{}", buffer.fill_advice())]
     BufferTooShort {
         /// Which buffer.
         buffer: BufferName,
@@ -110,7 +110,7 @@ pub enum Error {
     },
     /// The rows of an output would overlap, or those of a mask or page table do not cover the longest
     /// segment.
-    #[error("{argument} is {given}: it must be at least {required}, the elements that a row may need")]
+    #[error("{argument} is {given}: it must be at least {required}, the elements that a row may need{}", argument.fill_advice())]
     PitchTooSmall {
         /// Which pitch.
         argument: ArgumentName,
@@ -574,6 +574,24 @@ names! {
         Start = "the start",
         /// Where a row ends.
         End = "the end",
+    }
+}
+
+/// What follows the message about an output or its pitch, which may be too short only for the fill.
+const FILL_ADVICE: &str = "; a selection fills each row up to `k`, unless it has `without_fill`";
+
+impl BufferName {
+    const fn fill_advice(self) -> &'static str {
+        match self {
+            Self::KeysOut | Self::ValuesOut | Self::IndicesOut | Self::RawIndices => FILL_ADVICE,
+            _ => "",
+        }
+    }
+}
+
+impl ArgumentName {
+    const fn fill_advice(self) -> &'static str {
+        if matches!(self, Self::OutputPitch | Self::KeysPitch) { FILL_ADVICE } else { "" }
     }
 }
 

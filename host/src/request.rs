@@ -230,8 +230,8 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
     /// get all bits set: −1, or the largest unsigned number. [`fill_with`](Request::fill_with) names
     /// others.
     ///
-    /// The default fill needs no longer outputs than the items do. If the pitch, or the last row of an
-    /// output, has no room for `k` elements, the fill of all rows ends where that room does.
+    /// With any fill each output row needs room for `k` elements. Without one it needs only those of the
+    /// longest segment, if that is shorter.
     ///
     /// ```
     /// use cluster_topk::prelude::*;

@@ -218,7 +218,8 @@ pub struct Routing<'i, 'o, M: Memory> {
 
 impl<'o> Routing<'_, 'o, HostMemory> {
     /// For the Python package, whose backward pass would compute it again: writes the softmax that the
-    /// experts are selected by. A token whose largest logit is infinite gets zeros, and so may padding.
+    /// experts are selected by. A token whose largest logit is infinite gets zeros, as all do if `k` is 0,
+    /// and so may padding.
     #[doc(hidden)]
     pub fn softmax_out(self, out: impl Output<'o, Elem = f32, Memory = HostMemory>) -> Self {
         Self { softmax: Some(out.into_view_mut()), ..self }

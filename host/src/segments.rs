@@ -281,6 +281,17 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
+    /// For the Python package, whose views may have rows that overlap: each row with a
+    /// [start](Self::starts) lies within so many keys, whatever the pitch is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn starts_within(mut self, keys: usize) -> Self {
+        if let Layout::Form(Form::Rows { rule, .. }) = &mut self.layout {
+            rule.span = Some(keys);
+        }
+        self
+    }
+
     /// Lets row `i` end before key `ends[i]` of its pitch, wherever it [starts](Self::starts). Of the rows'
     /// `size` only the upper bound counts then.
     ///

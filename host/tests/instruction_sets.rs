@@ -43,8 +43,15 @@ fn least(numbers: impl Iterator<Item = u8>, k: usize, tie_break: TieBreak) -> Ve
 }
 
 /// Selects in both directions, with both tie-breaks and each kind of output. `key` must be strictly
-/// increasing.
-fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u8) -> K) {
+/// increasing. `ends` are the least and the greatest number of the type, which the default fill writes.
+/// Without them the calls fill nothing, and order NaNs by their sign.
+fn check<K: Key>(
+    rows: &[Vec<u8>],
+    k: usize,
+    levels: &[Level],
+    ends: Option<[K; 2]>,
+    key: impl FnMut(u8) -> K,
+) {
     let keys: Vec<K> = rows.concat().into_iter().map(key).collect();
     let values: Vec<u32> = (0..keys.len() as u32).collect();
     let mut offsets = vec![0];
@@ -60,6 +67,10 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
     let outputs = || (vec![K::zeroed(); rows.len() * k], vec![u32::MAX; rows.len() * k]);
     for tie_break in [TieBreak::PreferSmallerIndex, TieBreak::PreferLargerIndex] {
         let (mut largest, mut smallest) = (outputs(), outputs());
+        if let Some([least, greatest]) = ends {
+            largest.0.fill(least);
+            smallest.0.fill(greatest);
+        }
         for (number, (row, start)) in rows.iter().zip(&offsets).enumerate() {
             for (to, index) in (number * k..).zip(least(row.iter().map(|n| !n), k, tie_break)) {
                 (largest.0[to], largest.1[to]) = (keys[(start + index) as usize], index);
@@ -78,14 +89,13 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
             FORCED_LEVEL.set(Some(level));
             let case = format!("{k} of {}, {:?}, {tie_break}, {level:?}", rows[0].len(), K::TYPE);
             let (mut indexed, mut pairs, (mut alone, _)) = (outputs(), outputs(), outputs());
-            // The keys have a NaN of each sign.
             macro_rules! run {
                 ($request:expr) => {
-                    $request
-                        .nan_order(NanOrder::BySignAndPayload)
-                        .without_fill()
-                        .run(&env)
-                        .expect("it is served")
+                    match ends {
+                        Some(_) => $request.run(&env),
+                        None => $request.nan_order(NanOrder::BySignAndPayload).without_fill().run(&env),
+                    }
+                    .expect("it is served")
                 };
             }
             // The two forms of segments have different types.
@@ -119,17 +129,18 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
     }
 }
 
-/// Maps numbers to increasing floats, from the least NaN to the greatest. Zero is among the best keys, and
-/// its sign alternates.
-fn floats<K>(from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut(u8) -> K {
+/// Maps numbers to floats that increase in this order of NaNs, with a NaN of each sign. Zero is among the best
+/// keys, and its sign alternates.
+fn floats<K>(nans: NanOrder, from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut(u8) -> K {
+    let [negative_nan, positive_nan] = if nans == NanOrder::Largest { [255, 254] } else { [0, 255] };
     let mut zero = 0.0;
     move |number| match number {
-        0 => from_high_bits(u64::MAX),
+        _ if number == negative_nan => from_high_bits(u64::MAX),
         250 => {
             zero = -zero;
             from_f32(zero)
         }
-        255 => from_high_bits(u64::MAX >> 1),
+        _ if number == positive_nan => from_high_bits(u64::MAX >> 1),
         _ => from_f32(f32::from(number) - 250.0),
     }
 }
@@ -155,7 +166,8 @@ fn every_instruction_set_of_this_processor_routes_the_same() {
     let (levels, mut random) = (levels(), StdRng::seed_from_u64(1));
     for (experts, groups, best_groups, k) in [(5, 1, 1, 5), (96, 8, 3, 7), (1001, 1, 1, 32)] {
         let router = GroupedRouter { experts, groups, best_groups, k };
-        let mut logit = floats(|logit| logit / 16.0, |bits| f32::from_bits((bits >> 32) as u32));
+        let mut logit =
+            floats(NanOrder::Largest, |logit| logit / 16.0, |bits| f32::from_bits((bits >> 32) as u32));
         let logits = Vec::from_iter((0..40 * experts).map(|_| logit(random.random())));
         for activation in [Activation::Softmax, Activation::Sigmoid, Activation::SqrtSoftplus] {
             let mut results = levels.iter().map(|&level| {
@@ -175,13 +187,31 @@ fn every_instruction_set_of_this_processor_routes_the_same() {
 fn every_instruction_set_of_this_processor_selects_the_same() {
     let levels = levels();
     let check_types = |rows: &[Vec<u8>], k| {
-        check(rows, k, &levels, |number| number);
-        check(rows, k, &levels, |number| i16::from(number) - 200);
+        check(rows, k, &levels, Some([u8::MIN, u8::MAX]), |number| number);
+        check(rows, k, &levels, Some([i16::MIN, i16::MAX]), |number| i16::from(number) - 200);
         // Neighbouring numbers have the same prefix when they are packed with an index.
-        check(rows, k, &levels, |number| u32::from(number) << 7);
-        check(rows, k, &levels, floats(f16::from_f32, |bits| f16::from_bits((bits >> 48) as u16)));
-        check(rows, k, &levels, floats(|key| key, |bits| f32::from_bits((bits >> 32) as u32)));
-        check(rows, k, &levels, floats(f64::from, f64::from_bits));
+        check(rows, k, &levels, Some([u32::MIN, u32::MAX]), |number| u32::from(number) << 7);
+        for (nans, ends) in [
+            (NanOrder::Largest, Some([f32::NEG_INFINITY, f32::INFINITY])),
+            (NanOrder::BySignAndPayload, None),
+        ] {
+            let halves = floats(nans, f16::from_f32, |bits| f16::from_bits((bits >> 48) as u16));
+            check(rows, k, &levels, ends.map(|ends| ends.map(f16::from_f32)), halves);
+            check(
+                rows,
+                k,
+                &levels,
+                ends,
+                floats(nans, |key| key, |bits| f32::from_bits((bits >> 32) as u32)),
+            );
+            check(
+                rows,
+                k,
+                &levels,
+                ends.map(|ends| ends.map(f64::from)),
+                floats(nans, f64::from, f64::from_bits),
+            );
+        }
     };
     let mut random = StdRng::seed_from_u64(1);
     for &(count, len, k) in SHAPES {

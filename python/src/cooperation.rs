@@ -44,7 +44,7 @@ pub(crate) enum Limit {
     /// The bits of a float from 0 to 1.
     Share(u64),
     /// The rule for a job of several ranks whose program has set no share: room for one kernel of NCCL on
-    /// any GPU, and for more on a large one. Its blocks may leave no room for a cluster of 16.
+    /// any GPU, and for more on a large one.
     BesideNccl,
 }
 
@@ -68,11 +68,9 @@ impl Limit {
             Self::Share(bits) => {
                 gpu.with_max_cooperative_multiprocessors((f64::from_bits(bits) * f64::from(all)) as u32)
             }
-            Self::BesideNccl => gpu
-                .with_max_cooperative_multiprocessors(
-                    (all / 4).min(all.saturating_sub(MULTIPROCESSORS_OF_NCCL)),
-                )
-                .without_wide_clusters(),
+            Self::BesideNccl => gpu.with_max_cooperative_multiprocessors(
+                (all / 4).min(all.saturating_sub(MULTIPROCESSORS_OF_NCCL)),
+            ),
         }
     }
 }

@@ -202,7 +202,7 @@ def test_a_tuning_table_counts_under_a_limit(tmp_path: Path) -> None:
     assert "at most 4 multiprocessors" in limited
 
 
-def test_several_ranks_leave_no_cluster_of_more_than_8_blocks() -> None:
+def test_several_ranks_and_every_share_below_1_leave_no_cluster_of_more_than_8_blocks() -> None:
     program = r"""
     import emulated, io, re
     from cluster_topk import _native, plan, set_cooperative_share
@@ -214,7 +214,8 @@ def test_several_ranks_leave_no_cluster_of_more_than_8_blocks() -> None:
     seen = [widest()]
     _native.note_ranks_of_torch(True)
     seen.append(widest())
-    set_cooperative_share(0.25)
-    seen.append(widest())
+    for share in (0.1, 0.25, 0.999, 1):
+        set_cooperative_share(share)
+        seen.append(widest())
     """
-    assert seen_by(program, EMULATED_GPU="H200") == [16, 8, 16]
+    assert seen_by(program, EMULATED_GPU="H200") == [16, 8, 8, 8, 8, 16]

@@ -92,7 +92,7 @@ impl<'a> Call<'a> {
             && self.allows_backend_of(variant.family)
             // A measurement may force the width of clusters.
             && (variant.family.backend() != Backend::Cluster || self.planner.policy.tries_width(variant.width))
-            // A limit on cooperative launches adds no wide cluster. It may keep one: see `limit.rs`.
+            // A wide cluster exceeds every limit on cooperative launches: see `limit.rs`.
             && (variant.width <= MAX_PORTABLE_CLUSTER_WIDTH || self.planner.limits.max_cooperative_blocks.is_none())
             // A divided launch takes the whole device and a workspace, which a caller who forces a backend or
             // portable clusters has not asked for.

@@ -1,7 +1,8 @@
 //! The caller's limit on cooperative launches, which leaves room for a kernel beside the call.
 //!
-//! Launches within the limit stay as they are. Others are planned again, with fewer blocks and without wide
-//! clusters: one of 16 blocks can need nearly all of its part of the device, and would stall in their place.
+//! Launches within the limit stay as they are. Others are planned again, with fewer blocks. A wide cluster
+//! exceeds every limit: one of 16 blocks can need nearly all of its part of the device, and stalls as a
+//! cooperative launch does.
 
 use crate::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use crate::plan::choice::Choice;
@@ -9,11 +10,11 @@ use crate::plan::device::DeviceLimits;
 use crate::plan::planner::Planner;
 
 impl DeviceLimits {
-    /// The widest cluster of any launch. A caller who allows no cooperative launch gets no wide one.
+    /// The widest cluster of any launch. A caller who limits cooperative launches gets no wide one.
     pub fn widest_cluster(&self) -> u32 {
         match self.max_cooperative_blocks {
-            Some(0 | 1) => self.max_cluster_width.min(MAX_PORTABLE_CLUSTER_WIDTH),
-            _ => self.max_cluster_width,
+            Some(_) => self.max_cluster_width.min(MAX_PORTABLE_CLUSTER_WIDTH),
+            None => self.max_cluster_width,
         }
     }
 }
@@ -27,16 +28,8 @@ impl Planner {
     /// Whether launches that were planned without the limit are within it.
     pub(super) fn keeps(&self, choice: &Choice) -> bool {
         self.limits.max_cooperative_blocks.is_none_or(|most| {
-            cooperative_blocks(choice) <= most
-                && choice.variant.width <= self.limits.widest_cluster().max(MAX_PORTABLE_CLUSTER_WIDTH)
+            cooperative_blocks(choice) <= most && choice.variant.width <= MAX_PORTABLE_CLUSTER_WIDTH
         })
-    }
-
-    /// The planner for a call that is made in place of launches which exceed the limit.
-    #[must_use]
-    pub fn without_wide_clusters(mut self) -> Self {
-        self.limits.max_cluster_width = self.limits.max_cluster_width.min(MAX_PORTABLE_CLUSTER_WIDTH);
-        self
     }
 }
 

@@ -68,12 +68,11 @@ fn fastest(planner: &Planner, demand: &Demand, workspace: u64) -> Option<Choice>
         .min_by_key(|offer| offer.time)
 }
 
-/// A limit that allows cooperative launches also keeps a wide cluster.
 fn is_within(limit: u32, Choice { variant, launch, sort, .. }: &Choice) -> bool {
     (!launch.is_cooperative || launch.shape.blocks <= limit)
         && sort.is_none_or(|sort| sort.members == 1 || sort.shape.blocks <= limit)
         && sort.and_then(|sort| sort.rest).is_none_or(|rest| rest.shape.blocks <= limit)
-        && (limit > 1 || variant.width <= MAX_PORTABLE_CLUSTER_WIDTH)
+        && variant.width <= MAX_PORTABLE_CLUSTER_WIDTH
 }
 
 /// The fastest without the limit if it is within that. Otherwise the fastest under it, in no less time.

@@ -72,10 +72,7 @@ impl Draws {
         let extra = self.weighted(&EXTRAS);
         let has_lengths = self.0.random_bool(SHARE_WITH_LENGTHS);
         let is_sorted = self.0.random_bool(SHARE_SORTED) && extra != Some(Extra::ByIndex);
-        let mut options = extra.into_iter().fold(Options::NONE.with(Extra::WideIndices), Options::with);
-        if has_lengths || options.has(Extra::Mask) {
-            options = options.with(Extra::Fill);
-        }
+        let options = extra.into_iter().fold(Options::NONE.with(Extra::WideIndices), Options::with);
         let order = if is_sorted { Order::Stable } else { Order::Unsorted };
         let contract = Contract { pair: Pair::Smaller, order };
         RandomCall { shape, contract, outputs: Outputs::Pairs, options, has_lengths }

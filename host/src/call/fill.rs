@@ -11,7 +11,7 @@ use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Filling<K> {
     None,
-    /// The worst key, and an index or value with all bits set, as far as the outputs have room.
+    /// The worst key, and an index or value with all bits set.
     Default,
     With(Fill<K>),
 }
@@ -28,18 +28,16 @@ pub(crate) struct Fill<K> {
     pub(crate) key: K,
     pub(crate) value: [u8; 16],
     pub(crate) index: i64,
-    /// The fill of a row ends after so many elements, or at its `k` if that is less.
-    pub(crate) reach: usize,
 }
 
 impl<K: Copy> Fill<K> {
-    /// One of keys alone, which reaches every `k`.
+    /// One of keys alone.
     pub(crate) const fn of(key: K) -> Self {
-        Self { key, value: [0; 16], index: 0, reach: usize::MAX }
+        Self { key, value: [0; 16], index: 0 }
     }
 
     pub(crate) fn with_key<T>(self, key: T) -> Fill<T> {
-        Fill { key, value: self.value, index: self.index, reach: self.reach }
+        Fill { key, value: self.value, index: self.index }
     }
 }
 
@@ -50,9 +48,8 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         match self.filling {
             Filling::None => None,
             Filling::With(fill) => Some(fill),
-            Filling::Default if self.fills_to_pitch => Some(self.default_fill()),
-            Filling::Default if self.has_full_rows() => None,
-            Filling::Default => Some(Fill { reach: self.room(), ..self.default_fill() }),
+            Filling::Default if !self.fills_to_pitch && self.has_full_rows() => None,
+            Filling::Default => Some(self.default_fill()),
         }
     }
 
@@ -100,33 +97,5 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         } else {
             greatest
         }))
-    }
-
-    /// For how many elements every row of every output has room. The last row may have less than the pitch.
-    fn room(&self) -> usize {
-        let count = |number: i128| usize::try_from(number).unwrap_or(0);
-        // Along an axis, `inner` rows lie between each other.
-        let (rows, inner) = match &self.form {
-            Form::Rows { count: rows, .. } => (count(*rows), 1),
-            Form::Axis { outer, inner, .. } => (count(*outer), count(*inner).max(1)),
-            Form::Ragged { offsets, .. } => (offsets.len().saturating_sub(1), 1),
-            Form::Windows { begins, .. } => (begins.len(), 1),
-        };
-        let room = |elements: usize, pitch: Option<usize>| {
-            let pitch = pitch.unwrap_or(count(self.max_k()));
-            let of_last = (elements / inner).saturating_sub(rows.saturating_sub(1).saturating_mul(pitch));
-            if rows > 1 { of_last.min(pitch) } else { of_last }
-        };
-        let payload = match &self.payload {
-            PayloadOut::None => None,
-            PayloadOut::Index(out) => Some(out.len()),
-            PayloadOut::Values { width, output, .. } => Some(M::view_mut_len::<u8>(output) / width),
-        };
-        let outputs = [
-            (self.keys_out.as_ref().map(M::view_mut_len::<K>), self.keys_pitch.or(self.pitch)),
-            (payload, self.pitch),
-            (self.raw_indices.as_ref().map(IndexOut::len), self.pitch),
-        ];
-        outputs.into_iter().filter_map(|(elements, pitch)| Some(room(elements?, pitch))).min().unwrap_or(0)
     }
 }

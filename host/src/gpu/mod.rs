@@ -189,8 +189,8 @@ impl Gpu {
     }
 
     /// The same engine, whose cooperative launches take at most so many `multiprocessors`. Of several limits
-    /// the least counts, and a [plan](crate::Request::plan) shows it. A limit moves no call to clusters of
-    /// more than 8 blocks. With 0 or 1 the engine makes neither these nor cooperative launches.
+    /// the least counts, and a [plan](crate::Request::plan) shows it. Any limit below all multiprocessors
+    /// also rules out clusters of more than 8 blocks. With 0 or 1 the engine makes no cooperative launch.
     ///
     /// Results are the same. Unlike with [`with_max_multiprocessors`](Self::with_max_multiprocessors), a call
     /// whose fastest launches are within the limit keeps them, and so does one for which a
@@ -210,14 +210,6 @@ impl Gpu {
             limits.max_cooperative_blocks = Some(multiprocessors);
         }
         self
-    }
-
-    /// The same engine, whose clusters have at most 8 blocks. Unlike [caps](Self::with_cluster_caps), this
-    /// rules no other launch out. It is for the Python package's rule beside NCCL.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_wide_clusters(self) -> Self {
-        Self { planner: self.planner.without_wide_clusters(), ..self }
     }
 
     /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster. It is

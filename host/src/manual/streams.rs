@@ -65,9 +65,8 @@
 //! call, the two deadlock. Three methods make the launches smaller:
 //!
 //! * [`Gpu::with_max_cooperative_multiprocessors`](crate::Gpu::with_max_cooperative_multiprocessors) keeps
-//!   these launches within a number of multiprocessors, and adds no cluster of more than 8 blocks.
-//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules them out, and all
-//!   clusters of more than 8 blocks.
+//!   these launches within a number of multiprocessors, and rules out clusters of more than 8 blocks.
+//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules out both.
 //! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of
 //!   clusters, within a number of multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has
 //!   clusters of 8 in any case.

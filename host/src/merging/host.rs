@@ -3,7 +3,7 @@
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
-use crate::call::{Call, Spec};
+use crate::call::{Call, Form, Spec};
 use crate::cpu::filled;
 use crate::env::{Engine, Env};
 use crate::error::Error;
@@ -74,17 +74,38 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let length = self.checked()?;
         let Self { accumulator, chunk, .. } = self;
         let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
-        let k = goal.k.min(length);
-        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
-        chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
-        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
-        join(&env.engine, &spec, goal, &mut accumulator.best, held, (lists, true))?;
+        let whole = chunk.short_rows(goal, length);
+        let k = if whole.is_some() { length } else { goal.k.min(length) };
+        let (mut selected, mut columns) = (Vec::new(), filled(0, goal.queries * k)?);
+        if whole.is_some() {
+            columns
+                .chunks_mut(k)
+                .for_each(|row| row.iter_mut().zip(0..).for_each(|(to, column)| *to = column));
+        } else {
+            selected = filled(K::zeroed(), goal.queries * k)?;
+            chunk.with_selection(goal, length, &mut selected, &mut columns, |call| {
+                env.engine.run(call, &spec)
+            })?;
+        }
+        let keys = whole.unwrap_or(&selected);
+        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys, &columns);
+        join(&env.engine, &spec, goal, &mut accumulator.best, held, (lists, whole.is_none()))?;
         accumulator.advance(length, chunk.ids.is_some());
         Ok(())
     }
 }
 
-impl<K: Key> Chunk<'_, K, HostMemory> {
+impl<'i, K: Key> Chunk<'i, K, HostMemory> {
+    /// The keys of a checked chunk, if its rows are lists as they lie, and so short that a selection from them
+    /// would cost more than it saves the merge.
+    fn short_rows(self, goal: Goal, length: usize) -> Option<&'i [K]> {
+        const SHORT: usize = 32;
+        let (keys, Form::Rows { pitch, starts: None, .. }, 1) = self.keys.lower() else { return None };
+        let is_dense = pitch.is_none_or(|pitch| pitch == length);
+        let is_plain = is_dense && self.mask.is_none() && self.ids.is_none();
+        keys.get(..goal.queries * length).filter(|_| is_plain && (1..=SHORT).contains(&length))
+    }
+
     /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is
     /// checked, and has rows of `length` keys.
     fn with_selection<T>(

@@ -27,7 +27,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// The distance between the starts of neighbouring output rows, in elements.
     ///
     /// The default is the upper bound of `k`. With more than one segment it must be at least the upper bound
-    /// of `k` beside `fill_with`, else the smaller of that and the longest segment.
+    /// of `k`, or beside `without_fill` the smaller of that and the longest segment.
     /// The longest segment is the declared one, whatever the data: for ragged segments `max_length`, or
     /// without it the whole key buffer. k-th keys are one element per segment, whatever the pitch.
     pub fn output_pitch(mut self, elements: usize) -> Self {

@@ -187,8 +187,8 @@ impl Candidates {
     /// Checks that the call's outputs hold what is selected of the whole segments.
     pub(super) fn fit_outputs<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>) -> Result<(), Error> {
         let (segments, k, length) = (self.segments as u64, self.k as u64, self.length() as u64);
-        let filled = call.fill().map_or(0, |fill| fill.reach);
-        let rows = |name, pitch| output_rows(segments, k, length, name, pitch, filled);
+        let is_filled = call.fill().is_some();
+        let rows = |name, pitch| output_rows(segments, k, length, name, pitch, is_filled);
         let output = rows(ArgumentName::OutputPitch, call.pitch)?;
         let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.pitch))?;
         if let Some(out) = &call.keys_out {

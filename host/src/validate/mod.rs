@@ -124,16 +124,16 @@ pub(crate) struct OutputRows {
 }
 
 /// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is
-/// that of the pitch, and `filled` the [reach](crate::call::Fill::reach) of the fill.
+/// that of the pitch.
 pub(crate) fn output_rows(
     segments: u64,
     max_k: u64,
     max_size: u64,
     name: ArgumentName,
     pitch: Option<usize>,
-    filled: usize,
+    is_filled: bool,
 ) -> Result<OutputRows, Error> {
-    let row = max_k.min(max_size.max(filled as u64));
+    let row = if is_filled { max_k } else { max_k.min(max_size) };
     let pitch = pitch.map_or(max_k, |pitch| pitch as u64);
     if segments > 1 && pitch < row {
         return Err(Error::PitchTooSmall { argument: name, required: row, given: pitch });
@@ -179,10 +179,10 @@ pub(crate) fn output_along(
     max_size: u64,
     name: ArgumentName,
     pitch: Option<usize>,
-    filled: usize,
+    is_filled: bool,
 ) -> Result<OutputRows, Error> {
     let inner = u64::from(axis.inner);
-    let rows = output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, filled)?;
+    let rows = output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, is_filled)?;
     Ok(OutputRows { elements: rows.elements * u128::from(inner), ..rows })
 }
 
@@ -226,10 +226,6 @@ mod tests {
     use super::*;
 
     const MOST: i128 = i32::MAX as i128;
-
-    const fn reach(is_filled: bool) -> usize {
-        if is_filled { usize::MAX } else { 0 }
-    }
 
     #[test]
     fn bounds_lie_within_the_limit() {
@@ -306,7 +302,7 @@ mod tests {
         let last = (0..lines).map(|line| axis.first(line) + 4 * 3 * 2).max().unwrap();
         assert_eq!(elements_along(axis, lines, 5), u128::from(last + 1));
         let argument = ArgumentName::OutputPitch;
-        let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, reach(filled));
+        let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, filled);
         assert_eq!(rows(None, false), Ok(OutputRows { len: 5, pitch: 7, elements: 3 * 12 }));
         assert_eq!(rows(Some(5), false), Ok(OutputRows { len: 5, pitch: 5, elements: 3 * 10 }));
         assert_eq!(rows(Some(5), true), Err(Error::PitchTooSmall { argument, required: 7, given: 5 }));
@@ -338,7 +334,7 @@ mod tests {
     #[test]
     fn output_rows_hold_what_is_selected_or_filled() {
         let argument = ArgumentName::KeysPitch;
-        let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, reach(filled));
+        let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, filled);
         let expected = |len, pitch, elements| Ok(OutputRows { len, pitch, elements });
         // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
         assert_eq!(rows(3, None, false), expected(4, 7, 18));
@@ -349,10 +345,8 @@ mod tests {
         // A pitch lies between rows.
         assert_eq!(rows(1, Some(0), false), expected(4, 0, 4));
         assert_eq!(rows(0, Some(0), true), expected(7, 0, 0));
-        assert_eq!(output_rows(3, 0, 4, argument, None, 0), expected(0, 0, 0));
-        assert_eq!(output_rows(3, 7, 0, argument, Some(0), 0), expected(0, 0, 0));
-        // The default fill reaches as far as the outputs do.
-        assert_eq!(output_rows(3, 7, 4, argument, Some(5), 5), expected(5, 5, 15));
+        assert_eq!(output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
+        assert_eq!(output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
     }
 
     /// Every pair of places of two buffers of up to three bytes, in every pair of roles.

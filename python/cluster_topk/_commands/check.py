@@ -68,12 +68,17 @@ def _case(dtype: str, shape: tuple[int, int, int], has_ties: bool, has_options: 
     return Case(dtype, rows, length, k, keys, lengths, mask, pitch=length)
 
 
+# What fills a short row: the least number of each dtype.
+_WORST = {"uint8": b"\0", "bfloat16": b"\x80\xff", "float32": b"\0\0\x80\xff", "int64": bytes(7) + b"\x80"}
+
+
 def _rank(dtype: str, key: bytes) -> int:
-    """An integer that sorts as the key does. Both zeros of a float have the same."""
+    """An integer that sorts as the key does. Both zeros of a float have the same, and negative NaNs the largest."""
     bits = int.from_bytes(key, "little", signed=dtype == "int64")
     sign_bit = 1 << (8 * len(key) - 1)
     if "float" in dtype and bits >= sign_bit:
-        return sign_bit - bits
+        is_nan = bits > int.from_bytes(_WORST[dtype], "little")
+        return sign_bit - bits + (2 * sign_bit if is_nan else 0)
     return bits
 
 
@@ -93,7 +98,7 @@ def _sorted(case: Case) -> tuple[bytes, list[int]]:
         ranks = [_rank(case.dtype, key) for key in keys]
         allowed = [index for index in range(length) if _is_allowed(case.mask, index)]
         best = sorted(allowed, key=ranks.__getitem__, reverse=True)[: case.k]
-        values += b"".join(keys[index] for index in best).ljust(case.k * size, b"\0")
+        values += b"".join(keys[index] for index in best) + _WORST[case.dtype] * (case.k - len(best))
         indices += best + [-1] * (case.k - len(best))
     return values, indices
 

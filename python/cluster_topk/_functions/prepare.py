@@ -42,9 +42,9 @@ def set_cooperative_share(share: float | None) -> float | None:
     Such a launch serves few long rows, or sorts many items, and waits until all its blocks fit on the GPU. If a
     communication kernel holds multiprocessors and waits for later work, the two deadlock. So if torch's default group
     has more than one rank, or JAX more than one device, it takes at most a quarter of the multiprocessors, and leaves
-    the 64 that one kernel of NCCL can hold. The patched `torch.topk` then makes no such launch, and a cluster has at
-    most 8 blocks. Other groups and other libraries go unnoticed. JAX's devices are counted when it lowers a call of
-    ours.
+    the 64 that one kernel of NCCL can hold. The patched `torch.topk` then makes no such launch. Other groups and other
+    libraries go unnoticed. JAX's devices are counted when it lowers a call of ours. Clusters of 16 blocks can stall in
+    the same way, so under that rule and under every share below 1 a cluster has at most 8.
 
     The variable `CLUSTER_TOPK_COOPERATIVE_SHARE` overrides that rule, and this function overrides both. The limit also
     holds for the patched `torch.topk`, the adapters and `cluster_topk.jax.top_k`, and `plan` shows it. Results stay
@@ -52,8 +52,8 @@ def set_cooperative_share(share: float | None) -> float | None:
     it up under the one that you capture it with.
 
     Args:
-        share: The share of a GPU's multiprocessors that such a launch may take: from 0, for no such launch and no
-            cluster of more than 8 blocks, to 1. None leaves it to the variable and the rule again.
+        share: The share of a GPU's multiprocessors that such a launch may take: from 0, for no such launch, to 1.
+            None leaves it to the variable and the rule again.
 
     Raises:
         ValueError, TypeError: For anything else. With such a value in the variable, calls on a GPU fail.

@@ -10,7 +10,7 @@ use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
-use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, NanOrder, Segments, max_keys_and_indices};
+use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::Family;
 use pyo3::prelude::*;
 
@@ -72,14 +72,11 @@ impl Case {
         };
         let env = Env::new(BestAvailable::with(gpu.ok_or(Error::NoDriver))).require_contract(contract)?;
         let keys: Vec<K> = self.keys.chunks_exact(size_of::<K>()).map(bytemuck::pod_read_unaligned).collect();
-        // They are copied to the GPU, so a slot that is not written stays as it is here.
-        let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![-1; rows * k]);
+        let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![0; rows * k]);
         let lengths =
             self.lengths.as_ref().map(|each| DeferredSequence::new(each).bounds(0..=length).lower());
         let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower())).pitch(pitch);
-        // The sort that judges the results tells all NaNs apart.
-        let request = max_keys_and_indices(segments, k, &mut values, &mut indices);
-        let mut request = request.nan_order(NanOrder::BySignAndPayload).without_fill();
+        let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
         if let Some(words) = &self.mask {
             request = request.mask(Mask::shared(words));
         }

@@ -60,26 +60,39 @@ macro_rules! default_calls {
     }};
     (@room $env:expr, $upload:expr, $download:expr, $space:ident) => {{
         use cluster_topk::prelude::*;
-        // Two rows of ascending keys: their length, `k`, the pitch, the last row's room, and where the fill ends.
-        for (length, k, pitch, last, end) in [
-            (3, 6, 6, 6, 6),
-            (3, 6, 8, 8, 6),
-            (3, 6, 4, 9, 4),
-            (3, 6, 6, 5, 5),
-            (3, 6, 6, 3, 3),
-            (2100, 5000, 2500, 2400, 2400),
+        // Two rows of ascending keys: their length, `k`, the pitch, and the last row's room.
+        for (length, k, pitch, last) in [
+            (3, 6, 6, 6),
+            (3, 6, 8, 8),
+            (3, 5, 5, 3),
+            (3, 6, 4, 9),
+            (2100, 5000, 2500, 2400),
         ] {
             let keys = $upload(&Vec::from_iter((0..2 * length).map(|key| key as f32))[..]);
             let (lengths, ks) = ($upload(&[length as u32; 2][..]), $upload(&[k as u32; 2][..]));
-            let item = |place: usize| if place < length { place as i32 } else if place < end { -1 } else { -7 };
-            let expected = Vec::from_iter((0..pitch).chain(0..last).map(item));
+            let filled_up_to = |end| {
+                let item = |place: usize| if place < length { place as i32 } else if place < end { -1 } else { -7 };
+                Vec::from_iter((0..pitch).chain(0..last).map(item))
+            };
             let unwritten = || $upload(&vec![-7i32; pitch + last][..]);
             macro_rules! check {
                 ($length:expr, $k:expr, $order:expr) => {
-                    let mut out = unwritten();
-                    let request = min_indices(Segments::rows(&keys, 2, $length).pitch(length), $k, &mut out);
-                    request.output_pitch(pitch).workspace(&mut $space).run(&$env.clone().require(($order,))).unwrap();
-                    assert!($download(&out) == expected, "{length} {k} {pitch} {last}: {}", stringify!($length, $k));
+                    let (mut out, env) = (unwritten(), $env.clone().require(($order,)));
+                    let rows = Segments::rows(&keys, 2, $length).pitch(length);
+                    let case = format!("{length} {k} {pitch} {last}: {}", stringify!($length, $k));
+                    let filled = min_indices(rows, $k, &mut out).output_pitch(pitch).workspace(&mut $space).run(&env);
+                    if k <= pitch.min(last) {
+                        filled.unwrap();
+                        assert!($download(&out) == filled_up_to(k), "{case}");
+                    } else {
+                        let request = min_indices(rows, $k, &mut out).output_pitch(pitch).workspace(&mut $space);
+                        assert_eq!(filled, request.fill_with(-1).run(&env), "{case}");
+                        assert!(filled.unwrap_err().to_string().contains("`without_fill`"), "{case}");
+                        assert!($download(&out) == $download(&unwritten()), "{case}");
+                        let request = min_indices(rows, $k, &mut out).output_pitch(pitch).workspace(&mut $space);
+                        request.without_fill().run(&env).unwrap();
+                        assert!($download(&out) == filled_up_to(0), "{case}");
+                    }
                 };
             }
             check!(length, k, StableSorted);
@@ -89,7 +102,8 @@ macro_rules! default_calls {
         }
         // Along an axis the outputs have the shape [outer, k, inner].
         let (keys, mut out) = ($upload(&[1f32, 2.0][..]), $upload(&[-7i32; 7][..]));
-        max_indices(Segments::axis(&keys, [1, 1, 2]), 4, &mut out).workspace(&mut $space).run($env).unwrap();
+        assert!(max_indices(Segments::axis(&keys, [1, 1, 2]), 4, &mut out).workspace(&mut $space).run($env).is_err());
+        max_indices(Segments::axis(&keys, [1, 1, 2]), 3, &mut out).workspace(&mut $space).run($env).unwrap();
         assert_eq!($download(&out), [0, 0, -1, -1, -1, -1, -7]);
     }};
     (@draws $env:expr, $upload:expr, $download:expr, $space:ident) => {{

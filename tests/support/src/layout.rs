@@ -1,6 +1,8 @@
 //! Where everything lies: segments, output rows, values and canaries, worked out from the request alone.
 
 use crate::key::TestKey;
+use crate::key::{infinity, negative_infinity};
+use crate::request::{Direction, Filling};
 use crate::request::{Form, Request};
 
 /// One segment.
@@ -86,7 +88,7 @@ impl Layout {
         let pitch = payload_pitch.max(keys_pitch);
         let row = if request.options.fills_to_pitch {
             pitch
-        } else if request.fill {
+        } else if request.fill.fills() {
             max_k
         } else {
             max_k.min(longest)
@@ -191,9 +193,30 @@ pub fn canary<K: TestKey>(seed: u64, slot: usize) -> (K, u128, i64) {
 /// What an output of counts holds before the call.
 pub const UNTOUCHED: u32 = 0xDEAD_BEEF;
 
-/// What short rows are filled with: key, value and index.
+/// What the short rows of a request hold, if it fills them: key, value and index.
 #[must_use]
-pub fn fill<K: TestKey>(seed: u64) -> (K, u128, i64) {
+pub fn fill<K: TestKey>(request: &Request) -> (K, u128, i64) {
+    if request.fill == Filling::Named {
+        return named_fill(request.seed);
+    }
+    let sign = 1 << (K::BITS - 1);
+    let ends = if K::FLOAT {
+        vec![negative_infinity::<K>(), infinity::<K>()]
+    } else {
+        vec![0, sign - 1, sign, u64::MAX]
+    };
+    let ends = ends.into_iter().map(K::from_bits64);
+    let worst = match request.direction {
+        Direction::Largest if request.options.by_magnitude => Some(K::from_bits64(0)),
+        Direction::Largest => ends.min_by(|left, right| left.order(*right)),
+        Direction::Smallest => ends.max_by(|left, right| left.order(*right)),
+    };
+    (worst.expect("a type has ends"), u128::MAX, -1)
+}
+
+/// What a call gives to `fill_with`: key, value and index.
+#[must_use]
+pub fn named_fill<K: TestKey>(seed: u64) -> (K, u128, i64) {
     let hash = mix(!seed);
     (K::from_bits64(hash), u128::from(hash) << 64 | u128::from(hash >> 7), i64::from(hash as u32 >> 1))
 }

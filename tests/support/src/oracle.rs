@@ -7,10 +7,7 @@ use core::cmp::Ordering;
 
 /// Compares two keys in the usual order, best first.
 pub fn best_first<K: TestKey>(direction: Direction, left: K, right: K) -> Ordering {
-    match direction {
-        Direction::Largest => right.order(left),
-        Direction::Smallest => left.order(right),
-    }
+    KeyOrder::usual(direction).best_first(left, right)
 }
 
 /// Which keys a request takes for the best.
@@ -33,7 +30,7 @@ impl KeyOrder {
     /// That of a request without options.
     #[must_use]
     pub const fn usual(direction: Direction) -> Self {
-        Self { direction, nans: NanOrder::BySignAndPayload, by_magnitude: false }
+        Self { direction, nans: NanOrder::Largest, by_magnitude: false }
     }
 
     /// That of a request.
@@ -47,20 +44,16 @@ impl KeyOrder {
     #[inline]
     pub fn best_first<K: TestKey>(self, left: K, right: K) -> Ordering {
         let ascending = match (self.standing(left), self.standing(right)) {
-            (Standing::Usual, Standing::Usual) if self.by_magnitude => magnitude(left).cmp(&magnitude(right)),
-            (Standing::Usual, Standing::Usual) => left.order(right),
-            (left, right) => left.cmp(&right),
+            (left, right) if left != right => left.cmp(&right),
+            _ if self.by_magnitude => magnitude(left).cmp(&magnitude(right)),
+            (Standing::Usual, _) => left.order(right),
+            // Among NaNs that are moved to one end, the negative ones are above the positive ones.
+            _ => (left.bits() >> (K::BITS - 1)).cmp(&(right.bits() >> (K::BITS - 1))).then(left.order(right)),
         };
         match self.direction {
             Direction::Largest => ascending.reverse(),
             Direction::Smallest => ascending,
         }
-    }
-
-    /// Whether a key is a NaN that is moved to one end. Such NaNs are in no particular order there: they
-    /// compare as equal here, but the rules for ties do not hold for them.
-    pub fn is_moved<K: TestKey>(self, key: K) -> bool {
-        self.standing(key) != Standing::Usual
     }
 
     fn standing<K: TestKey>(self, key: K) -> Standing {

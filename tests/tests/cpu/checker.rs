@@ -5,6 +5,7 @@ use cluster_topk_tests::check::{Fault, Mismatch, check, check_inputs, check_outs
 use cluster_topk_tests::harness::{run, shrink};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::Layout;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{
     Direction, Form, IndexMap, IndexType, Int, Mask, Number, Options, Order, Pages, Pair, Request,
     Requirement, Written,
@@ -16,8 +17,15 @@ use cluster_topk_tests::runner::{Inputs, Outputs, Runner, Slot};
 fn request(written: Written, requirement: Requirement) -> (Request, Vec<i32>) {
     let keys = vec![5, 9, 5, 5, 1, 5, 7, 2, 3, 3, 8, 8, 8, 8, 8, 8, 1, 2, 0, 0, 0, 0, 0, 0];
     let form = Form::Ragged { offsets: vec![0, 8, 16, 18], int: Int::U8, max_length: None };
-    let request =
-        Request { seed: 3, written, requirement, form, output_pitch: Some(7), ..Request::single(5) };
+    let request = Request {
+        seed: 3,
+        written,
+        requirement,
+        form,
+        output_pitch: Some(7),
+        fill: Filling::None,
+        ..Request::single(5)
+    };
     (request, keys)
 }
 
@@ -100,6 +108,16 @@ fn an_index_out_of_range() {
 }
 
 #[test]
+fn a_wrong_default_fill() {
+    let (request, keys) = request(INDEXED, STABLE);
+    let request = Request { fill: Filling::Default, ..request };
+    let mut out = run(&CpuRunner::default(), &request, &keys).out;
+    assert_eq!((out.keys[16], out.slot(16).index), (i32::MIN, -1));
+    out.keys[16] = 0;
+    assert_eq!(check(&request, &keys, &out).unwrap_err().fault, Fault::Fill);
+}
+
+#[test]
 fn an_overwritten_canary() {
     let (request, keys) = request(INDEXED, STABLE);
     let layout = Layout::of(&request, keys.len());
@@ -121,7 +139,7 @@ fn an_overwritten_canary() {
 #[test]
 fn a_missing_fill() {
     let (mut request, keys) = request(INDEXED, STABLE);
-    request.fill = true;
+    request.fill = Filling::Named;
     let answer = run(&CpuRunner::default(), &request, &keys);
     // Row 2 has two keys; slots 16 to 18 are filled.
     for slot in [16, 17, 18] {
@@ -186,7 +204,7 @@ fn with_options(order: Order) -> (Request, Vec<f32>) {
         requirement: Requirement::of(Pair::Smaller, order),
         form: Form::Axis { outer: 1, length: 8, inner: 2 },
         output_pitch: Some(5),
-        fill: true,
+        fill: Filling::Named,
         options: Options {
             always_first: 1,
             always_last: 0,

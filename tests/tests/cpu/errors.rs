@@ -130,7 +130,11 @@ fn short_outputs() {
     );
     refused!(|k, _| max_keys(rows(), 3, k).output_pitch(31).run(env), short(BufferName::KeysOut, 65, 64));
     // The last row needs what can be selected, or all of k where it is filled.
-    refused!(|k, _| max_keys(rows(), 9, &mut k[..21]).run(env), short(BufferName::KeysOut, 22, 21));
+    refused!(
+        |k, _| max_keys(rows(), 9, &mut k[..21]).without_fill().run(env),
+        short(BufferName::KeysOut, 22, 21)
+    );
+    refused!(|k, _| max_keys(rows(), 9, &mut k[..26]).run(env), short(BufferName::KeysOut, 27, 26));
     refused!(
         |k, _| max_keys(rows(), 9, &mut k[..26]).fill_with(0).run(env),
         short(BufferName::KeysOut, 27, 26)
@@ -244,7 +248,8 @@ fn pitches_strides_and_counts() {
     let argument = ArgumentName::OutputPitch;
     let pitch = |required, given| Error::PitchTooSmall { argument, required, given };
     refused!(|k, _| max_keys(rows(), 3, k).output_pitch(2).run(env), pitch(3, 2));
-    refused!(|k, _| max_keys(rows(), 9, k).output_pitch(3).run(env), pitch(4, 3));
+    refused!(|k, _| max_keys(rows(), 9, k).without_fill().output_pitch(3).run(env), pitch(4, 3));
+    refused!(|k, _| max_keys(rows(), 9, k).output_pitch(8).run(env), pitch(9, 8));
     refused!(|k, _| max_keys(rows(), 9, k).fill_with(0).output_pitch(8).run(env), pitch(9, 8));
     refused!(|k, _| max_keys(rows().element_stride(0), 3, k).run(env), Error::ZeroStride);
     let many = |given| Error::TooManySegments { given, limit: LIMIT as u64, cluster_width: 1 };
@@ -269,7 +274,11 @@ fn nothing_to_do_is_no_error() {
     max_keys(&KEYS, 0, &mut out).run(env).unwrap();
     max_keys(&none, 4, &mut out).without_fill().run(env).unwrap();
     max_keys(Segments::rows(&KEYS, 0, 4), 4, &mut out).run(env).unwrap();
-    max_keys(Segments::rows(&none, i32::MAX, 0), 4, &mut out).output_pitch(0).run(env).unwrap();
+    max_keys(Segments::rows(&none, i32::MAX, 0), 4, &mut out)
+        .without_fill()
+        .output_pitch(0)
+        .run(env)
+        .unwrap();
     max_keys(Segments::rows(&none, 3, -1).pitch(usize::MAX), 4, &mut out).without_fill().run(env).unwrap();
     max_keys(Segments::ragged(&KEYS, &offsets), 4, &mut out).run(env).unwrap();
     max_keys(Segments::ragged(&KEYS, &[7]), 4, &mut out).run(env).unwrap();

@@ -11,7 +11,8 @@ use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, log_uniform, pick, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::layout::fill;
+use cluster_topk_tests::layout::named_fill;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::cpu::CpuRunner;
 use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner, as_described};
@@ -97,19 +98,20 @@ fn call<'a, K: TestKey>(
     out: &'a mut Outputs<K>,
 ) -> Result<(), Error> {
     let env: Env<Cpu> = Env::cpu().require_contract(request.requirement.contract())?;
-    let (fill_key, fill_value, fill_index) = fill::<K>(request.seed);
+    let (fill_key, fill_value, fill_index) = named_fill::<K>(request.seed);
     let k = request.k.get(0);
     let Outputs { keys, payload, .. } = out;
     macro_rules! run {
         ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*)) => {{
-            let mut call = as_described(match request.direction {
+            let call = match request.direction {
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
-            });
+            };
+            let mut call = as_described(call, request);
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);
             }
-            if request.fill {
+            if request.fill == Filling::Named {
                 call = call.fill_with($($fill),*);
             }
             Sharded::agree(communicator, &call, &env)?.run(call, &env)
@@ -174,7 +176,7 @@ fn case<K: TestKey>(seed: u64, max_length: usize) -> (Request, Vec<K>) {
         stride,
         k: Number::plain(k),
         output_pitch: pick(random, &[None, Some(k), Some(k + 3)]),
-        fill: random.random(),
+        fill: Filling::random(random),
         ..Request::single(0)
     };
     let distribution = Distribution::random(random);

@@ -16,7 +16,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated(
         "cooperative_limit::wide_clusters",
         &[("EMULATED_GPU", "H200")],
-        no_wide_cluster_is_added,
+        every_limit_rules_out_wide_clusters,
     );
     tests.add_on_emulated("cooperative_limit::the_least_counts", &[], the_least_counts);
     // The driver aborts a launch that needs more than the free multiprocessors at once.
@@ -74,7 +74,7 @@ fn only_larger_launches_change() {
                 let (before, after) = (plan(&whole, shape), plan(&limited, shape));
                 assert!(cooperating_blocks(&after) <= limit, "{shape:?}\n{after}");
                 assert!(after.to_string().contains(line), "{after}");
-                if cooperating_blocks(&before) > limit || (limit == 0 && before.cluster_width > 8) {
+                if cooperating_blocks(&before) > limit || before.cluster_width > 8 {
                     changed += 1;
                 } else {
                     assert_eq!(without_rival(&after).replace(line, ""), without_rival(&before), "{shape:?}");
@@ -87,26 +87,23 @@ fn only_larger_launches_change() {
 }
 
 /// Clusters of 16 blocks can stall beside another kernel, as a cooperative launch can.
-fn no_wide_cluster_is_added() {
+fn every_limit_rules_out_wide_clusters() {
     let whole = Gpu::new(0).unwrap();
-    let half = whole.clone().with_max_cooperative_multiprocessors(66);
-    let none =
-        [whole.clone().with_max_cooperative_multiprocessors(0), whole.clone().without_cooperative_launches()];
-    let mut kept = 0;
+    let limited = [0, 13, 66, 131].map(|most| whole.clone().with_max_cooperative_multiprocessors(most));
+    let mut wide = 0;
     for rows in [1, 2, 3, 6, 7, 14, 36, 70] {
         for length in [100_000, 400_000, 1 << 20, 3_233_362, 1 << 24] {
             for (k, last) in [(8, 0), (8, 1), (2000, 0), (2000, 1), (50_000, 0), (50_000, 1)] {
                 for plan in [plan_of::<u8>, plan_of::<f32>, plan_of::<i64>] {
                     let width = |gpu: &Gpu| plan(gpu, [rows, length, k], last).cluster_width;
                     let call = format!("{k} of {rows} x {length}, {last} last");
-                    assert!(width(&half) <= width(&whole).max(8), "{call}");
-                    assert!(none.iter().all(|gpu| width(gpu) <= 8), "{call}");
-                    kept += usize::from(width(&half) > 8);
+                    assert!(limited.iter().all(|gpu| width(gpu) <= 8), "{call}");
+                    wide += usize::from(width(&whole) > 8);
                 }
             }
         }
     }
-    assert!(kept > 0);
+    assert!(wide > 0);
 }
 
 fn the_least_counts() {

@@ -127,7 +127,8 @@ fn the_largest_k(device: &'static Device) {
     let keys = stream.clone_htod(&[3.0, f32::NAN, 4.0, 2.0]).expect("the GPU has room");
     let mut out = stream.clone_htod(&[UNTOUCHED; 5]).expect("the GPU has room");
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).expect("the GPU has room");
-    let request = max_indices(Segments::single(&keys), i32::MAX, &mut out).nan_order(NanOrder::Last);
+    let request =
+        max_indices(Segments::single(&keys), i32::MAX, &mut out).nan_order(NanOrder::Last).without_fill();
     request.workspace(&mut workspace).run(&env).expect("it is in order");
     assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, u32::MAX]);
 }

@@ -13,7 +13,7 @@ use cluster_topk_tests::check::check;
 use cluster_topk_tests::generators::{normal, rng};
 use cluster_topk_tests::request::{Form, Number, Request, Requirement};
 use cluster_topk_tests::runner::gpu::GpuRunner;
-use cluster_topk_tests::runner::{Outputs, PayloadOut, as_described};
+use cluster_topk_tests::runner::{Outputs, PayloadOut};
 use rand::RngExt;
 use std::sync::Arc;
 
@@ -111,8 +111,7 @@ impl Batch {
         let sizes = DeferredSequence::new(&batch.sizes).bounds(bounds.clone());
         let rows = Segments::rows(&batch.keys, count, sizes).pitch(length);
         let k = DeferredSequence::new(&batch.ks).bounds(bounds);
-        let request =
-            as_described(max_keys_and_indices(rows, k, &mut batch.keys_out, &mut batch.indices_out));
+        let request = max_keys_and_indices(rows, k, &mut batch.keys_out, &mut batch.indices_out);
         let bytes = request.workspace_bytes(env).expect("it is served");
         if length > 2048 {
             assert!(bytes >= 4 * count * length);
@@ -129,7 +128,7 @@ impl Batch {
         let sizes = DeferredSequence::new(&self.sizes).bounds(bounds.clone());
         let rows = Segments::rows(&self.keys, self.count, sizes).pitch(self.length);
         let k = DeferredSequence::new(&self.ks).bounds(bounds);
-        let request = as_described(max_keys_and_indices(rows, k, &mut self.keys_out, &mut self.indices_out));
+        let request = max_keys_and_indices(rows, k, &mut self.keys_out, &mut self.indices_out);
         let request = match &mut self.room {
             Some(room) => request.workspace(room),
             None => request,

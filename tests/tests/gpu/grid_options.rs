@@ -11,6 +11,7 @@ use cluster_topk_abi::plan::{Family, Variant};
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Shape, deferred_sizes, normal};
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, Options, Order, Request, Requirement};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
@@ -63,7 +64,7 @@ fn of_unequal_rows(gpu: &Gpu) {
             requirement: Requirement::of(PAIRS[seed as usize], Order::Unsorted),
             form: Form::Rows { count: 3, size: deferred_sizes(&[0, 699, ROW], ROW), pitch: None },
             k: deferred_sizes(&[5, 700, 800], 900),
-            fill: true,
+            fill: Filling::Named,
             options: Options { by_magnitude: true, tells_kth: true, ..Options::NONE },
             ..case.request
         };

@@ -104,8 +104,7 @@ fn work(call @ (family, multiprocessors, len, k, requirement): Call, name: &str)
         gpu = gpu.with_cluster_caps(caps).unwrap();
     }
     let keys = Vec::from_iter((0..len).map(|index| key(name, index, len, rng.random_range(0.0..4.0))));
-    let (request, file) =
-        (Request { requirement, fill: k > len, ..Request::single(k) }, format!("{FOLDER}/work.csv"));
+    let (request, file) = (Request { requirement, ..Request::single(k) }, format!("{FOLDER}/work.csv"));
     fs::write(&file, "").unwrap();
     if let Err(failure) = try_run(&runner.with(gpu.with_variant(family)), &request, &keys) {
         panic!("{call:?}, {name}: {failure}");

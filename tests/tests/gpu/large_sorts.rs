@@ -10,6 +10,7 @@ use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Distribution, deferred_sizes, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, IndexType, Int, Number, Order, Pair, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::{GpuRunner, of_gpu};
 use half::bf16;
@@ -83,7 +84,7 @@ fn in_two_launches(device: &Device) {
         if nth == 2 {
             request.k = deferred_sizes(&[200, 5, LEN - 900], LEN - 5);
             request.row_starts = Some(vec![9, 100, 1]);
-            request.fill = true;
+            request.fill = Filling::Named;
         }
         run(&runner, &request, &keys::<f32>(&mut rng(nth as u64), Distribution::Runs, 3 * LEN));
     }

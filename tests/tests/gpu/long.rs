@@ -10,7 +10,6 @@ use cluster_topk::requirement::Requirements;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pair};
-use cluster_topk_tests::runner::as_described;
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 /// Keys that cudarc's buffers hold.
@@ -53,13 +52,13 @@ impl<K: LongKey> Long<'_, K> {
         let segment = || Segments::single(self.keys).element_stride(self.stride);
         let plan = match direction {
             Direction::Largest => {
-                let request = as_described(max_keys_and_indices(segment(), k, &mut keys, &mut indices));
+                let request = max_keys_and_indices(segment(), k, &mut keys, &mut indices);
                 let plan = request.plan(&env).expect("it is planned");
                 request.run(&env).expect("it is served");
                 plan
             }
             Direction::Smallest => {
-                let request = as_described(min_keys_and_indices(segment(), k, &mut keys, &mut indices));
+                let request = min_keys_and_indices(segment(), k, &mut keys, &mut indices);
                 let plan = request.plan(&env).expect("it is planned");
                 request.run(&env).expect("it is served");
                 plan

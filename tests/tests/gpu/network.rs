@@ -7,6 +7,7 @@ use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::policy::Network;
 use cluster_topk_tests::generators::{Case, Shape, known_rows, rng};
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, Number, Order, Pair, Request, Requirement};
 use half::{bf16, f16};
 use rand::RngExt;
@@ -28,7 +29,10 @@ pub(crate) fn add(tests: &mut Tests) {
         let form = Form::Rows { count: 600, size: Number::plain(0), pitch: Some(1) };
         run(
             device,
-            &Case { keys: vec![1u16; 600], request: Request { form, fill: true, ..Request::single(9) } },
+            &Case {
+                keys: vec![1u16; 600],
+                request: Request { form, fill: Filling::Named, ..Request::single(9) },
+            },
         );
     });
     tests.add("small::keys_that_differ_in_their_lowest_bits", lowest_bits);

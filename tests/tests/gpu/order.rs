@@ -14,6 +14,7 @@ use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, pick, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use std::assert_matches;
@@ -118,7 +119,7 @@ fn ks_of_segments(device: &'static Device) -> Outcome {
                 form: Form::Rows { count, size: Number::plain(length), pitch: None },
                 k: Number::each(ks, 17_010),
                 written: pick(rng, &[Written::Keys, Written::Pairs(12), Written::Pairs(3)]),
-                fill: seed % 3 == 0,
+                fill: Filling::ALL[seed as usize % 3],
                 ..Request::single(0)
             };
             run(&runners[seed as usize / 2 % 2], &request, &keys);

@@ -5,11 +5,12 @@ use super::eligible::{run_anywhere, run_case};
 use super::harness::Tests;
 use super::kernels::forcing;
 use super::long_rows;
+use cluster_topk::NanOrder;
 use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Mask, Order, Part, Requirement};
+use cluster_topk_tests::request::{Direction, Mask, Order, Requirement};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -80,7 +81,7 @@ fn rows_of_the_best_bits<K: TestKey>(device: &Device) {
         for (row, has_mask) in [(40_000, true), (70_000, false)] {
             let mut case = Case::<K>::of_full_rows(0, Shape { segments: 3, row, k: 2 });
             case.keys.fill(K::from_bits64(bits));
-            case.request.remove(&[Part::NanOrder]);
+            case.request.options.nans = NanOrder::BySignAndPayload;
             case.request.options.mask = has_mask.then(|| Mask::shared(vec![u32::MAX; row.div_ceil(32)]));
             case.request.requirement = Requirement::DEFAULT;
             case.request.direction = direction;

@@ -6,7 +6,7 @@ use super::harness::Tests;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng, specials};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Form, IndexType, Int, Number, Request, Written};
+use cluster_topk_tests::request::{Direction, Form, IndexType, Int, Number, Options, Request, Written};
 use half::{bf16, f16};
 use rand::RngExt;
 
@@ -72,7 +72,9 @@ pub(crate) fn everywhere<K: TestKey>(device: &Device, row: &[K], ks: &[usize]) {
     for (seed, written) in (0..).zip(KINDS) {
         for direction in DIRECTIONS {
             for &k in ks {
-                let alone = Request { seed, requirement: SERVED, direction, written, ..Request::single(k) };
+                let options = Options::with_some_nans(seed);
+                let alone =
+                    Request { seed, requirement: SERVED, direction, written, options, ..Request::single(k) };
                 device.run(&alone, row);
                 let among = Request { form: ragged.clone(), output_pitch: Some(k.min(batch.len())), ..alone };
                 device.run(&among, &batch);
@@ -85,7 +87,8 @@ pub(crate) fn everywhere<K: TestKey>(device: &Device, row: &[K], ks: &[usize]) {
 pub(crate) fn both_ways<K: TestKey>(device: &Device, row: &[K], ks: &[usize]) {
     for direction in DIRECTIONS {
         for (seed, &k) in (0..).zip(ks) {
-            let request = Request { seed, requirement: SERVED, direction, ..Request::single(k) };
+            let options = Options::with_some_nans(seed);
+            let request = Request { seed, requirement: SERVED, direction, options, ..Request::single(k) };
             device.run(&request, row);
         }
     }

@@ -13,7 +13,6 @@ use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::requirement::{Contract, OutputOrdering};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::{rng, some};
-use cluster_topk_tests::runner::as_described;
 use half::bf16;
 use rand::RngExt;
 
@@ -27,13 +26,9 @@ pub(crate) fn add(tests: &mut Tests) {
             tests.add_on_emulated(concat!("streamed::", $name), &settings, $test);
         };
     }
-    add!("instructions_of_f32", || instructions(|score| score, NanOrder::BySignAndPayload, SHAPES));
-    add!("instructions_of_bf16", || instructions(bf16::from_f32, NanOrder::BySignAndPayload, some_shapes()));
-    add!("instructions_in_the_order_of_python", || instructions(
-        |score| score,
-        NanOrder::Largest,
-        some_shapes()
-    ));
+    add!("instructions_of_f32", || instructions(|score| score, NanOrder::Largest, SHAPES));
+    add!("instructions_of_bf16", || instructions(bf16::from_f32, NanOrder::Largest, some_shapes()));
+    add!("instructions_by_sign", || instructions(|score| score, NanOrder::BySignAndPayload, some_shapes()));
     let settings = [("EMULATED_MULTIPROCESSORS", "8")];
     tests.add_on_emulated("streamed::changing_lengths_spoil_no_other_call", &settings, changing_lengths);
 }
@@ -98,7 +93,7 @@ fn changing_lengths_in(contract: Contract, pitch: usize, rounds: usize) {
         let mut out = stream.alloc_zeros::<u32>(rows * k).unwrap();
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(lengths).bounds(0..=pitch)).pitch(pitch);
-        let request = as_described(max_indices(segments, k, &mut out));
+        let request = max_indices(segments, k, &mut out);
         let bytes = request.workspace_bytes(&env).unwrap();
         assert!(bytes > 0, "the launch is divided");
         let mut workspace = stream.alloc_zeros::<u8>(bytes).unwrap();

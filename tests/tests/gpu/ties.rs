@@ -7,6 +7,7 @@ use super::special::{DIRECTIONS, both_ways, everywhere};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Bound, Direction, Form, IndexType, Int, Number, Request, Written};
 use half::bf16;
 use rand::RngExt;
@@ -124,8 +125,17 @@ fn odd_ks<K: TestKey>(device: &Device) {
             for (seed, k) in (0..).zip([0, 1, 11, 12, i32::MAX as usize]) {
                 let form = Form::Ragged { offsets: offsets.clone(), int: Int::I32, max_length: None };
                 let output_pitch = Some(k.min(total + 1));
-                let request =
-                    Request { seed, form, requirement: SERVED, written, output_pitch, ..Request::single(k) };
+                // A fill would need room for the largest `k`.
+                let fill = if k > total + 1 { Filling::None } else { Filling::Default };
+                let request = Request {
+                    seed,
+                    form,
+                    requirement: SERVED,
+                    written,
+                    output_pitch,
+                    fill,
+                    ..Request::single(k)
+                };
                 device.run(&request, &some);
             }
         }

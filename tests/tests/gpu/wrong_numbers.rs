@@ -8,6 +8,7 @@ use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, Segment};
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Bound, Form, IndexType, Int, Number, Request, Written};
 use cluster_topk_tests::runner::{Inputs, Outputs, Runner, values_for};
 
@@ -127,7 +128,7 @@ fn rows(sizes: Vec<i128>, hi: usize, pitch: usize) -> Form {
 }
 
 fn sizes(device: &Device, lengths: &[usize]) {
-    let (stride, fill) = (1, false);
+    let (stride, fill) = (1, Filling::None);
     for (seed, &n) in (0..).zip(lengths) {
         let numbers = spoilt(|i| (n - i) as i128);
         let all = normal(seed, numbers.len() * n);
@@ -149,7 +150,11 @@ fn sizes(device: &Device, lengths: &[usize]) {
                 let narrow = numbers.iter().map(|&size| size.clamp(-9, i32::MAX.into())).collect();
                 let size = Number::Sequence(narrow, Int::I32, Bound::Runtime(0, n as i64));
                 let form = Form::Rows { count: numbers.len(), size, pitch: Some(n) };
-                run(device, &Request { form, written, stride: 3, fill: true, ..request }, &all[..have]);
+                run(
+                    device,
+                    &Request { form, written, stride: 3, fill: Filling::Named, ..request },
+                    &all[..have],
+                );
             }
         }
     }
@@ -226,7 +231,9 @@ fn ks(device: &Device, lengths: &[usize]) {
         let sizes = vec![n as i128; numbers.len()];
         let all = normal(seed, numbers.len() * n);
         for written in OUTPUTS {
-            for (fill, hi) in [(false, n), (true, n), (false, n / 2), (true, n + 30)] {
+            for (fill, hi) in
+                [(Filling::None, n), (Filling::Default, n), (Filling::None, n / 2), (Filling::Named, n + 30)]
+            {
                 let request = Request {
                     seed,
                     requirement: SERVED,
@@ -263,7 +270,7 @@ fn small<K: TestKey>(device: &Device) {
             written: Written::Pairs(8),
             form,
             k: Number::Sequence(ks, Int::I32, Bound::Runtime(0, n as i64)),
-            fill: true,
+            fill: Filling::Named,
             ..Request::single(0)
         };
         run(device, &request, &all);

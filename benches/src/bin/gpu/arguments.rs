@@ -47,8 +47,8 @@ pub(crate) struct Arguments {
     pub(crate) lengths: Vec<Lengths>,
     /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
     /// by-index; or none or all. `each` stands for none, each one alone, and all. A prefill also has
-    /// starts and row-map. Further there are skip, magnitude, int64-indices, and int64-lengths, which also
-    /// widens the other numbers in device memory. Appended to a row's name.
+    /// starts and row-map. Further there are skip, magnitude, by-sign, no-fill, int64-indices, and
+    /// int64-lengths, which also widens the other numbers in device memory. Appended to a row's name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
     /// What is written of each item.

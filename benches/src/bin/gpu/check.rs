@@ -70,8 +70,10 @@ impl<K: Key> Reference<K> {
         let rows = if options.has(Extra::Starts) { rows.starts(&starts).ends(&lengths) } else { rows };
         let request = max_keys_and_indices(rows, k, &mut keys, &mut indices);
         let env = Env::cpu().require_contract(Contract { pair, order: Order::Stable }.requirement())?;
-        extras::with_options(request, (options, shape), &mask, &mut kth, &mut better)
-            .fill_with(no_key(), NO_INDEX.into())
+        // Its fill shows where the items end.
+        let filled = options.without(Options::NONE.with(Extra::NoFill));
+        let request = extras::with_options(request, (filled, shape), &mask, &mut kth, &mut better);
+        if options.has(Extra::Fill) { request.fill_with(no_key(), NO_INDEX.into()) } else { request }
             .run(&env)?;
         Ok(Self {
             shape,
@@ -123,8 +125,9 @@ impl<K: Key> Reference<K> {
 
         require(compare(found.kth[segment], wanted.kth[segment]).is_eq(), "another k-th key")?;
         require(found.better[segment] == wanted.better[segment], "another count of better keys")?;
+        let is_filled = options.has(Extra::Fill) || !options.has(Extra::NoFill);
         let (key, index) =
-            if options.has(Extra::Fill) { (no_key(), NO_INDEX.into()) } else { (K::zeroed(), 0) };
+            if is_filled { (wanted.keys[row.end - 1], NO_INDEX.into()) } else { (K::zeroed(), 0) };
         require(
             outputs == Outputs::Index || found.keys[rest.clone()].iter().all(|out| same_bits(out, &key)),
             "other keys behind its items",
@@ -189,8 +192,10 @@ impl<K: Key> Reference<K> {
 fn compared<K: Key>(options: Options, a: K, b: K) -> Ordering {
     if options.has(Extra::Magnitude) {
         magnitude(a).cmp(&magnitude(b))
-    } else {
+    } else if options.has(Extra::BySign) {
         a.ordered().cmp(&b.ordered())
+    } else {
+        a.key_cmp(b)
     }
 }
 

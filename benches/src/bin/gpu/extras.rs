@@ -144,10 +144,13 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     if options.has(Extra::Mask) {
         request = request.mask(Mask::rows(mask, mask_pitch(shape)));
     }
-    // Unless an option says otherwise, a call does what the peers' calls do.
-    request =
-        request.nan_order(if options.has(Extra::Nan) { NanOrder::Last } else { NanOrder::BySignAndPayload });
-    if !options.has(Extra::Fill) {
+    if options.has(Extra::BySign) {
+        request = request.nan_order(NanOrder::BySignAndPayload);
+    }
+    if options.has(Extra::Nan) {
+        request = request.nan_order(NanOrder::Last);
+    }
+    if options.has(Extra::NoFill) && !options.has(Extra::Fill) {
         request = request.without_fill();
     }
     if options.has(Extra::Skip) {

@@ -64,7 +64,7 @@ impl<'a, K: Key> Finish<'a, K> {
         let fill = self.steps.fill.as_ref()?;
         let end = match self.steps.ends {
             Some(Pitches { keys, payload }) => (keys == payload).then_some(keys)?,
-            None => shape.one_k()?.min(fill.reach),
+            None => shape.one_k()?,
         };
         Some((self.fill_key, fill.index, end))
     }
@@ -108,7 +108,7 @@ impl<'a, K: Key> Finish<'a, K> {
     /// Fills the current row behind its `items`, and copies its raw indices.
     #[inline(never)]
     fn fill(&self, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
-        let filled = self.steps.fill.map_or(items, |fill| k.min(fill.reach));
+        let filled = if self.steps.fill.is_some() { k } else { items };
         let ends = self.steps.ends.unwrap_or(Pitches { keys: filled, payload: filled });
         if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
             keys[out.row.keys..][items..ends.keys].fill(self.fill_key);

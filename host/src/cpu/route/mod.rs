@@ -52,6 +52,7 @@ fn route_by(selector: Selector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) 
     let RouteCall { shape, tokens, scores: given, score_type, rule, unpadded, padding, .. } = call;
     let (tokens, row, k) = (tokens as usize, shape.experts as usize, shape.k as usize);
     if tokens == 0 || k == 0 {
+        call.softmax.unwrap_or_default().fill(0.0);
         return Ok(());
     }
     let count = unpadded.and_then(|count| count.get(0));

@@ -108,7 +108,7 @@ impl Question {
         if !offer.is_some_and(|offer| offer.is_changed_by_limit) {
             return self.with_variant(variant, workspace);
         }
-        let choice = self.planner.without_wide_clusters().choose(&self.demand, self.backend, workspace)?;
+        let choice = self.planned(workspace)?;
         Ok(Chosen {
             choice: Choice { is_changed_by_limit: true, ..choice },
             overrules: false,
@@ -169,7 +169,6 @@ mod tests {
         }
     }
 
-    /// The planner may prefer wide clusters, but without the limit the entry would have kept them away.
     #[test]
     fn an_entry_beyond_the_limit_gives_way_to_no_wide_cluster() {
         let mut planner = Planner::H200;
@@ -181,7 +180,7 @@ mod tests {
             let backend = BackendOverride::Automatic;
             let question = Question { demand, backend, planner, pinned: None, table_id: None };
             assert!(question.with_entry(grid, u64::MAX).unwrap().choice.variant.width <= 8, "{length}");
-            wide += usize::from(question.planned(u64::MAX).unwrap().variant.width > 8);
+            wide += usize::from(Planner::H200.choose(&demand, backend, u64::MAX).unwrap().variant.width > 8);
         }
         assert!(wide > 0);
     }

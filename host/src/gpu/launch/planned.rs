@@ -148,11 +148,7 @@ impl Gpu {
         } else {
             None
         };
-        let planner = if chosen.choice.is_changed_by_limit {
-            self.planner.without_wide_clusters()
-        } else {
-            self.planner
-        };
+        let planner = self.planner;
         let selecting = layout.selection(numbers, shape, None);
         planned.items = Selection::of(&planner, &selecting, pinned, backend, workspace)?;
         if let Some(sorting) = layout.sorting(numbers, shape, None) {

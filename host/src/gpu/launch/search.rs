@@ -202,11 +202,11 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_who_allows_no_cooperative_launch_gets_no_wide_cluster() {
+    fn a_caller_who_limits_cooperative_launches_gets_no_wide_cluster() {
         let under = |most| {
             let limits = DeviceLimits { max_cooperative_blocks: Some(most), ..DeviceLimits::H200 };
             fastest_width(&Planner { limits, ..Planner::H200 }, 1, 151_936)
         };
-        assert_eq!([0, 1, 66].map(under), [8, 8, 16]);
+        assert_eq!([0, 1, 66].map(under), [8, 8, 8]);
     }
 }

@@ -113,10 +113,6 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
     if let Some(fill) = &call.fill {
         let value = u128::from_le_bytes(fill.value);
         params.flags.insert(Flags::FILL);
-        // A kernel fills up to `k`. No row has more items than there is room for.
-        let room = shape.output_len as i64;
-        params.k =
-            ScalarSource { immediate: params.k.immediate.min(room), max: params.k.max.min(room), ..params.k };
         params.fill_key = fill.key;
         params.fill_value_lo = value as u64;
         params.fill_value_hi = (value >> 64) as u64;

@@ -69,15 +69,15 @@ impl DeviceShape {
             Some((words, rows)) => mask_words((words.region.len, *rows), num_segments, known_size)?,
             None => 0,
         };
-        let filled = call.fill.map_or(0, |fill| fill.reach);
-        if call.indexer.fills_to_pitch && call.fill.is_none() {
+        let is_filled = call.fill.is_some();
+        if call.indexer.fills_to_pitch && !is_filled {
             return Err(Error::FillMissing);
         }
         let rows = |name, pitch| {
             if call.indexer.fills_to_pitch {
                 whole_rows(num_segments, max_k, name, pitch)
             } else {
-                output_along(axis, num_segments, max_k, max_size, name, pitch, filled)
+                output_along(axis, num_segments, max_k, max_size, name, pitch, is_filled)
             }
         };
         let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;

@@ -30,6 +30,11 @@ pub(super) struct PageRows<'a> {
 }
 
 impl PageRows<'_> {
+    /// The indices that a row of the table translates.
+    fn covered(&self) -> IndexRange {
+        IndexRange::of_pages(self.pitch as u64, self.page_size)
+    }
+
     /// Checks the slots of `keys` keys from the `first` on, all of which the row of the `segment` covers.
     fn check_slots(
         &self,
@@ -55,8 +60,12 @@ impl PageRows<'_> {
 
 impl HostShape<'_> {
     /// Refuses a call in which a key has no place in the page table, or gets an index that the output cannot
-    /// hold.
-    pub(super) fn check_indices<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
+    /// hold. `bound` is the declared one of the lengths.
+    pub(super) fn check_indices<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, HostMemory>,
+        bound: u64,
+    ) -> Result<(), Error> {
         let (map, eligible) = (&call.index_map, &call.eligible);
         let output = match &call.payload {
             _ if map.is_none() => return Ok(()),
@@ -73,6 +82,14 @@ impl HostShape<'_> {
             page_size,
         });
         let offsets = Some(map.offset.map_or(Source::Immediate(0), |offset| offset.source));
+        // A GPU cannot tell that all rows are empty, so on both engines one offset must suit a first key.
+        if let Some(Source::Immediate(offset)) = map.offset.map(|offset| offset.source)
+            && self.max_size == 0
+            && self.num_segments > 0
+            && bound > 0
+        {
+            pages.as_ref().map(PageRows::covered).as_ref().unwrap_or(&output).holds_run(0, offset, 1)?;
+        }
         let skipped = eligible.skipped_bits(K::TYPE);
         self.check_mapping(&Mapping { offsets, pages, output }, &|segment, key| {
             let HostSegment { start, len, .. } = self.segment(segment);
@@ -129,7 +146,7 @@ impl HostShape<'_> {
         } else {
             self.num_segments
         };
-        let covered = pages.as_ref().map(|pages| IndexRange::of_pages(pages.pitch as u64, pages.page_size));
+        let covered = pages.as_ref().map(PageRows::covered);
         for segment in 0..segments.min(self.num_segments) {
             let HostSegment { len, k, .. } = self.segment(segment);
             let offset = offsets.and_then(|offsets| offsets.get(segment));

@@ -138,7 +138,7 @@ impl<'a> Rows<'a> {
                     (Some(sizes), starts) if starts.is_some() || !are_ends => {
                         let hi = max_length.map_or(length, |most| most.min(length));
                         let size = Lowered { source: Source::Sequence(sizes), lo: 0, hi };
-                        rows(size, starts, SizeRule { are_ends, next_n })
+                        rows(size, starts, SizeRule { are_ends, next_n, span: None })
                     }
                     (ends, starts) => {
                         Integers(starts).check_each(ArgumentName::Start, [0, length])?;

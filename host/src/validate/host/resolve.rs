@@ -46,7 +46,7 @@ fn resolve_sizes<'a>(
 ) -> Result<Values<'a>, Error> {
     let needed = shared_sizes(segments as u64, rule.next_n, matches!(size.source, Source::Sequence(_)))?;
     let sizes = match size.source {
-        Source::Sequence(sizes) if rule != SizeRule::PLAIN => sizes,
+        Source::Sequence(sizes) if rule.are_ends || rule.next_n != 1 => sizes,
         _ => return resolve(size, segments, BufferName::Sizes, known_size),
     };
     long_enough(rule.buffer(), needed.into(), sizes.len())?;
@@ -97,7 +97,8 @@ impl<'a> HostShape<'a> {
                 let layout = match *starts {
                     None => Layout::Rows { pitch, size: sizes },
                     Some(starts) => {
-                        check_starts(&starts, &sizes, segments, pitch.div_ceil(stride) as u64)?;
+                        let limit = rule.span.unwrap_or_else(|| pitch.div_ceil(stride));
+                        check_starts(&starts, &sizes, segments, limit as u64)?;
                         Layout::StartedRows { pitch, size: sizes, starts, stride }
                     }
                 };
@@ -143,10 +144,10 @@ impl<'a> HostShape<'a> {
                 long_enough(BufferName::IndexOffsets, num_segments as u128, each.len())?;
             }
         }
-        let filled = call.fill().map(|fill| fill.reach);
+        let is_filled = call.fill().is_some();
         let rows = |name, pitch| match call.fills_to_pitch {
-            false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled.unwrap_or(0)),
-            true if filled.is_some() => whole_rows(num_segments as u64, max_k, name, pitch),
+            false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, is_filled),
+            true if is_filled => whole_rows(num_segments as u64, max_k, name, pitch),
             true => Err(Error::FillMissing),
         };
         shape.output = rows(ArgumentName::OutputPitch, call.pitch)?;
@@ -174,7 +175,7 @@ impl<'a> HostShape<'a> {
         }
         shape.check_inputs(call)?;
         shape.check_outputs(call)?;
-        shape.check_indices(call)?;
+        shape.check_indices(call, bound)?;
         Ok(shape)
     }
 
@@ -191,7 +192,7 @@ impl<'a> HostShape<'a> {
         };
         self.layout = Layout::Grid { grid, length };
         self.check_inputs(call)?;
-        self.check_indices(call)?;
+        self.check_indices(call, length as u64)?;
         Ok(self)
     }
 
@@ -332,7 +333,7 @@ fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) 
     Ok(longest)
 }
 
-/// Rows with starts lie within the `limit` keys of a pitch, also empty ones.
+/// Rows with starts lie within the `limit` keys of their span, also empty ones.
 fn check_starts(
     starts: &IntView<'_, HostMemory>,
     sizes: &Values<'_>,

@@ -33,9 +33,6 @@ pub(super) fn check_kth_and_counts<K: TestKey>(
         let detail = format!("{:#x}, expected {:#x}", kth_keys[segment].bits(), kth.bits());
         return Err(judged.at(0).fault(Fault::KthKey, detail));
     }
-    if order.is_moved(kth) {
-        return Ok(());
-    }
     let count = |wanted: Ordering| {
         let competing = (0..keys.len()).filter(|&index| expected.competes[index]);
         competing.filter(|&index| order.best_first(keys[index], kth) == wanted).count() as u32

@@ -21,7 +21,7 @@ pub(super) fn check<K: TestKey>(
     out: &Outputs<K>,
     counts: &[usize],
 ) -> Result<(), Mismatch> {
-    let fill = fill::<K>(request.seed);
+    let fill = fill::<K>(request);
     for output in [Output::Keys, Output::Payload] {
         for (slot, content) in contents(request, layout, output, counts, out.len).into_iter().enumerate() {
             let (fault, (key, value, index)) = match content {
@@ -53,7 +53,7 @@ fn contents(
         let k = layout.segments[segment].k;
         let written = if request.options.fills_to_pitch {
             layout.pitch(output)
-        } else if request.fill {
+        } else if request.fill.fills() {
             k
         } else {
             k.min(count)

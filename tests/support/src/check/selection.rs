@@ -47,7 +47,7 @@ fn check_set<K: TestKey>(judged: &Judged<'_, K>, winners: &[usize]) -> Result<()
 
     let is_pinned = request.requirement.tie().is_some();
     for (rank, (&given, &wanted)) in ranks() {
-        if is_pinned && given != wanted && !order.is_moved(keys[given]) {
+        if is_pinned && given != wanted {
             let detail = format!("rank {rank} of the set is index {given}, expected {wanted}");
             return Err(judged.at(rank).fault(Fault::Tie, detail));
         }
@@ -62,7 +62,7 @@ fn check_order<K: TestKey>(judged: &Judged<'_, K>, winners: &[usize]) -> Result<
         let by_key = order.best_first(keys[left], keys[right]);
         let is_right = match request.requirement.ordering() {
             Order::Unsorted | Order::SortedByIndex => true,
-            Order::StableSorted if by_key.is_eq() => left < right || order.is_moved(keys[left]),
+            Order::StableSorted if by_key.is_eq() => left < right,
             Order::Sorted | Order::StableSorted => by_key.is_le(),
         };
         if !is_right {

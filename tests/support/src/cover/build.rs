@@ -3,6 +3,8 @@
 use super::{COUNTS, KForm, KSize, Matrix, PAIRS, STRIDES, Shape, factor};
 use crate::generators::{Distribution, keys, pick, rng};
 use crate::key::TestKey;
+use crate::request::Filling;
+use crate::request::Options;
 use crate::request::{
     Bound, Direction, Form, Int, Number, Order, Request, Requirement, StaticBound, Written,
 };
@@ -50,7 +52,8 @@ fn request(matrix: &Matrix, row: &[usize], seed: u64) -> (Request, Distribution,
     let (length, shape) = (matrix.lengths[row[factor::LENGTH]], Shape::ALL[row[factor::SHAPE]]);
     let stride = STRIDES[row[factor::STRIDE]];
     let count = COUNTS[row[factor::COUNT]].min((TOTAL / length.max(1)).max(1));
-    let fill = row[factor::FILL] == 1;
+    let filling = Filling::ALL[row[factor::FILL]];
+    let fill = filling.fills();
     let (form, keys) = match shape {
         Shape::Single => (Form::Single, length.saturating_sub(1) * stride + length.min(1)),
         Shape::Ragged | Shape::BoundedRagged => ragged(rng, shape, count, length, stride, matrix.bound),
@@ -84,7 +87,8 @@ fn request(matrix: &Matrix, row: &[usize], seed: u64) -> (Request, Distribution,
         stride,
         k,
         output_pitch,
-        fill,
+        fill: filling,
+        options: Options::with_some_nans(seed),
         ..Request::single(0)
     };
     (request, Distribution::ALL[row[factor::DISTRIBUTION]], keys)

@@ -13,6 +13,7 @@ pub use build::{CaseVisitor, visit};
 pub use greedy::{Cover, Factors, cover};
 
 use crate::generators::Distribution;
+use crate::request::Filling;
 use crate::request::{IndexType, Pair, Written};
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 
@@ -203,7 +204,7 @@ impl Default for Matrix {
             STRIDES.len(),
             KForm::ALL.len(),
             KSize::ALL.len(),
-            2,
+            Filling::ALL.len(),
             lengths.len(),
             Distribution::ALL.len(),
             COUNTS.len(),

@@ -3,6 +3,7 @@
 use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::{TestKey, negative_infinity};
 use crate::layout::Layout;
+use crate::request::Filling;
 use crate::request::{
     Bound, Direction, Form, IndexMap, Int, Mask, Number, Options, Order, Pages, Pair, Part, Request,
     Requirement, Written,
@@ -274,7 +275,7 @@ fn add_options(request: &mut Request, rng: &mut ChaCha12Rng, shape: Shape, mask_
     let offset = rng.random_bool(0.3).then(|| rng.random_range(0..1000u32));
     let offset = offset.map(|offset| Number::Immediate(offset.into(), Int::U32, None));
     request.index_map = IndexMap { offset, pages: None };
-    request.fill = rng.random_bool(0.3);
+    request.fill = Filling::random(rng);
     request.options.tells_kth = rng.random_bool(0.4);
     request.options.tells_ties = request.options.tells_kth;
 
@@ -310,7 +311,7 @@ fn select_nothing(request: &mut Request, rng: &mut ChaCha12Rng) {
 }
 
 fn fill_to_pitch(request: &mut Request) {
-    request.fill = true;
+    request.fill = Filling::Named;
     request.options.fills_to_pitch = true;
     let least = Some(request.k.upper());
     request.output_pitch = request.output_pitch.max(least);

@@ -2,6 +2,8 @@
 
 use super::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
+use crate::request::Filling;
+use crate::request::Options;
 use crate::request::{
     Bound, Direction, Form, IndexType, Int, Number, Order, Pair, Request, Requirement, StaticBound, Written,
 };
@@ -74,7 +76,8 @@ fn request(rng: &mut ChaCha12Rng, seed: u64, max_keys: usize) -> (Request, usize
     };
     let any_k = !common && !any_size;
 
-    let fill = rng.random_bool(0.3);
+    let filling = Filling::random(rng);
+    let fill = filling.fills();
     // A bound far above what is needed is fine as long as it sizes no buffer.
     let cap =
         if fill || longest_known > 4 * longest + SLACK { 2 * longest + SLACK } else { i32::MAX as usize };
@@ -102,7 +105,8 @@ fn request(rng: &mut ChaCha12Rng, seed: u64, max_keys: usize) -> (Request, usize
         stride,
         k,
         output_pitch,
-        fill,
+        fill: filling,
+        options: Options::with_some_nans(seed),
         ..Request::single(0)
     };
     (request, keys)

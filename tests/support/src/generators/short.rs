@@ -2,6 +2,7 @@
 
 use super::{Case, Distribution, Shape, keys, pick, rng};
 use crate::key::TestKey;
+use crate::request::Filling;
 use crate::request::{Bound, Direction, Form, IndexType, Int, Number, Order, Request, Requirement, Written};
 use cluster_topk::NanOrder;
 use rand::RngExt;
@@ -39,7 +40,7 @@ pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k
         requirement: pick(rng, &Requirement::meanings().collect::<Vec<_>>()),
         direction: pick(rng, &[Direction::Largest, Direction::Smallest]),
         written: pick(rng, &Written::ALL),
-        fill: rng.random(),
+        fill: Filling::random(rng),
         ..Request::single(0)
     };
     let distribution = Distribution::random(rng);
@@ -62,7 +63,7 @@ pub fn known_rows<K: TestKey>(seed: u64, Shape { segments, row, k }: Shape) -> C
         requirement: pick(rng, &Vec::from_iter(Requirement::meanings())),
         direction: pick(rng, &[Direction::Largest, Direction::Smallest]),
         written: pick(rng, &Written::ALL),
-        fill: rng.random(),
+        fill: Filling::random(rng),
         ..Request::single(0)
     };
     if rng.random() {

@@ -5,6 +5,8 @@ mod number;
 mod options;
 mod requirement;
 
+use rand::RngExt;
+
 pub use index_map::{IndexMap, Pages};
 pub use number::{Bound, Int, Number, StaticBound};
 pub use options::{Mask, Options, Part};
@@ -165,6 +167,33 @@ impl Written {
     }
 }
 
+/// What stands behind the items of a short row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Filling {
+    /// The call names no fill, and gets the library's.
+    Default,
+    /// `fill_with` names that of [`crate::layout::named_fill`].
+    Named,
+    /// `without_fill`.
+    None,
+}
+
+impl Filling {
+    /// All three.
+    pub const ALL: [Self; 3] = [Self::Default, Self::Named, Self::None];
+
+    /// Any, and most often the default.
+    pub fn random(rng: &mut impl RngExt) -> Self {
+        [Self::Default, Self::Default, Self::Named, Self::None][rng.random::<u64>() as usize % 4]
+    }
+
+    /// Whether each output row is written up to its `k`.
+    #[must_use]
+    pub const fn fills(self) -> bool {
+        !matches!(self, Self::None)
+    }
+}
+
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
@@ -188,8 +217,8 @@ pub struct Request {
     pub k: Number,
     /// Distance of output rows.
     pub output_pitch: Option<usize>,
-    /// Whether short rows are filled, with the fill of [`crate::layout`].
-    pub fill: bool,
+    /// How short rows are filled.
+    pub fill: Filling,
     /// What a plain call does not have.
     pub options: Options,
     /// What indices are mapped to.
@@ -211,7 +240,7 @@ impl Request {
             stride: 1,
             k: Number::plain(k),
             output_pitch: None,
-            fill: false,
+            fill: Filling::Default,
             options: Options::NONE,
             index_map: IndexMap::NONE,
         }

@@ -5,7 +5,7 @@ use cluster_topk::NanOrder;
 
 /// Which keys may be selected, in which order they stand, and what is written beside the items.
 ///
-/// The runners have instances of these for keys with `u32` indices only.
+/// The runners have instances of these for keys with `u32` indices only, but for the order of NaNs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// So many keys at the front of each segment are selected whatever they are.
@@ -40,7 +40,7 @@ impl Options {
         always_first: 0,
         always_last: 0,
         skips_negative_infinity: false,
-        nans: NanOrder::BySignAndPayload,
+        nans: NanOrder::Largest,
         by_magnitude: false,
         keys_pitch: None,
         fills_to_pitch: false,
@@ -50,6 +50,16 @@ impl Options {
         tells_item_counts: false,
         mask: None,
     };
+
+    /// The same, but one seed of three orders NaNs by their sign, which is other device code.
+    #[must_use]
+    pub const fn with_some_nans(seed: u64) -> Self {
+        let mut options = Self::NONE;
+        if seed % 3 == 2 {
+            options.nans = NanOrder::BySignAndPayload;
+        }
+        options
+    }
 }
 
 /// A bit for each key.
@@ -134,7 +144,7 @@ impl Request {
                 Part::KeysPitch => options.keys_pitch = self.output_pitch,
                 Part::Mask => options.mask = None,
                 Part::Always => (options.always_first, options.always_last) = (0, 0),
-                Part::NanOrder => options.nans = NanOrder::BySignAndPayload,
+                Part::NanOrder => options.nans = NanOrder::Largest,
                 Part::SkipNegativeInfinity => options.skips_negative_infinity = false,
                 Part::Pages => self.index_map.pages = None,
                 Part::IndexOffsets => self.index_map.offset = None,

@@ -6,7 +6,8 @@ use super::options::{as_described, assert_instance, with_options};
 use super::requirements::Spelling;
 use super::{Inputs, Outputs, PayloadOut, Runner};
 use crate::key::TestKey;
-use crate::layout::fill;
+use crate::layout::named_fill;
+use crate::request::Filling;
 use crate::request::{Direction, Request, Written};
 use cluster_topk::args::Argument;
 use cluster_topk::env::{Cpu, Env};
@@ -82,20 +83,21 @@ fn outputs<'a, K: TestKey, R: Spelling, S: Argument<'a, HostMemory>>(
     out: &'a mut Outputs<K>,
 ) -> Result<(), Error> {
     let k = arguments.k;
-    let (fill_key, fill_value, fill_index) = fill::<K>(request.seed);
+    let (fill_key, fill_value, fill_index) = named_fill::<K>(request.seed);
     let Outputs { keys, payload, extra, .. } = out;
     // Each `$more` adds to the call what only some outputs can have.
     macro_rules! run {
         ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $more:expr)*) => {{
-            let mut call = as_described(match request.direction {
+            let call = match request.direction {
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
-            });
+            };
+            let mut call = as_described(call, request);
             $(call = $more(call);)*
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);
             }
-            if request.fill {
+            if request.fill == Filling::Named {
                 call = call.fill_with($($fill),*);
             }
             R::run(call, env, request.requirement)

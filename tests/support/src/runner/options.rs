@@ -5,23 +5,28 @@ use crate::request::{IndexType, Options, Request, Written};
 use cluster_topk::args::Argument;
 use cluster_topk::memory::{Memory, Output};
 use cluster_topk::request::KeysAndIndices;
-use cluster_topk::{Key, Mask, NanOrder};
+use cluster_topk::{Key, Mask};
 
 /// The one call that gets options. An instance for each output would take long to compile.
 type Call<'a, K, M, S> = cluster_topk::Request<'a, 'a, K, M, S, KeysAndIndices<u32>>;
 
-/// A call that is as plain as a [`Request`] without options describes it: it fills no row, and orders NaNs by
-/// sign and payload. [`default_calls`](crate::default_calls) tests what the library does otherwise.
+/// The call with the order of NaNs of a request, and without a fill if that has none. A request with the
+/// defaults names neither, as a user's call does not.
 pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
-    call: cluster_topk::Request<'i, 'o, K, M, S, O>,
+    mut call: cluster_topk::Request<'i, 'o, K, M, S, O>,
+    request: &Request,
 ) -> cluster_topk::Request<'i, 'o, K, M, S, O> {
-    call.without_fill().nan_order(NanOrder::BySignAndPayload)
+    if request.options.nans != Options::NONE.nans {
+        call = call.nan_order(request.options.nans);
+    }
+    if request.fill.fills() { call } else { call.without_fill() }
 }
 
 /// Fails for a request whose options would be ignored.
 pub(super) fn assert_instance(request: &Request) {
     let takes_options = request.written == Written::KeysAndIndices(IndexType::U32);
-    assert!(takes_options || request.options == Options::NONE, "no instance has options: {request:?}");
+    let plain = Options { nans: request.options.nans, ..Options::NONE };
+    assert!(takes_options || request.options == plain, "no instance has options: {request:?}");
 }
 
 /// The call with `options`, whose mask and outputs are given in its memory.
@@ -31,7 +36,7 @@ pub(super) fn with_options<'a, K: Key, M: Memory, S: Argument<'a, M>>(
     mask: Option<Mask<'a, M>>,
     extra: Extra<impl Output<'a, Elem = K, Memory = M>, impl Output<'a, Elem = u32, Memory = M>>,
 ) -> Call<'a, K, M, S> {
-    call = call.always_first(options.always_first).always_last(options.always_last).nan_order(options.nans);
+    call = call.always_first(options.always_first).always_last(options.always_last);
     if let Some(mask) = mask {
         call = call.mask(mask);
     }

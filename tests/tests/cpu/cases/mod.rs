@@ -24,22 +24,24 @@
 //! | LA10 | keys that are overwritten during the call | any items, but no access outside the buffers, and the call ends |
 //! | RA1 | many launches with barriers between thread blocks | all of them end |
 //! | RA2 | a histogram that one thread block writes and others read | they read it complete |
-//! | BP1 | the published package files alone, on the oldest supported compiler | they build |
+//! | BP1 | the published package files alone, on stable Rust | they build |
 
 mod limits;
 mod shapes;
 mod special;
 mod ties;
 
+use cluster_topk::NanOrder;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{
-    Direction, Form, IndexType, Int, Order, Pair, Request, Requirement, Written,
+    Direction, Form, IndexType, Int, Options, Order, Pair, Request, Requirement, Written,
 };
 use cluster_topk_tests::runner::cpu::CpuRunner;
 
 const DIRECTIONS: [Direction; 2] = [Direction::Largest, Direction::Smallest];
+const BY_SIGN: NanOrder = NanOrder::BySignAndPayload;
 const LARGEST: Direction = Direction::Largest;
 const SMALLEST: Direction = Direction::Smallest;
 const SMALLER: Requirement = Requirement::DEFAULT;
@@ -48,7 +50,20 @@ const LARGER: Requirement = Requirement::of(Pair::Larger, Order::StableSorted);
 /// The selected items of one segment, checked.
 #[track_caller]
 fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, requirement: Requirement) -> Vec<usize> {
-    let request = Request { direction, requirement, ..Request::single(k) };
+    selected_with(NanOrder::Largest, keys, k, direction, requirement)
+}
+
+/// The same with this order of NaNs.
+#[track_caller]
+fn selected_with<K: TestKey>(
+    nans: NanOrder,
+    keys: &[K],
+    k: usize,
+    direction: Direction,
+    requirement: Requirement,
+) -> Vec<usize> {
+    let request =
+        Request { direction, requirement, options: Options { nans, ..Options::NONE }, ..Request::single(k) };
     run(&CpuRunner::default(), &request, keys).selected.remove(0)
 }
 
@@ -77,7 +92,9 @@ fn everywhere<K: TestKey>(row: &[K], ks: &[usize]) {
         for direction in DIRECTIONS {
             for written in kinds {
                 for &k in ks {
-                    let alone = Request { seed, requirement, direction, written, ..Request::single(k) };
+                    let options = Options::with_some_nans(seed);
+                    let alone =
+                        Request { seed, requirement, direction, written, options, ..Request::single(k) };
                     run(&CpuRunner::default(), &alone, row);
                     let among =
                         Request { form: ragged.clone(), output_pitch: Some(k.min(batch.len())), ..alone };
@@ -95,6 +112,9 @@ fn both_ways<K: TestKey>(row: &[K], ks: &[usize]) {
         for &k in ks {
             for requirement in [SMALLER, LARGER, Requirement::of(Pair::NotGuaranteed, Order::Unsorted)] {
                 selected(row, k, direction, requirement);
+            }
+            if K::FLOAT {
+                selected_with(BY_SIGN, row, k, direction, SMALLER);
             }
         }
     }

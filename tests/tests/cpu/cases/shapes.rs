@@ -6,8 +6,9 @@ use cluster_topk::{ArgumentName, Error};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::harness::run_unchecked;
 use cluster_topk_tests::oracle;
+use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Bound, Number, Tie};
-use cluster_topk_tests::runner::{Outputs, as_described};
+use cluster_topk_tests::runner::Outputs;
 
 /// Rows side by side.
 pub(super) fn rows(count: usize, len: usize) -> Form {
@@ -30,7 +31,10 @@ fn odd_ks<K: TestKey>() {
         for written in [Written::Keys, Written::Pairs(4), Written::Pairs(1)] {
             for k in [0, 1, 11, 12, i32::MAX as usize] {
                 let form = Form::Ragged { offsets: offsets.clone(), int: Int::I32, max_length: None };
-                let request = Request { form, written, output_pitch: Some(k.min(13)), ..Request::single(k) };
+                // A fill would need room for the largest `k`.
+                let fill = if k > 13 { Filling::None } else { Filling::Default };
+                let request =
+                    Request { form, written, output_pitch: Some(k.min(13)), fill, ..Request::single(k) };
                 run(&CpuRunner::default(), &request, &some);
             }
         }
@@ -69,8 +73,8 @@ fn boundaries<K: TestKey>(max_exponent: u32) {
                 for k in [1, n / 2, n - 1, n] {
                     let mut out = vec![u32::MAX; k];
                     let result = match direction {
-                        Direction::Largest => as_described(max_indices(&some, k, &mut out)).run(&Env::cpu()),
-                        Direction::Smallest => as_described(min_indices(&some, k, &mut out)).run(&Env::cpu()),
+                        Direction::Largest => max_indices(&some, k, &mut out).run(&Env::cpu()),
+                        Direction::Smallest => min_indices(&some, k, &mut out).run(&Env::cpu()),
                     };
                     result.unwrap();
                     let same = out.iter().zip(&all).all(|(&given, &expected)| given as usize == expected);

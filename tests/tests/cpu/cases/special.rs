@@ -47,13 +47,14 @@ fn sf2_fewer_finite_keys_than_k() {
     assert_eq!(selected(&negative_inf, 3, LARGEST, SMALLER), [0, 1, 2]);
     assert_eq!(selected(&[0.5, nan, nan, nan, nan], 3, LARGEST, SMALLER), [1, 2, 3]);
     assert_eq!(selected(&[0.5, inf, inf, inf, inf], 3, SMALLEST, SMALLER), [0, 1, 2]);
-    assert_eq!(selected(&[0.5, -nan, -nan, -nan, -nan], 3, SMALLEST, SMALLER), [1, 2, 3]);
+    assert_eq!(selected(&[0.5, -nan, -nan, -nan, -nan], 3, SMALLEST, SMALLER), [0, 1, 2]);
+    assert_eq!(selected_with(BY_SIGN, &[0.5, -nan, -nan, -nan, -nan], 3, SMALLEST, SMALLER), [1, 2, 3]);
     everywhere(&negative_inf, &[3]);
     everywhere(&[0.5, nan, nan, nan, nan], &[3]);
 }
 
-/// Input: mostly NaNs with a negative sign, a few other keys. Right: negative NaNs are below −∞, positive
-/// ones above +∞.
+/// Input: mostly NaNs with a negative sign, a few other keys. Right in the order by sign: negative NaNs are
+/// below −∞, positive ones above +∞. By default they come first.
 #[test]
 fn sf3_nans_of_negative_sign_come_last() {
     for n in [32, 1024, 4096, 100_000] {
@@ -65,7 +66,8 @@ fn sf3_nans_of_negative_sign_come_last() {
         bits[19] = 0x7FE0_0000;
         let keys: Vec<f32> = bits.into_iter().map(f32::from_bits).collect();
         let expected = [5, 19, 4, 1, 7, 0, 2, 3, 6, 8, 9, 10, 11, 12, 13, 14];
-        assert_eq!(selected(&keys, 16, LARGEST, SMALLER), expected, "n = {n}");
+        assert_eq!(selected_with(BY_SIGN, &keys, 16, LARGEST, SMALLER), expected, "n = {n}");
+        assert_eq!(selected(&keys, 5, LARGEST, SMALLER), [0, 2, 3, 6, 8], "n = {n}");
         both_ways(&keys, &[16]);
         if n == 1024 {
             everywhere(&keys, &[16]);
@@ -128,7 +130,7 @@ fn every_half<K: TestKey>(narrow: fn(f32) -> K) {
     let all: Vec<K> = (0..=u16::MAX).map(|bits| K::from_bits64(bits.into())).collect();
     both_ways(&all, &[1, 100, 65_535]);
     // The reference table: NaNs first, infinity, …, the two zeros side by side.
-    let sorted = selected(&all, 65_536, LARGEST, SMALLER);
+    let sorted = selected_with(BY_SIGN, &all, 65_536, LARGEST, SMALLER);
     assert_eq!(sorted[..2], [0x7FFF, 0x7FFE]);
     assert_eq!(sorted[0x7FFF..0x8002], [0x0000, 0x8000, 0x8001]);
     assert_eq!(sorted[0xFFFF], 0xFFFF);

@@ -9,7 +9,6 @@ use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::{rng, standard_normal};
-use cluster_topk_tests::runner::as_described;
 use std::sync::Arc;
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -65,7 +64,7 @@ impl Call<'_> {
         let segments = Segments::rows(&keys, rows, size)
             .pitch(pitch)
             .next_n(if options.contains(&"next_n") { 3 } else { 1 });
-        let mut request = as_described(max_indices(segments, k, &mut indices));
+        let mut request = max_indices(segments, k, &mut indices);
         let mut contract = Contract::WEAKEST;
         let has = |option| options.contains(&option);
         macro_rules! add {

@@ -31,7 +31,7 @@ impl<'a> Indexer<'a> {
             lengths,
             pitch,
             k,
-            nans: NanOrder::BySignAndPayload,
+            nans: NanOrder::Largest,
             ordering: OutputOrdering::Unsorted,
             forced: None,
             start: None,

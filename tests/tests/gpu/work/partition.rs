@@ -9,7 +9,6 @@ use cluster_topk::cudarc::driver::CudaStream;
 use cluster_topk::prelude::*;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::request::{Direction, Pair};
-use cluster_topk_tests::runner::as_described;
 use half::bf16;
 use std::iter::zip;
 use std::sync::Arc;
@@ -45,8 +44,7 @@ fn work<K: LongKey>(stream: &Arc<CudaStream>, k: usize, keys: Keys) -> Work {
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
     let gpu = counting(stream).with_variant(partition());
     let env = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, Unsorted));
-    let request =
-        as_described(max_keys_and_indices(&keys, k, &mut best, &mut indices)).workspace(&mut workspace);
+    let request = max_keys_and_indices(&keys, k, &mut best, &mut indices).workspace(&mut workspace);
     let work = counted(stream, &keys, || request.run(&env).unwrap());
     let items = zip(stream.clone_dtoh(&indices).unwrap(), stream.clone_dtoh(&best).unwrap()).collect();
     Expected::of(&on_host, k, Direction::Largest).check(items, Pair::Smaller).unwrap();

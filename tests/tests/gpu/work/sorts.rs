@@ -8,7 +8,6 @@ use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{rng, standard_normal};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::runner::as_described;
 use half::bf16;
 use rand::RngExt;
 
@@ -25,8 +24,7 @@ fn work<K: TestKey + DeviceRepr>(keys: &[K], len: usize, k: usize, kernel: &str)
     let on_device = stream.clone_htod(keys).unwrap();
     let mut best = stream.alloc_zeros::<u32>(rows * k).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(1 << 20).unwrap();
-    let request = as_described(max_indices(Segments::rows(&on_device, rows, len), k, &mut best))
-        .workspace(&mut workspace);
+    let request = max_indices(Segments::rows(&on_device, rows, len), k, &mut best).workspace(&mut workspace);
     let work = counted(stream, &on_device, || request.run(&env).unwrap());
     assert_eq!(work.steps.last(), Some(&kernel.replace('*', &K::BITS.to_string())), "{work:?}");
 

@@ -5,7 +5,8 @@
 use super::GpuRunner;
 use super::buffer::{Buffer, Guard};
 use crate::key::TestKey;
-use crate::layout::fill;
+use crate::layout::named_fill;
+use crate::request::Filling;
 use crate::request::{Direction, Int, Request, Written};
 use crate::runner::arguments::{AnySegments, Arguments, Buffers};
 use crate::runner::numbers::{Ints, Stored, Typed};
@@ -170,12 +171,12 @@ macro_rules! run {
             Direction::Largest => $largest,
             Direction::Smallest => $smallest,
         };
-        let mut typed = as_described(entry($($argument),*));
+        let mut typed = as_described(entry($($argument),*), $call.request);
         $(typed = $more(typed);)*
         if let Some(pitch) = $call.request.output_pitch {
             typed = typed.output_pitch(pitch);
         }
-        if $call.request.fill {
+        if $call.request.fill == Filling::Named {
             typed = typed.fill_with($($fill),*);
         }
         $call.runner.under($call.request, typed)
@@ -206,7 +207,7 @@ impl<'a, K: TestKey> Call<'a, K> {
     ) -> Result<(), Error> {
         let arguments = self.arguments;
         let k = arguments.k;
-        let (fill_key, fill_value, fill_index) = fill::<K>(self.request.seed);
+        let (fill_key, fill_value, fill_index) = named_fill::<K>(self.request.seed);
         macro_rules! pairs {
             ($width:literal) => {{
                 let value: [u8; $width] =
