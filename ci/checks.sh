@@ -17,16 +17,15 @@ xtask() {
     CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} target/debug/xtask "$@"
 }
 
-installed() { # installed TOOLCHAIN: whether rustup has it, without fetching it
-    RUSTUP_AUTO_INSTALL=0 rustup run "$1" rustc --version >/dev/null 2>&1
-}
-
-# A toolchain with the name `nightly` may be that one, which `xtask` checks.
+# Unless rustup has it, by its own name or as `nightly`.
 install_ptx_compiler() {
-    local tested
-    tested=$(sed -n 's/^const TESTED: &str = "\(.*\)";$/\1/p' xtask/src/device/toolchain.rs)
-    installed "$tested" || installed nightly ||
-        rustup toolchain install --no-self-update --profile minimal --component clippy,rust-src "$tested"
+    local file=xtask/src/device/toolchain.rs tested commit name
+    tested=$(sed -n 's/^const TESTED: &str = "\(.*\)";$/\1/p' "$file")
+    commit=$(sed -n 's/^const TESTED_COMMIT: &str = "\(.*\)";$/\1/p' "$file")
+    for name in "$tested" nightly; do
+        [[ $(RUSTUP_AUTO_INSTALL=0 rustup run "$name" rustc -vV 2>/dev/null) != *"$commit"* ]] || return 0
+    done
+    rustup toolchain install --no-self-update --profile minimal --component clippy,rust-src "$tested"
 }
 
 format() {

@@ -1,7 +1,7 @@
 //! Uses the library as a user would: its public API, a payload type of its own, its error type behind `?`.
 
-use std::assert_matches;
 use cluster_topk::prelude::*;
+use std::assert_matches;
 use std::error::Error;
 
 /// What travels with a score.
@@ -20,8 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (mut best, mut theirs) = ([0.0; 4], [Candidate::default(); 4]);
 
     let env = Env::best_available();
-    let request =
-        max_pairs(Segments::rows(&scores, 2, 3), &candidates, 2, &mut best, &mut theirs);
+    let request = max_pairs(Segments::rows(&scores, 2, 3), &candidates, 2, &mut best, &mut theirs);
     println!("{}", request.plan(&env)?);
     request.run(&env)?;
     assert_eq!(best, [0.8, 0.5, 0.9, 0.9]);

@@ -12,7 +12,8 @@ pub const LIBRARY_VARIABLE: &str = "EMULATED_DRIVER";
 /// Whether there is a [`library`] to be had. A program that was copied to another machine has none.
 #[must_use]
 pub fn is_available() -> bool {
-    env::var_os(LIBRARY_VARIABLE).is_some() || Path::new(env!("CARGO_MANIFEST_PATH")).exists()
+    let can_build = [env!("CARGO"), env!("CARGO_MANIFEST_PATH")].iter().all(|file| Path::new(file).exists());
+    can_build || env::var_os(LIBRARY_VARIABLE).is_some()
 }
 
 /// The shared library: the one that [`LIBRARY_VARIABLE`] names, or else the one that cargo builds.
@@ -42,7 +43,7 @@ fn build() -> io::Result<PathBuf> {
     cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
     // With the whole workspace and a test, cargo chooses the features that it has for `cargo test
     // --workspace`, and so finds the library built. This test needs nothing else.
-    cargo.args(["build", "--quiet", "--workspace", "--test", "library", "--profile", profile]);
+    cargo.args(["build", "--quiet", "--locked", "--workspace", "--test", "library", "--profile", profile]);
     let output = cargo.args(["--message-format", "json-render-diagnostics"]).output()?;
     if !output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy_owned(output.stderr)));
