@@ -18,7 +18,7 @@ pub struct Sampler {
     pub temperature: f32,
     /// The least probability that survives, relative to the largest.
     pub min_p: f32,
-    /// The share of the remaining probability that survives.
+    /// The share of the remaining probability that survives. A 0 turns top-p off, as in candle's own sampler.
     pub top_p: f32,
     /// The seed of the row's sequence. That of a single sampler for several rows is [the batch's](Draw).
     pub seed: u64,
@@ -124,7 +124,7 @@ impl<'m> Batch<'m> {
         let floats = [
             each(samplers, |row| row.temperature),
             each(samplers, |row| row.min_p),
-            each(samplers, |row| row.top_p),
+            each(samplers, |row| if row.top_p == 0.0 { 1.0 } else { row.top_p }),
         ];
 
         // A GPU would clamp wrong parameters. The CPU engine refuses them, also for rows without logits.

@@ -69,3 +69,14 @@ fn wrong_arguments_are_refused() -> Result<()> {
     assert_matches!(top.sample(&logits.to_dtype(DType::F64)?, &[sampler], None), Err(Error::DType { .. }));
     Ok(())
 }
+
+#[test]
+fn a_top_p_of_0_is_off() {
+    let logits = Tensor::zeros((64, 100), candle_core::DType::F32, &Device::Cpu).unwrap();
+    let tokens = |top_p| {
+        let sampler = Sampler { top_p, ..Sampler::new(0, 7) };
+        TopK::new().sample(&logits, &[sampler], None).unwrap().to_vec1::<u32>().unwrap()
+    };
+    assert_eq!(tokens(0.0), tokens(1.0));
+    assert!(tokens(0.0).iter().any(|&token| token != 0));
+}

@@ -17,6 +17,11 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
+    /// Host memory of this module's own, whose elements are of that type.
+    pub(crate) fn of_slice<T>(elements: &[T], dtype: KeyType) -> Self {
+        Self { address: elements.as_ptr().expose_provenance(), len: elements.len(), dtype }
+    }
+
     /// One of the same type that is long enough for any call. Only for calls that load kernels, and access
     /// nothing.
     pub(crate) const fn endless(self) -> Self {

@@ -66,7 +66,10 @@ mod _native {
     #[pymodule_export]
     use crate::graph::keep_with_graph;
     #[pymodule_export]
-    use crate::jobs::{filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample};
+    use crate::jobs::{
+        filter::filter_logits, merge::accumulate, merge::merge, merge::merge_alike, route::route,
+        sample::sample,
+    };
     #[pymodule_export]
     use crate::jobs::{pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]

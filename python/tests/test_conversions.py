@@ -83,7 +83,6 @@ def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
     for call in (
         lambda: topk(x[0], 2, mask=mask(flags[0])),
         lambda: topk(x, 2, mask=mask(flags)),
-        lambda: topk(x, 2, 0, mask=mask(flags)),
         lambda: topk(x, 2, mask=mask(flags[1])),
         lambda: topk(x, 2, mask=mask(flags[1:]), mask_rows=[0, 0]),
         lambda: sample(x, seed=0, position=0, mask=mask(flags)),
@@ -91,7 +90,8 @@ def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
     ):
         with pytest.raises(TypeError, match="bool"):
             call()
-    for row, rows in [(0, {"offsets": [0, 3]}), (slice(None), {"starts": [0, 0], "lengths": [3, 3]})]:
+    others = [{"starts": [0, 0], "lengths": [3, 3]}, {"dim": 0}]
+    for row, rows in [(0, {"offsets": [0, 3]}), *((slice(None), each) for each in others)]:
         with pytest.raises(ValueError if form == "int32" else TypeError, match="bool"):
             topk(x[row], 2, mask=mask(flags[row]), **rows)
 
@@ -101,6 +101,6 @@ def test_words_that_only_resemble_such_a_mask(kind):
     for words, indices in [([3], [1, 0]), ([0], [-1, -1]), ([[1], [0]], [0, -1]), ([1], [0, 0])]:
         assert kind.get(topk(x, 1, mask=kind.put(words, "int32")).indices)[:, 0].tolist() == indices
     assert kind.get(topk(x[:, :1], 1, mask=kind.put([[1], [0]], "int32")).indices).tolist() == [[0], [-1]]
-    # 64 masks of two words, for two columns of 64 keys.
-    columns, words = kind.put(np.ones((64, 2), "float32")), kind.put(np.ones((64, 2), "int32"))
-    assert kind.get(topk(columns, 2, 0, mask=words, mask_rows=[5, 9]).indices).tolist() == [[0, 0], [32, 32]]
+    # 64 masks of two words, for two rows of 64 keys.
+    rows, words = kind.put(np.ones((2, 64), "float32")), kind.put(np.ones((64, 2), "int32"))
+    assert kind.get(topk(rows, 2, mask=words, mask_rows=[5, 9]).indices).tolist() == [[0, 32], [0, 32]]

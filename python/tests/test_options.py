@@ -37,7 +37,11 @@ def test_options_combine(kind, data):
     if pages is not None:
         page = np.take_along_axis(np.moveaxis(pages, -1, dim).astype(np.int64), indices.clip(0) // 4, dim)
         indices = np.where(indices < 0, indices, page * 4 + indices % 4)
-    tables = {"lengths": lengths, "ks": ks, "mask": None if allowed is None else words(allowed), "page_table": pages}
+    mask = None
+    if allowed is not None:
+        # Words lie along the last dimension.
+        mask = words(allowed) if dim == len(rows) else np.moveaxis(np.broadcast_to(allowed, (*rows, length)), -1, dim)
+    tables = {"lengths": lengths, "ks": ks, "mask": mask, "page_table": pages}
     results = topk(
         *(kind.put(x), k, dim, largest),
         out=maybe((kind.put(np.ones_like(values)), kind.put(np.ones_like(indices)))),

@@ -28,6 +28,7 @@ NOT_FOR_A_GPU = (
     "torch_cuda_adapters",
     "torch_private",
     "torch_programs",
+    "torch_saved",
     "torch_speculative",
     "torch_variable",
     *TUNING,

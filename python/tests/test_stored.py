@@ -163,3 +163,18 @@ def test_an_exported_program_with_calls_that_the_functions_refuse(kind):
     program = kind.xp.export.load(fixture_for(kind.xp, "11c6332e-refused"))
     found = {name: result.tolist() for name, result in program.module()(kind.put([[5, 4, 1]], "float32")).items()}
     assert found == {"merge": [[0, 2]], "starts": [[1]], "ragged": [[1]], "packed": [1], "square": [[1, 1, 1]]}
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_that_checks_its_lists(kind):
+    import cluster_topk.ops  # noqa: F401
+
+    program = kind.xp.export.load(fixture_for(kind.xp, "9525bc86-checked"))
+    assert [str(node.target) for node in program.graph.nodes].count("cluster_topk.check_numbers.default") == 2
+    assert program.module()(kind.put([[1, 5, 4, 9]], "float32"))["topk"].tolist() == [[6]]
+    # Without the selection, which would refuse that length, too.
+    (check,) = [node for node in program.graph.nodes if "check_numbers" in str(node.target) and node.args[1]]
+    layout, index_dtype, integers, floats = check.args
+    check.target(layout, index_dtype, [each if isinstance(each, int) else 3 for each in integers], floats)
+    with pytest.raises(ValueError, match="lengths"):
+        check.target(layout, index_dtype, [each if isinstance(each, int) else 2 for each in integers], floats)

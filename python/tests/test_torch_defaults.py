@@ -251,3 +251,15 @@ def test_an_exported_program_refuses_such_a_parameter(kind):
         program = torch.export.export(Model(), (x, parameter)).module()
     with pytest.raises(TypeError, match="no gradient for temperature"):
         program(x, parameter)
+
+
+@pytest.mark.filterwarnings("ignore:The PyTorch API of nested tensors")
+@pytest.mark.parametrize("layout", ["strided", "jagged"])
+def test_a_nested_tensor_is_refused(kind, layout):
+    if kind.name != "torch":
+        pytest.skip("the device plays no part")
+    x = torch.nested.nested_tensor([torch.ones(2), torch.ones(3)], layout=getattr(torch, layout))
+    calls = [lambda: topk(x, 1), lambda: sparsify(x, 1), lambda: sample(x, 1, seed=0, position=0)]
+    for call in [*calls, lambda: topk(x, 1, None), lambda: topk(torch.ones(2, 3), 1, lengths=x)]:
+        with pytest.raises(TypeError, match=r"nested tensor: pass its values\(\) .* offsets"):
+            call()

@@ -20,6 +20,22 @@ Described = dict[str, tuple[list[int], list[Any] | None]]
 class Words(list[Any]):
     """What `token_mask` makes of a list: nested lists of int32. Any other list is a mask only if it has booleans."""
 
+    def __getitem__(self, place: Any) -> Any:
+        part = list.__getitem__(self, place)
+        return Words(part) if isinstance(place, slice) else part
+
+
+def are_words(given: Any) -> bool:
+    """Whether it is `Words`, or nested lists of them."""
+    if isinstance(given, Words):
+        return True
+    return isinstance(given, (list, tuple)) and len(given) > 0 and all(are_words(part) for part in given)
+
+
+def _plain(numbers: Any) -> Any:
+    """Nested lists without subclasses, which a compiled `torch.tensor` does not take."""
+    return [_plain(each) for each in numbers] if isinstance(numbers, (list, tuple)) else numbers
+
 
 def shape_of(given: Any) -> list[int]:
     """That of an array, or of nested lists by their first elements."""
@@ -78,8 +94,8 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     """An array of the numbers in a list, on the device of `like`."""
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
-    if isinstance(numbers, Words):
-        return framework.moved(framework.on_host(list(numbers), "int32"), like)
+    if are_words(numbers):
+        return _converted(framework, like, name, _plain(numbers), "int32")
     leaves = leaves_of(numbers)
     if dtype == "bool" and any(isinstance(leaf, framework.array) for leaf in leaves):
         return _stacked_flags(framework, like, name, numbers)
@@ -89,6 +105,10 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
             raise wrong_leaf(name, dtype, type(leaf))
     if dtype == "int64":
         numbers = _signed(numbers, name in _BIT_PATTERNS)
+    return _converted(framework, like, name, numbers, dtype)
+
+
+def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:
     try:
         host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:

@@ -7,8 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import _native
-from .._torch.probes import holds
-from .lists import Words, shape_of
+from .lists import are_words, shape_of
 from .scalars import expect_readable, is_integer, plain_integer, wrong_class, wrong_dtype
 from .shapes import broadcasts
 from .shifted import from_begins
@@ -32,9 +31,7 @@ def words(framework: Framework, allowed: Any) -> Any:
     count = (length + 31) // 32
     with framework.working(allowed):
         if length % 32:
-            padded = framework.allocate(allowed, (*rows, 32 * count), "bool", False)
-            padded[..., :length] = allowed
-            allowed = padded
+            allowed = framework.padded(allowed, 32 * count, False)
         return framework.packed(allowed.reshape((*rows, count, 32)))
 
 
@@ -65,7 +62,11 @@ def mask_words(
     if has_begins and has_row_map:
         raise TypeError("with starts or ragged rows, booleans belong to the keys of x: leave mask_rows out")
     packed = _whole_rows(framework, mask, shape, dim, has_row_map)
-    return from_begins(framework, packed, shape[dim], options) if has_begins else packed
+    if has_begins:
+        return from_begins(framework, packed, shape[dim], options)
+    if has_row_map or len(packed.shape) == 1:
+        return packed
+    return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 
 
 def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
@@ -89,7 +90,7 @@ def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any)
 
 def has_words(framework: Framework, mask: Any) -> bool:
     is_array = issubclass(type(mask), framework.array)
-    return framework.dtype_name(mask.dtype) in _WORDS if is_array else isinstance(mask, Words)
+    return framework.dtype_name(mask.dtype) in _WORDS if is_array else are_words(mask)
 
 
 def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
@@ -98,25 +99,24 @@ def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mappin
     Only the public functions do so. The operators take such words, since exported programs may have them.
     """
     mask: Any = options.get("mask")
-    if options.get("mask_rows") is not None or not has_words(framework, mask):
+    if not has_words(framework, mask):
+        return
+    dim = plain_integer(dim)
+    if is_integer(dim) and dim != -1 and -len(x.shape) <= dim < len(x.shape) - 1:
+        raise ValueError(
+            "mask holds words, and dim is not the last dimension: pass booleans of the shape of x, or for such words "
+            "an x whose dim is moved to the end"
+        )
+    if options.get("mask_rows") is not None:
         return
     is_ragged = options.get("offsets") is not None or options.get("begins") is not None
     if options.get("starts") is not None:
         cause, remedy = "they count from the start of each row", "mask_rows"
     elif is_ragged and len(shape_of(mask)) == 1:
         cause, remedy = "they count from where each row begins", "a row of words for each row, or mask_rows"
-    elif _could_lie_along_the_last(shape_of(mask), x.shape, plain_integer(dim)):
-        cause, remedy = "they lie along dim, which is not the last dimension", "an x whose dim is moved to the end"
     else:
         return
     raise ValueError(f"mask holds words, and {cause}: pass booleans of the shape of x, or for such words {remedy}")
-
-
-def _could_lie_along_the_last(given: Sequence[int], shape: Sequence[int], dim: Any) -> bool:
-    """Whether the words for rows along `dim` have the shape of those for rows along the last dimension."""
-    if dim == -1 or not is_integer(dim) or len(given) != len(shape) or not -len(shape) <= dim < len(shape) - 1:
-        return False
-    return holds(shape[-1] > 1) and all(holds(size == shape[-1]) for size in shape[dim:])
 
 
 def expect_one_reading(shape: Sequence[int], dim: int) -> None:
@@ -131,7 +131,10 @@ def expect_one_reading(shape: Sequence[int], dim: int) -> None:
 
 
 def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has_row_map: bool) -> Any:
-    """The words for the rows of an array of this shape, each from its first element on."""
+    """The words for the rows of an array of this shape, each from its first element on.
+
+    Rows that are the same are packed once, so the result may have to be broadcast.
+    """
     given = list(mask.shape)
     length = shape[dim]
     # One row that all rows share, or with a row map a table of rows.
@@ -148,13 +151,11 @@ def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has
         raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
     if not broadcasts(given, shape):
         raise ValueError(f"mask has the shape {given}: as booleans it must be {shape}, or broadcast to that")
-    # Rows that are the same are packed once.
     distinct = [1] * (len(shape) - len(given)) + given
     distinct[dim] = length
     if distinct != given:
         mask = framework.module.broadcast_to(mask, tuple(distinct))
-    packed = words(framework, framework.moved_last(mask, dim))
-    return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
+    return words(framework, framework.moved_last(mask, dim))
 
 
 def flattened(framework: Framework, x: Any, mask: Any) -> Any:

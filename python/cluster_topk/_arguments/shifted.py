@@ -28,7 +28,8 @@ def from_begins(framework: Framework, packed: Any, length: int, options: Mapping
     with framework.working(packed):
         pairs = _pairs(framework, packed)
         if "starts" in options:
-            return _padded(framework, pairs, integers(framework, packed, "starts", options["starts"]), length)
+            starts = integers(framework, packed, "starts", options["starts"])
+            return _padded(framework, pairs, starts, _longest_window(framework, starts, length, options))
         begins, ends = ragged_rows(framework, packed, options)
         rows, count = begins.shape[0], packed.shape[0]
         # A capture cannot wait for the lengths.
@@ -49,6 +50,19 @@ def from_begins(framework: Framework, packed: Any, length: int, options: Mapping
                     _consecutive(framework, pairs, begins, first_words, total, width), first_words, width
                 )
         return _in_copies(framework, pairs, begins.clip(0, length), width)
+
+
+def _longest_window(framework: Framework, starts: Any, length: int, options: Mapping[str, Any]) -> int:
+    """A bound of the lengths of rows with these `starts`. It does not wait for a GPU."""
+    longest = min(length, int(options.get("max_length", length)))
+    if not framework.is_on_gpu(starts) and math.prod(starts.shape):
+        name = "lengths" if "lengths" in options else "ends"
+        sizes = integers(framework, starts, name, options[name]).clip(0, length)
+        # With `next_n` several rows share an end.
+        if name == "ends" and sizes.shape == starts.shape:
+            sizes = sizes - starts.clip(0, length)
+        longest = min(longest, sizes.max().tolist())
+    return max(longest, min(length, 1))
 
 
 def _pairs(framework: Framework, packed: Any) -> Any:

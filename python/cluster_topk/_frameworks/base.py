@@ -64,8 +64,8 @@ class Framework(ABC):
         """Copies the elements of an array of the same shape."""
 
     @abstractmethod
-    def put(self, to: Any, places: Any, value: bool) -> None:
-        """Sets the elements of each row that the same row of `places` names."""
+    def put(self, to: Any, places: Any, value: bool) -> Any:
+        """`to`, or a copy, with `value` in the elements of each row that the same row of `places` names."""
 
     @abstractmethod
     def packed(self, bits: Any) -> Any:
@@ -81,9 +81,23 @@ class Framework(ABC):
 
     def padded(self, x: Any, length: int, value: float) -> Any:
         """A copy whose rows have this `length`, and end in `value`."""
-        wide = self.allocate(x, (*x.shape[:-1], length), self.dtype_name(x.dtype), value)
-        self.assign(wide[..., : x.shape[-1]], x)
-        return wide
+        rest = self.allocate(x, (*x.shape[:-1], length - x.shape[-1]), self.dtype_name(x.dtype), value)
+        with self.working(x):
+            return self.concatenated([x, rest], -1)
+
+    def piled(self, parts: Sequence[Any], length: int, value: float) -> Any:
+        """The parts joined along their first dimension, each `padded` to this `length`."""
+        first, count = parts[0], sum(part.shape[0] for part in parts)
+        whole = self.allocate(first, (count, *first.shape[1:-1], length), self.dtype_name(first.dtype), value)
+        place = 0
+        for part in parts:
+            whole[place : place + part.shape[0], ..., : part.shape[-1]] = part
+            place += part.shape[0]
+        return whole
+
+    def concatenated(self, parts: Sequence[Any], dim: int) -> Any:
+        """A new array. Unlike writes to one, this changes nothing that a checkpoint of torch may have saved."""
+        return self.module.concatenate(parts, dim)
 
     def working(self, like: Any) -> AbstractContextManager[None]:
         """In this context the framework's own functions may work on arrays of the device of `like`."""
@@ -177,6 +191,10 @@ class Framework(ABC):
     def is_plain_on_cpu(self, x: Any) -> bool:
         """Whether the native module may work on this array in place of the framework's own functions."""
         return False
+
+    def are_plain_on_cpu(self, parts: Sequence[Any]) -> bool:
+        """The same for a list, none of whose parts is of a subclass."""
+        return all(type(part) is self.array and self.is_plain_on_cpu(part) for part in parts)
 
     def is_plain_on_gpu(self, x: Any) -> bool:
         """The same for an array on a GPU."""

@@ -8,6 +8,9 @@ from .. import _native
 from .._helpers.versions import require
 from .numpy import NumPy
 
+# To join more arrays CuPy copies their addresses from the host, which a capture does not allow.
+_MOST_CAPTURED_PARTS = 8
+
 
 class CuPy(NumPy):
     """CuPy works on its current device, which need not be that of the arrays."""
@@ -43,8 +46,13 @@ class CuPy(NumPy):
         return bool(stream.ptr and stream.is_capturing())
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
-        # For more parts CuPy copies their addresses from the host, which a capture does not allow.
-        return len(parts) <= 8 or not self.is_capturing(parts[0])
+        return len(parts) <= _MOST_CAPTURED_PARTS or not self.is_capturing(parts[0])
+
+    def concatenated(self, parts: Sequence[Any], dim: int) -> Any:
+        while not self.can_stack(parts):
+            starts = range(0, len(parts), _MOST_CAPTURED_PARTS)
+            parts = [self.module.concatenate(parts[first : first + _MOST_CAPTURED_PARTS], dim) for first in starts]
+        return super().concatenated(parts, dim)
 
     def is_plain_on_gpu(self, x: Any) -> bool:
         return not self.module.cuda.runtime.is_hip

@@ -48,7 +48,7 @@ def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
     if is_compiling() and is_tensor(x):
         from .._torch.ways import compiled_way
 
-        return compiled_way(x), _torch()
+        return compiled_way(name, x), _torch()
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, x)
     way = framework.way(x, out)
     if way == "operator":

@@ -3,11 +3,13 @@
 from typing import Any
 
 from .. import _native
-from .._arguments.lists import Words, converts_to, shape_of, wrong_leaf
+from .._arguments.lists import Words, converts_to, leaves_of, shape_of, wrong_leaf
 from .._arguments.masks import words
 from .._arguments.scalars import any_integer, expect_readable, wrong_dtype
 from .._frameworks import framework_of
 from .._torch.probes import holds
+
+_UNEVEN = "tokens is a list whose parts differ in shape: only the last dimension may"
 
 
 def pack_mask(allowed: Any) -> Any:
@@ -22,10 +24,10 @@ def pack_mask(allowed: Any) -> Any:
     `x`, or exactly those for its `max_length`. They do not broadcast, so give `allowed` the whole length of the rows.
     A slice of a wider buffer, such as `words[:, :n]`, is read in place.
 
-    The bits count from where each row begins, while booleans lie as `x` does. Where the two could be confused, a call
-    takes words only with `mask_rows`: beside `starts`, along another `dim` than the last of a square array, and beside
-    ragged rows unless each has its own row of words. Beside `starts` and ragged rows the words may have any width,
-    which bounds a row as that of a `page_table` does. `sparsify` has no `mask_rows`: there move `dim` to the end.
+    Words lie along the last dimension of `x`: beside any other `dim` pass booleans. Their bits count from where each
+    row begins, while booleans lie as `x` does. Where the two could be confused, a call takes words only with
+    `mask_rows`: beside `starts`, and beside ragged rows unless each has its own row of words. Beside `starts` and
+    ragged rows the words may have any width, which bounds a row as that of a `page_table` does.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)
@@ -39,7 +41,7 @@ def pack_mask(allowed: Any) -> Any:
 def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> Words:
     """Nested lists of words for those of tokens. Their rows may differ in length."""
     if not isinstance(tokens, (list, tuple)) or (len(shape) > 1 and len(tokens) != shape[0]):
-        raise ValueError("tokens is a list whose parts differ in shape: only the last dimension may")
+        raise ValueError(_UNEVEN)
     if len(shape) > 1:
         return Words([_listed_words(row, shape[1:], length, allowed) for row in tokens])
     others = 0 if allowed else 2**32 - 1
@@ -53,18 +55,38 @@ def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> 
     return Words([word - 2**32 if word >= 2**31 else word for word in row])
 
 
+def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
+    """One array of words for a list that holds arrays of tokens, such as `like`."""
+    framework = framework_of("tokens", like)
+    parts = [token_mask(part, length, allowed=allowed) for part in tokens]
+    parts = [framework.listed(like, "tokens", part, "int32") if isinstance(part, list) else part for part in parts]
+    for part in parts:
+        if not issubclass(type(part), framework.array):
+            raise TypeError(f"tokens holds a {type(part)}: all its arrays must be of {framework.array}")
+        if getattr(part, "device", None) != getattr(like, "device", None):
+            raise ValueError(f"tokens has parts on {like.device} and on {part.device}: they must be on one device")
+        if part.shape != parts[0].shape:
+            raise ValueError(_UNEVEN)
+    with framework.working(like):
+        return framework.concatenated([part[None] for part in parts], 0)
+
+
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     """A `mask` for rows of `length` keys, made from a list of indices for each row.
 
     With `allowed=True` it allows only the `tokens`, and with `allowed=False` all but them. `tokens` are integers of
     shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
     The mask of a list is a list, too, and so serves keys of any framework and device. Each call then converts it.
+    But a list of arrays, whose lengths may differ, gives one array with a row of words for each.
     """
     expect_readable("allowed", allowed)
     length = any_integer("length", length)
     if holds(length < 0) or holds(length >= 2**31):
         raise ValueError(f"length is {length}: it must be from 0 to 2147483647")
     if isinstance(tokens, (list, tuple)):
+        arrays = [leaf for leaf in leaves_of(tokens) if shape_of(leaf)]
+        if arrays:
+            return _stacked_words(tokens, arrays[0], length, bool(allowed))
         return _listed_words(tokens, shape_of(tokens), length, bool(allowed))
     framework = framework_of("tokens", tokens)
     framework.expect_readable("tokens", tokens)
@@ -82,6 +104,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
         places = framework.converted(tokens, "int64")
         places = framework.module.where((places < 0) | (places >= length), spare_place, places)
         marks = framework.allocate(tokens, (*tokens.shape[:-1], spare_place + 32), "bool", False)
-        marks[..., :length] = not allowed
-        framework.put(marks, places, allowed)
+        marks = framework.put(marks, places, True)
+        if not allowed:
+            marks = ~marks & (framework.counting(marks, spare_place + 32) < length)
         return framework.converted(words(framework, marks)[..., :word_count], "int32")

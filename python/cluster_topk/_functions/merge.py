@@ -3,7 +3,9 @@
 from collections.abc import Sequence
 from typing import Any, overload
 
+from .. import _native
 from .._arguments.scalars import expect_one_k, expect_within_limit, is_integer, plain_integer
+from .._frameworks import framework_of
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
 from .._options import REQUIRED, Nans
@@ -56,7 +58,7 @@ def merge(
     nans: Nans = "largest",
     by_magnitude: bool = False,
 ) -> Merged:
-    """The `k` best items of each row among the results of several parts.
+    """The `k` best items of each row among the results of several parts, which it joins along their last dimension.
 
     Of equal values those of the earlier part win, and within a part the earlier ones; ids decide nothing. That equals
     one `topk` over all keys if the parts are consecutive ranges of them, in order, and each has the results of a `topk`
@@ -117,15 +119,14 @@ def merge(
         if holds(id_offsets != 0):
             raise ValueError(f"id_offsets is {id_offsets}: it must have a number for each part, or be 0 for global ids")
         id_offsets = None
-    values, ids, id_offsets = joined(values, ids, id_offsets)
-    arguments = {
-        "ids": ids,
-        "k": k,
-        "id_offsets": id_offsets,
-        "largest": largest,
-        "nans": nans,
-        "by_magnitude": by_magnitude,
-    }
+    arguments = {"k": k, "id_offsets": id_offsets, "largest": largest, "nans": nans, "by_magnitude": by_magnitude}
+    if isinstance(values, (list, tuple)) and isinstance(ids, (list, tuple)):
+        framework = framework_of("values[0]", values[0])
+        if framework.are_plain_on_cpu([*values, *ids]):
+            merged = _native.merge_alike(framework, values, ids, arguments)
+            if merged is not None:
+                return Merged(*merged)
+    values, arguments["ids"], arguments["id_offsets"] = joined(values, ids, id_offsets)
     return Merged(*run("merge", "values", values, arguments))
 
 

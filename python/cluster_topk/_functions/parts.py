@@ -74,8 +74,8 @@ def _joined_lists(
     piece_length = (total + len(lengths) - 1) // len(lengths)
     piece_counts = [(length + piece_length - 1) // piece_length for length in lengths]
     id_offsets = _repeated(framework, id_offsets, piece_counts)
-    value_pieces = _in_pieces(framework, values, piece_length, piece_counts)
-    id_pieces = _in_pieces(framework, ids, piece_length, piece_counts)
+    value_pieces = _in_pieces(framework, values, piece_length)
+    id_pieces = _in_pieces(framework, ids, piece_length)
     return value_pieces, id_pieces, id_offsets
 
 
@@ -144,39 +144,33 @@ def _cut(parts: Sequence[Any], present: list[int], lengths: list[int]) -> list[A
     ]
 
 
-def _empty_places(framework: Framework, like: Any, count: int, length: int) -> Any:
-    dtype = framework.dtype_name(like.dtype)
-    return framework.allocate(like, (count, *like.shape[:-1], length), dtype, _EMPTY_IDS.get(dtype, 0))
+def _piled(framework: Framework, piles: Sequence[Any], length: int) -> Any:
+    """One array of piles of lists, each of the shape `(lists, *rows, length)`. Shorter lists end in empty places."""
+    return framework.piled(piles, length, _EMPTY_IDS.get(framework.dtype_name(piles[0].dtype), 0))
 
 
 def _stacked(framework: Framework, parts: Sequence[Any], lengths: list[int]) -> Any:
-    """The parts as one array. Shorter parts end in empty places."""
+    """The parts as one array."""
     longest = max(lengths)
     with framework.working(parts[0]):
         if all(length == longest for length in lengths) and framework.can_stack(parts):
             return framework.module.stack(list(parts))
-        whole = _empty_places(framework, parts[0], len(parts), longest)
-        for place, part in enumerate(parts):
-            whole[place, ..., : part.shape[-1]] = part
-        return whole
+        return _piled(framework, [part[None] for part in parts], longest)
 
 
-def _in_pieces(framework: Framework, parts: Sequence[Any], length: int, counts: list[int]) -> Any:
-    """Each part cut into its count of pieces, the last of which may end in empty places. The items keep their order."""
+def _in_pieces(framework: Framework, parts: Sequence[Any], length: int) -> Any:
+    """Each part cut into pieces of that length, the last of which may be shorter. The items keep their order."""
+    piles = []
     with framework.working(parts[0]):
-        whole = _empty_places(framework, parts[0], sum(counts), length)
-        place = 0
-        for part, count in zip(parts, counts, strict=True):
+        for part in parts:
             full_pieces = part.shape[-1] // length
             in_full_pieces = full_pieces * length
             if full_pieces > 0:
                 pieces = part[..., :in_full_pieces].reshape((*part.shape[:-1], full_pieces, length))
-                whole[place : place + full_pieces] = framework.moved_first(pieces, -2)
-            if full_pieces < count:
-                rest = part[..., in_full_pieces:]
-                whole[place + full_pieces, ..., : rest.shape[-1]] = rest
-            place += count
-        return whole
+                piles.append(framework.moved_first(pieces, -2))
+            if in_full_pieces < part.shape[-1]:
+                piles.append(part[None, ..., in_full_pieces:])
+        return _piled(framework, piles, length)
 
 
 def _repeated(framework: Framework, id_offsets: Any, counts: list[int]) -> Any:
@@ -192,9 +186,5 @@ def _repeated(framework: Framework, id_offsets: Any, counts: list[int]) -> Any:
         return [offset for offset, count in zip(given, counts, strict=True) for _ in range(count)]
     given = framework.readable("id_offsets", given)
     with framework.working(given):
-        repeated = framework.allocate(given, (sum(counts),), framework.dtype_name(given.dtype), None)
-        place = 0
-        for part, count in enumerate(counts):
-            repeated[place : place + count] = given[part : part + 1]
-            place += count
-        return repeated
+        each = [framework.module.broadcast_to(given[part : part + 1], (count,)) for part, count in enumerate(counts)]
+        return framework.concatenated(each, 0)

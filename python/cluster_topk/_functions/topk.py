@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TextIO, overload
 from .. import _native
 from .._arguments.masks import expect_words_of_rows, flattened
 from .._arguments.scalars import expect_length
-from .._frameworks import Framework, framework_of, looked_up, way_of
+from .._frameworks import Framework, looked_up, way_of
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
@@ -35,7 +35,7 @@ def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, opti
         return x, axis
     if dim is not None and (axis is UNSAID or has_dim):
         return x, dim
-    framework = framework_of("x", x)
+    _, framework = way_of("x", x)
     if all(options.get(name) is None for name in ("offsets", "begins", "max_length")):
         expect_length(math.prod(x.shape))
     if options.get("mask") is not None and options.get("mask_rows") is None:
@@ -159,7 +159,8 @@ def topk(
     - `mask_rows`: For each row, which row of a two-dimensional `mask` it uses. A negative one allows all keys.
     - `skip_negative_infinity`: Treats keys equal to -inf as masked.
     - `always_first`, `always_last`: So many keys at the front and at the end of each row are selected whatever their
-      values. They come first, in this order.
+      values, and also if `mask` excludes them. They come first, in this order. To skip padding at the front of a row,
+      give its `starts` in place of a mask.
 
     ## Translating indices
 

@@ -30,7 +30,8 @@ _graph_task = private.GRAPH_TASK.get()
 _saved_tensor_hooks = private.SAVED_TENSOR_HOOKS.or_else(None)
 
 
-def _expect_local(name: str, x: Any) -> None:
+def _expect_one_array(name: str, x: Any) -> None:
+    ways.expect_not_nested(name, x)
     if ways.is_distributed(x):
         raise TypeError(
             f"{name} is a DTensor, which only topk, select and route take, and only if their first argument is "
@@ -100,8 +101,8 @@ class Torch(Framework):
     def assign(self, to: Tensor, source: Tensor) -> None:
         to.copy_(source)
 
-    def put(self, to: Tensor, places: Tensor, value: bool) -> None:
-        to.scatter_(-1, places, value)
+    def put(self, to: Tensor, places: Tensor, value: bool) -> Tensor:
+        return to.scatter(-1, places, value)
 
     def packed(self, bits: Tensor) -> Tensor:
         shifts = torch.arange(32, dtype=torch.int32, device=bits.device)
@@ -142,8 +143,19 @@ class Torch(Framework):
         # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
         return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
+    def piled(self, parts: Sequence[Any], length: int, value: float) -> Any:
+        if ways.is_observed():
+            return self.concatenated([self.padded(part, length, value) for part in parts], 0)
+        return super().piled(parts, length, value)
+
+    def concatenated(self, parts: Sequence[Any], dim: int) -> Tensor:
+        if self.can_stack(parts):
+            return torch.cat(tuple(parts), dim)
+        with torch.autocast(parts[0].device.type, enabled=False):
+            return torch.cat(tuple(parts), dim)
+
     def expect_readable(self, name: str, x: Any) -> None:
-        _expect_local(name, x)
+        _expect_one_array(name, x)
         expect_readable(name, x)
 
     def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
@@ -155,7 +167,7 @@ class Torch(Framework):
     def unwrapped(self, name: str, x: Any) -> Any:
         if type(x) is Parameter:
             return x
-        _expect_local(name, x)
+        _expect_one_array(name, x)
         # As torch's own functions do, this has the stream wait for a collective that may still run.
         is_pending = private.PENDING_RESULT.module in sys.modules and isinstance(x, private.PENDING_RESULT.get())
         return x.trigger_wait() if is_pending else x
@@ -163,6 +175,7 @@ class Torch(Framework):
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         if storage.is_wrapped(x):
             return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")
+        ways.expect_not_nested(name, x)
         if x.is_quantized:
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
         if x.layout != torch.strided:
@@ -179,6 +192,13 @@ class Torch(Framework):
         if torch.compiler.is_compiling():
             return False
         return x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
+
+    def are_plain_on_cpu(self, parts: Sequence[Any]) -> bool:
+        if torch.compiler.is_compiling():
+            return False
+        # Only these differ between tensors of one class. The native module refuses what else is not plain.
+        are_alike = all(type(part) is Tensor and not part.requires_grad and not part.is_neg() for part in parts)
+        return are_alike and self.is_plain_on_cpu(parts[0])
 
     def is_plain_on_gpu(self, x: Tensor) -> bool:
         # A build for ROCm also calls its tensors CUDA's.

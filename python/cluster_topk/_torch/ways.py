@@ -27,6 +27,7 @@ def way(x: Tensor, out: Any) -> Way:
     | the call | way | why |
     | --- | --- | --- |
     | is of a `DTensor` | sharded | each rank has only some rows |
+    | is of a nested tensor | operator | its checks refuse the tensor, before anything asks for a shape |
     | is compiled or traced, is of a subclass, or runs in a dispatch mode | operator | they must see it |
     | runs in forward mode, or is of a negated view | operator | the tangent or the sign would be lost |
     | has `out`, and it or `x` needs a gradient, or it is a negated view | operator | torch must see the write |
@@ -43,7 +44,7 @@ def way(x: Tensor, out: Any) -> Way:
         return "sharded" if is_distributed(x) else "operator"
     if _dispatch_modes() or is_tracing() or (_function_modes() and _is_key_included(DispatchKey.PreDispatch)):
         return "operator"
-    if getattr(forward_ad, FORWARD_LEVEL) >= 0 or x.is_neg():
+    if getattr(forward_ad, FORWARD_LEVEL) >= 0 or x.is_neg() or x.is_nested:
         return "operator"
     if out is None:
         if x.is_meta or are_transforms_active():
@@ -60,7 +61,19 @@ def way(x: Tensor, out: Any) -> Way:
         return "direct"  # the native module says what is wrong with it
 
 
-def compiled_way(x: Tensor) -> Way:
+def is_observed() -> bool:
+    """Whether a compiler or a mode sees torch's functions. A selective checkpoint may then have saved any result, so
+    none may be changed in place."""
+    return bool(torch.compiler.is_compiling() or _dispatch_modes())
+
+
+def expect_not_nested(name: str, x: Any) -> None:
+    if isinstance(x, Tensor) and x.is_nested:
+        raise TypeError(f"{name} is a nested tensor: pass its values() and, for ragged rows, its offsets() as offsets")
+
+
+def compiled_way(name: str, x: Tensor) -> Way:
+    expect_not_nested(name, x)
     return "sharded" if is_distributed(x) else "operator"
 
 

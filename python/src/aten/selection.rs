@@ -75,7 +75,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     let [outer, length, inner] = around(shape, dim);
     let count = outer.saturating_mul(inner);
 
-    let mut of_results = Dims::from_slice_copy(shape);
+    let mut of_results = Dims::from(shape);
     if let Some(items) = of_results.get_mut(dim) {
         *items = k;
     }

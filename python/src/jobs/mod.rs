@@ -70,6 +70,7 @@ pub(crate) mod filter;
 pub(crate) mod merge;
 pub(crate) mod pack;
 mod parameters;
+mod parts;
 pub(crate) mod route;
 pub(crate) mod sample;
 pub(crate) mod sparsify;

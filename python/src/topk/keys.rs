@@ -97,11 +97,8 @@ impl<'py> Keys<'py> {
                 ragged = ragged.map(|rows| rows.cut_to(keys));
             }
         }
-        let reading = match (tables.starts, tables.lengths) {
-            (Some(_), _) => Reading::FromStarts,
-            (_, Some(_)) => Reading::Rows,
-            _ => Reading::Any,
-        };
+        let reading =
+            if tables.starts.is_some() || tables.lengths.is_some() { Reading::Rows } else { Reading::Any };
         let may_be_short = tables.lengths.is_some()
             || tables.ks.is_some()
             || tables.mask.is_some()
@@ -154,8 +151,7 @@ impl<'py> Keys<'py> {
     }
 }
 
-/// Refuses a row that leaves the `length` of the array. The selection knows only the pitch, which for a view
-/// may be more.
+/// Refuses a row that leaves the `length` of the array, before the array or its mask is copied.
 ///
 /// # Safety
 ///

@@ -178,7 +178,7 @@ impl<'py> Options<'py> {
         needs(&self.max_length, sizes.is_some(), "offsets, ends or lengths")?;
         let Some(sizes) = sizes else { return Ok(None) };
         let next_n = read(&mut self.next_n, |rows| rows.count())?.unwrap_or(1);
-        let mut shape = Dims::from_slice_copy(rows);
+        let mut shape = Dims::from(rows);
         let last = rows.last().copied().unwrap_or(1);
         if next_n == 0 || !last.is_multiple_of(next_n) {
             let text = format!("next_n is {next_n}: it must divide the last dimension of the rows, {last}");

@@ -21,8 +21,6 @@ pub(crate) enum Reading {
     Any,
     /// The library takes no lengths along an axis.
     Rows,
-    /// A row that has a start lies within its pitch.
-    FromStarts,
 }
 
 impl Rows {
@@ -61,8 +59,7 @@ impl Rows {
         let count = outer.saturating_mul(inner);
         let row = length.saturating_mul(stride);
         let pitch = if count > 1 { x.step(all.filter(|&other| other != dim))? } else { row };
-        (reading != Reading::FromStarts || pitch >= row)
-            .then_some((Self::Pitched { count, length, pitch, stride }, buffer))
+        Some((Self::Pitched { count, length, pitch, stride }, buffer))
     }
 }
 

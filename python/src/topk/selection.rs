@@ -90,15 +90,15 @@ impl Selection<'_> {
     /// As for [`apply`](Self::apply), here and in the functions below; the keys are `K`s.
     unsafe fn with_segments<'a, K: Key, M: Addressed, A: Action<'a, M>>(&self, action: A) -> A::Output {
         let segments = match (self.rows, self.ragged) {
-            (Rows::Pitched { count, length, pitch, stride }, None) => {
+            (Rows::Pitched { count, length: length_of_array, pitch, stride }, None) => {
                 let lengths = self.tables.lengths;
-                let most = lengths.map_or(length, |lengths| lengths.most.min(length));
+                let most = lengths.map_or(length_of_array, |lengths| lengths.most.min(length_of_array));
                 // SAFETY: the caller's promise.
                 let length = unsafe { bounded(lengths.map(|lengths| lengths.sizes), most) };
                 let mut rows =
                     Segments::rows(read!(self.keys, K), count, length).pitch(pitch).element_stride(stride);
                 if let Some(starts) = self.tables.starts {
-                    rows = with_type!(starts.dtype, T in integers => rows.starts(read!(starts, T)));
+                    rows = with_type!(starts.dtype, T in integers => rows.starts(read!(starts, T)).starts_within(length_of_array));
                 }
                 if let Some(Lengths { sizes, are_ends, next_n, .. }) = lengths {
                     rows = rows.next_n(next_n);

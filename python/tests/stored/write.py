@@ -1,7 +1,8 @@
 """Writes a fixture for `test_stored.py` with the installed package: `write.py FILE.pickle` or `write.py FILE.pt2`.
 
 If the name of a program has the word "results", it is the one that returns the package's named tuples. With "refused"
-it has calls that the functions refuse after commit 11c6332e, so only that can write it.
+it has calls that the functions refuse after commit 11c6332e, so only that can write it. With "checked" it
+has the check of lists that a call on a GPU leaves in a program whose sizes are open.
 
 A fixture is named after the commit that wrote it, and is never written again.
 """
@@ -65,6 +66,17 @@ def refused_since(x):
     }
 
 
+def checked(x):
+    """Such a call makes these checks first. They are called directly, so that the program runs on a CPU."""
+    from cluster_topk._frameworks import framework_of
+    from cluster_topk._functions.numbers import check_filters, check_selection
+
+    framework = framework_of("x", x)
+    check_selection(framework, x, {"k": 1, "dim": -1, "lengths": [3], "index_offsets": 5, "ks": [1]})
+    check_filters(framework, x, {"temperature": [0.5], "min_p": 0.0, "top_p": [1.0]})
+    return {"topk": ct.topk(x, 1, lengths=[3], index_offsets=5).indices}
+
+
 def program(name):
     """By default it has every operator."""
     import torch
@@ -88,7 +100,16 @@ def program(name):
         def forward(self, x):
             return named_tuples(x) if "results" in name else refused_since(x)
 
-    exported = torch.export.export(Results() if "results" in name or "refused" in name else Calls(), (torch.tensor(X),))
+    class Checked(torch.nn.Module):
+        def forward(self, x):
+            return checked(x)
+
+    arguments = (torch.tensor(X),)
+    if "checked" in name:
+        open_length = ({1: torch.export.Dim("length", max=1000)},)
+        exported = torch.export.export(Checked(), arguments, dynamic_shapes=open_length, strict=False)
+    else:
+        exported = torch.export.export(Results() if "results" in name or "refused" in name else Calls(), arguments)
     for node in exported.graph.nodes:
         node.meta.pop("stack_trace", None)  # it has the paths of the machine
     return exported

@@ -17,7 +17,7 @@ from torch import Tensor
 
 from .. import private
 from ..probes import is_symbol
-from ..ways import are_transforms_active
+from ..ways import are_transforms_active, is_observed
 
 _unsafe_view = private.UNSAFE_VIEW.get()
 
@@ -63,7 +63,7 @@ class _Found(torch.autograd.Function):  # type: ignore[misc]
             # This is `of_values.where(places > -1, 0)` in one launch. So padding adds 0 to the front of its row.
             of_values = torch.ops.aten.threshold_backward.default(of_values, places, -1)
             places = places.clamp_min(0)
-        return zeros.scatter_add_(dim, places, of_values), None
+        return (zeros.scatter_add if is_observed() else zeros.scatter_add_)(dim, places, of_values), None
 
 
 with_gradient = bare_apply(_Found)

@@ -20,7 +20,7 @@ from torch.nn.functional import logsigmoid, softplus
 from .. import private
 from ..calls.refusals import has_tangent
 from ..storage import is_wrapped
-from ..ways import are_transforms_active
+from ..ways import are_transforms_active, is_observed
 from .items import bare_apply
 
 _softmax_backward = private.SOFTMAX_BACKWARD.get()
@@ -92,7 +92,7 @@ def _finite(logits: Tensor) -> Tensor:
 
 def _softmax(logits: Tensor) -> Tensor:
     """With zeros for a token whose softmax is not defined, which so gets no gradient."""
-    return logits.float().softmax(-1).nan_to_num_(0)
+    return logits.float().softmax(-1).nan_to_num(0)
 
 
 def _unscaled(logits: Tensor, rule: dict[str, Any]) -> Tensor:
@@ -143,8 +143,8 @@ def _scattered(logits: Tensor, places: Tensor, numbers: Tensor) -> Tensor:
     others = logits.clamp(0, 0)
     if numbers.dtype != others.dtype:
         numbers = numbers.to(others.dtype)
-    # A batch or a subclass cannot be written to a plain tensor. Compiled autograd cannot ask, and needs no saving.
-    if torch.compiler.is_compiling() or type(numbers) is not Tensor or is_wrapped(numbers) or _is_batched(numbers):
+    # A batch or a subclass cannot be written to a plain tensor.
+    if is_observed() or type(numbers) is not Tensor or is_wrapped(numbers) or _is_batched(numbers):
         return others.scatter_add(-1, places, numbers)
     return others.scatter_add_(-1, places, numbers)
 
@@ -210,7 +210,9 @@ class _Found(torch.autograd.Function):  # type: ignore[misc]
             found = _softmax_backward(_scattered(logits, within, of_unscaled), scores, -1, scores.dtype)
         else:
             found = _scattered(logits, within, _of_chosen(of_unscaled, logits, within, unscaled, rule))
-        return found.masked_fill_(_is_padding(places), 0) if ctx.may_be_padded else found, None, None
+        if ctx.may_be_padded:
+            found = (found.masked_fill if is_observed() else found.masked_fill_)(_is_padding(places), 0)
+        return found, None, None
 
 
 _apply_found = bare_apply(_Found)
