@@ -118,8 +118,23 @@ const fn ln_1p(x: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn ln(x: f32) -> f32 {
+    let (twos, fraction) = split(x);
+    twos * core::f32::consts::LN_2 + ln_1p(fraction)
+}
+
+/// ln(1 + `x`) for a finite `x` ≥ 0.
+#[must_use]
+#[inline(always)]
+pub const fn ln_of_one_plus(x: f32) -> f32 {
+    let (twos, fraction) = split(1.0 + x);
+    twos * core::f32::consts::LN_2 + ln_1p(if twos == 0.0 { x } else { fraction })
+}
+
+/// A normal number above 0 as 2^`twos` × (1 + `fraction`).
+#[inline(always)]
+const fn split(x: f32) -> (f32, f32) {
     let (twos, fraction) = ((x.to_bits() >> 23) as i32 - 127, x.to_bits() & 0x7f_ffff);
-    twos as f32 * core::f32::consts::LN_2 + ln_1p(f32::from_bits(1f32.to_bits() | fraction) - 1.0)
+    (twos as f32, f32::from_bits(1f32.to_bits() | fraction) - 1.0)
 }
 
 /// √ln(1 + e^`logit`), and 0 for a NaN.

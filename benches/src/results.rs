@@ -269,18 +269,19 @@ impl<'a> Name<'a> {
     }
 
     /// Whether a call of this name does all that one of the name `other` does, and is launched in the same
-    /// way. It need not fill short rows: so more peers count. For the same reason an order that repeats
-    /// counts as the ascending one.
+    /// way. Its fill of short rows and its order of NaNs do not count, so that more peers do. For the same
+    /// reason an order that repeats counts as the ascending one.
     #[must_use]
     pub fn includes(self, other: Name<'_>) -> bool {
-        let mut options = self.options.with(Extra::Fill);
+        let waived = |options: Options| options.with(Extra::Fill).with(Extra::NoFill).with(Extra::BySign);
+        let mut options = waived(self.options);
         if other.options.has(Extra::ByIndex) && self.has_repeating_order() {
             options = options.with(Extra::ByIndex);
         }
         (self.outputs == Outputs::Pairs || self.outputs == other.outputs)
             && self.contract.includes(other.contract)
             && self.is_dependent == other.is_dependent
-            && options == other.options.with(Extra::Fill)
+            && options == waived(other.options)
     }
 
     /// FlashInfer's deterministic mode fixes the order of the items. That of CUB fixes only their set.

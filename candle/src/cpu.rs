@@ -12,14 +12,14 @@ pub(crate) fn select(call: &Call, keys: &CpuStorage) -> Result<(Tensor, Tensor),
 
 pub(crate) fn plan(call: &Call, keys: &CpuStorage) -> Result<Plan, Error> {
     for_each_type!(call, keys, CpuStorage, keys => {
-        let (mut values, mut indices) = results(call);
+        let (mut values, mut indices) = results(call)?;
         let request = call.request(&keys[call.start..], &mut values, &mut indices);
         Ok(request.plan(&Env::cpu().require_contract(call.contract)?)?)
     })
 }
 
 fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), Error> {
-    let (mut values, mut indices) = results(call);
+    let (mut values, mut indices) = results(call)?;
     let request = call.request(&keys[call.start..], &mut values, &mut indices);
     request.run(&Env::cpu().require_contract(call.contract)?)?;
     let values = Tensor::from_vec(values, call.shape.clone(), &Device::Cpu)?;
@@ -28,7 +28,7 @@ fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), 
 }
 
 pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor, Error> {
-    let mut tokens = vec![0; batch.shape.elem_count()];
+    let mut tokens = zeros(batch.shape.elem_count())?;
     let mask = batch.mask.map(|mask| mask.mask());
     let rows = batch.call.segments(&logits[batch.call.start..]);
     batch
@@ -42,7 +42,15 @@ pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor
 }
 
 /// Buffers for the results.
-fn results<K: Key>(call: &Call) -> (Vec<K>, Vec<u32>) {
-    let count = call.shape.elem_count();
-    (vec![K::zeroed(); count], vec![0; count])
+fn results<K: Key>(call: &Call) -> Result<(Vec<K>, Vec<u32>), Error> {
+    Ok((zeros(call.shape.elem_count())?, zeros(call.shape.elem_count())?))
+}
+
+/// `vec!` would end the process if there is no memory. The results of broadcast rows can be far larger than
+/// their tensor.
+fn zeros<T: Key>(count: usize) -> Result<Vec<T>, Error> {
+    let (mut zeros, bytes) = (Vec::new(), count.saturating_mul(size_of::<T>()) as u64);
+    zeros.try_reserve_exact(count).or(Err(cluster_topk::Error::OutOfMemory { bytes }))?;
+    zeros.resize(count, T::zeroed());
+    Ok(zeros)
 }

@@ -22,7 +22,7 @@ pub struct Sampler {
     pub top_p: f32,
     /// The seed of the row's sequence. That of a single sampler for several rows is [the batch's](Draw).
     pub seed: u64,
-    /// The position of the token in its sequence. The random number depends only on this and the seed.
+    /// The position of the token in its sequence. The random numbers depend only on this and the seed.
     pub position: u64,
 }
 
@@ -119,7 +119,7 @@ impl<'m> Batch<'m> {
         let length = logits.dim(D::Minus1)?;
         let candidates = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
         let max_k = samplers.iter().map(candidates).max().unwrap_or(0);
-        let ks = each(samplers, |row| row.k as u64);
+        let ks = samplers.iter().map(|sampler| candidates(sampler).max(1) as u64).collect();
         let integers = [each(samplers, |row| row.seed), each(samplers, |row| row.position)];
         let floats = [
             each(samplers, |row| row.temperature),
@@ -166,7 +166,7 @@ impl<'m> Batch<'m> {
         let k = if self.is_single() {
             self.max_k.lower()
         } else {
-            DeferredSequence::new(ks).bounds(0..=self.max_k).lower()
+            DeferredSequence::new(ks).bounds(1..=self.max_k.max(1)).lower()
         };
         let sampling = sample(logits, k, Draw { seed, position }, tokens);
         let sampling = sampling.temperature(temperature).min_p(min_p).top_p(top_p);

@@ -578,7 +578,7 @@ names! {
 }
 
 /// What follows the message about an output or its pitch, which may be too short only for the fill.
-const FILL_ADVICE: &str = "; a selection fills each row up to `k`, unless it has `without_fill`";
+const FILL_ADVICE: &str = "; a `Request` fills each row up to `k`, unless it has `without_fill`";
 
 impl BufferName {
     const fn fill_advice(self) -> &'static str {

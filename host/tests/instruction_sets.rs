@@ -129,8 +129,8 @@ fn check<K: Key>(
     }
 }
 
-/// Maps numbers to floats that increase in this order of NaNs, with a NaN of each sign. Zero is among the best
-/// keys, and its sign alternates.
+/// Maps numbers to floats that increase in this order of NaNs, with a NaN of each sign. Zero is among the
+/// best keys, and its sign alternates.
 fn floats<K>(nans: NanOrder, from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut(u8) -> K {
     let [negative_nan, positive_nan] = if nans == NanOrder::Largest { [255, 254] } else { [0, 255] };
     let mut zero = 0.0;

@@ -1,64 +1,63 @@
-"""Speculative decoding: distilgpt2 drafts tokens, and gpt2 accepts or replaces them. The text has the distribution that
-gpt2 alone would give it, and repeats from each request's seed.
+"""Speculative decoding by comparison: distilgpt2 drafts tokens, and gpt2 accepts those that it would have drawn itself.
 
-The method is that of Leviathan et al., "Fast inference from transformers via speculative decoding" (2023).
-Needs torch and transformers, and downloads the models from Hugging Face.
+Both draw with the same seed and position, and so with the same random number for each token, which makes them agree
+often. The text is that of gpt2 alone, whatever the drafts were. Needs torch and transformers, and downloads the models
+from Hugging Face.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 import torch
 from torch import Tensor
 
 from cluster_topk import sample
 
-# From tokens of shape (requests, length) to the probabilities of the token behind each of them.
+# From tokens of shape (requests, length) to the logits of the token behind each of them. No token affects the logits
+# before it, so shorter texts may be padded with anything.
 Model = Callable[[Tensor], Tensor]
 
 DRAFTED = 4
-# The three draws for one token must be independent, so each has a position of its own.
-DRAFT, ACCEPTANCE, RESIDUAL = range(3)
 
 
-def draw(weights: Tensor, seeds: Tensor, index: int | Tensor, purpose: int) -> Tensor:
-    """One token for each row of `weights`, which is to stand at this `index` of its request's text."""
-    return sample(weights.log(), seed=seeds, position=3 * index + purpose).tokens.long()
+def draw(model: Model, texts: Tensor, places: Tensor, rule: dict[str, Any]) -> Tensor:
+    """The tokens that a model puts at these `places` of each text.
+
+    The `rule` has arguments of `sample`. Each is a number, or a tensor with one for each request.
+    """
+    logits = model(texts[:, : int(places.max())])
+    requests = torch.arange(len(texts), device=texts.device)[:, None]
+    of_places = {
+        name: value[:, None].expand_as(places) if isinstance(value, Tensor) else value for name, value in rule.items()
+    }
+    return sample(logits[requests, places - 1], position=places, **of_places).tokens.long()
 
 
-def step(draft: Model, target: Model, tokens: Tensor, seeds: Tensor) -> tuple[Tensor, Tensor]:
-    """The `tokens` with `DRAFTED` + 1 more, and the length up to which each request's are valid."""
-    requests, length = torch.arange(len(tokens), device=tokens.device), tokens.shape[1]
-    proposals = []
-    for index in range(length, length + DRAFTED):
-        proposals.append(draft(tokens)[:, -1])
-        tokens = torch.cat([tokens, draw(proposals[-1], seeds, index, DRAFT)[:, None]], 1)
-    # Nothing is proposed behind the last drafted token, so the residual there is the target itself.
-    proposed = torch.stack([*proposals, torch.zeros_like(proposals[0])], 1)
-    wanted = target(tokens)[:, length - 1 :]
-
-    # The test of acceptance is a draw from two tokens, of which 1 accepts.
-    drafted = tokens[:, length:, None]
-    chance = (wanted.gather(2, drafted) / proposed.gather(2, drafted)).clamp(max=1)
-    indices = torch.arange(length, length + DRAFTED, device=tokens.device).expand(len(tokens), -1)
-    accepts = draw(torch.cat([1 - chance, chance], 2), seeds[:, None].expand_as(indices), indices, ACCEPTANCE)
-    accepted = accepts.cumprod(1).sum(1)
-
-    wanted = wanted[requests, accepted]
-    residual = (wanted - proposed[requests, accepted]).clamp(min=0)
-    # If the two differ only by rounding, nothing may be left.
-    residual = residual.where(residual.any(1, keepdim=True), wanted)
-    tokens = torch.cat([tokens, tokens[:, -1:]], 1)
-    tokens[requests, length + accepted] = draw(residual, seeds, length + accepted, RESIDUAL)
-    return tokens, length + accepted + 1
+def step(draft: Model, target: Model, texts: Tensor, lengths: Tensor, rule: dict[str, Any], drafted: int) -> Tensor:
+    """Writes from 1 to `drafted` + 1 further tokens of each text, and returns the new lengths."""
+    places = lengths[:, None] + torch.arange(drafted + 1, device=texts.device)
+    for nth in range(drafted):
+        texts.scatter_(1, places[:, nth, None], draw(draft, texts, places[:, nth, None], rule))
+    wanted = draw(target, texts, places, rule)
+    # The target's tokens count up to the first that differs from its draft, since only correct ones precede these.
+    accepted = (wanted == texts.gather(1, places))[:, :-1].cumprod(1).sum(1)
+    texts.scatter_(1, places, wanted)
+    return lengths + accepted + 1
 
 
-def generate(draft: Model, target: Model, prompt: Tensor, seed: int, count: int) -> Tensor:
-    """The tokens of one request's `prompt`, and `count` more."""
-    tokens, seeds = prompt[None], torch.tensor([seed], device=prompt.device)
-    while tokens.shape[1] < len(prompt) + count:
-        tokens, valid = step(draft, target, tokens, seeds)
-        tokens = tokens[:, : int(valid)]
-    return tokens[0, : len(prompt) + count]
+def generate(
+    draft: Model, target: Model, prompts: list[Tensor], count: int, rule: dict[str, Any], drafted: int = DRAFTED
+) -> tuple[Tensor, int]:
+    """The `count` tokens that follow each of the `prompts`, and the number of the target's passes."""
+    texts = torch.nn.utils.rnn.pad_sequence(prompts, batch_first=True)
+    texts = torch.nn.functional.pad(texts, (0, count + drafted + 1))
+    starts = torch.tensor([len(prompt) for prompt in prompts], device=texts.device)
+    lengths, passes = starts, 0
+    while (lengths < starts + count).any():
+        # A request that has ended stays in the batch, and writes behind its text.
+        lengths = step(draft, target, texts, lengths, rule, drafted).minimum(starts + count)
+        passes += 1
+    return texts.gather(1, starts[:, None] + torch.arange(count, device=texts.device)), passes
 
 
 @torch.inference_mode()
@@ -69,16 +68,24 @@ def main() -> None:
 
     def load(name: str) -> Model:
         model = AutoModelForCausalLM.from_pretrained(name).to(device)
-        return lambda tokens: (model(tokens).logits / 0.7).softmax(-1)
+        return lambda texts: model(texts).logits
 
     draft, target = load("distilbert/distilgpt2"), load("openai-community/gpt2")
     tokenizer = AutoTokenizer.from_pretrained("openai-community/gpt2")
-    prompt = torch.tensor(tokenizer("The largest city of France is").input_ids, device=device)
-    seeds = 1, 2, 1
-    texts = [tokenizer.decode(generate(draft, target, prompt, seed, 16)) for seed in seeds]
-    for seed, text in zip(seeds, texts, strict=True):
-        print(f"seed {seed}: {text!r}")
-    assert texts[0] == texts[2] != texts[1]
+    requests = ["The largest city of France is", "Once upon a time"]
+    prompts = [torch.tensor(tokenizer(request).input_ids, device=device) for request in requests]
+    rule = {
+        "seed": torch.tensor([1, 2], device=device),
+        "temperature": torch.tensor([0.7, 1.0], device=device),
+        "k": 50,
+        "top_p": 0.9,
+    }
+    tokens, passes = generate(draft, target, prompts, 16, rule)
+    for request, own in zip(requests, tokens, strict=True):
+        print(repr(request + tokenizer.decode(own)))
+    alone, passes_alone = generate(draft, target, prompts, 16, rule, drafted=0)
+    print(f"{passes} passes of gpt2. Without drafts it takes {passes_alone} for the same text.")
+    assert tokens.equal(alone)
 
 
 if __name__ == "__main__":

@@ -153,10 +153,24 @@ impl Table {
 ///
 /// The buffer is as [`Addressed::read`] requires.
 pub(crate) unsafe fn bounded<'a, M: Addressed>(each: Option<Buffer>, most: usize) -> Lowered<'a, M> {
+    // SAFETY: the caller's promise.
+    unsafe { within(each, 0, most) }
+}
+
+/// The same with a lower bound.
+///
+/// # Safety
+///
+/// That of [`bounded`].
+pub(crate) unsafe fn within<'a, M: Addressed>(
+    each: Option<Buffer>,
+    least: usize,
+    most: usize,
+) -> Lowered<'a, M> {
     let Some(each) = each else { return most.lower() };
     with_type!(each.dtype, T in integers => {
         // SAFETY: the caller's promise; the buffer has chosen the type.
-        DeferredSequence::new(unsafe { M::read::<T>(each) }).bounds(0..=most).lower()
+        DeferredSequence::new(unsafe { M::read::<T>(each) }).bounds(least..=most).lower()
     })
 }
 

@@ -6,11 +6,13 @@ use crate::argument::Object;
 use crate::dtype::{self, INDICES};
 use crate::error::{raised_for, without_panic};
 use crate::inputs::element_count;
+use crate::jobs::least_k;
 use crate::topk::keys::{LargeK, checked};
 use crate::wording::RowNames;
-use cluster_topk::KeyType;
-use cluster_topk::args::LIMIT;
+use cluster_topk::args::{DeferredSequence, LIMIT};
 use cluster_topk::numbers::{Cut, Integers, Numbers, Rows, Table, check_filters};
+use cluster_topk::sampling::filter_logits_in_place;
+use cluster_topk::{Env, KeyType};
 use pyo3::prelude::*;
 use std::collections::HashMap;
 
@@ -26,7 +28,9 @@ pub(crate) fn check_numbers(
 ) -> PyResult<()> {
     without_panic(|| {
         if !arguments.contains_key("k") {
-            return check_logits(&shape[..shape.len().saturating_sub(1)], &arguments);
+            let Some((&length, rows)) = shape.split_last() else { return Ok(()) };
+            check_logits(rows, &arguments)?;
+            return check_ks(rows, length, &arguments);
         }
         let given = arguments.into_iter().map(|(name, (shape, numbers))| {
             (name, (shape, numbers.and_then(|numbers| numbers.extract().ok())))
@@ -48,6 +52,21 @@ fn check_logits(rows: &[usize], arguments: &Described<Object<'_>>) -> PyResult<(
     });
     check_filters(floats.each_ref().map(Vec::as_slice))
         .map_err(|error| raised_for(&error, RowNames::of(rows)))
+}
+
+fn check_ks(rows: &[usize], length: usize, arguments: &Described<Object<'_>>) -> PyResult<()> {
+    let integers = |name, of_shape: &[usize]| {
+        let (_, numbers) = arguments.get(name).filter(|(shape, _)| shape == of_shape)?;
+        numbers.as_ref()?.extract::<Vec<i64>>().ok()
+    };
+    let (Some(ks), Some(&[max_k])) = (integers("ks", rows), integers("max_k", &[]).as_deref()) else {
+        return Ok(());
+    };
+    let bounds = least_k(max_k as usize, length)..=max_k as usize;
+    // The CPU engine checks them also for rows without logits.
+    let filtering =
+        filter_logits_in_place(&mut [0f32; 0], [ks.len(), 0], DeferredSequence::new(&ks).bounds(bounds));
+    filtering.run(&Env::cpu()).map_err(|error| raised_for(&error, RowNames::of(rows)))
 }
 
 struct Given(Described<Vec<i64>>);

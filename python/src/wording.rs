@@ -75,6 +75,9 @@ pub(crate) fn message(error: &Error, rows: RowNames<'_>) -> String {
         Error::OutOfBounds { argument, segment, lo, hi, value } => {
             let why = match argument {
                 ArgumentName::SegmentSize if segment.is_some() => ", which x and any max_length allow",
+                ArgumentName::K if segment.is_some() && lo == 1 => {
+                    ", which max_k allows. To turn top-k off for a row, leave max_k out"
+                }
                 ArgumentName::OutputIndex => ", which the dtype of the indices holds",
                 ArgumentName::PagedIndex => ", which page_table covers",
                 _ => "",

@@ -21,16 +21,23 @@ def test_the_best_token_is_drawn_as_often_as_it_is_likely(kind, position):
 
 
 @pytest.mark.parametrize("seed", [7, -1, 2**63 - 1, 2**64 - 2**32 - 5])
-def test_a_row_adds_its_number_to_the_upper_half_of_the_seed(kind, seed):
+def test_the_first_row_of_one_seed_draws_as_it_would_alone(kind, seed):
     x = np.zeros((2, 3, 50), "float32")
-    alone = [int(tokens(kind, x[0, 0], seed=(seed + (row << 32)) % 2**64, position=3)) for row in range(6)]
-    assert len(set(alone)) > 3
+    wanted = tokens(kind, x.reshape(6, 50), seed=seed, position=3).tolist()
+    assert len(set(wanted)) > 3
+    assert wanted[0] == tokens(kind, x[0, 0], seed=seed, position=3)
     for shared in (seed, kind.put(seed, "int64" if seed < 2**63 else "uint64")):
         for position in (3, kind.put(3), [[3] * 3] * 2):
-            assert tokens(kind, x, seed=shared, position=position).ravel().tolist() == alone
+            assert tokens(kind, x, seed=shared, position=position).ravel().tolist() == wanted
 
 
-def test_a_narrow_seed_has_the_upper_half_too(kind):
+def test_ranks_that_put_their_number_into_the_seed_share_no_token(kind):
+    x = kind.put(np.zeros((8, 3000), "float32"))
+    one, two = (kind.get(sample(x, seed=rank << 32 | 42, position=0).tokens).tolist() for rank in range(2))
+    assert len({*one, *two}) == 16
+
+
+def test_a_narrow_seed_is_the_same_number(kind):
     x = np.zeros((6, 50), "float32")
     wanted = tokens(kind, x, seed=7, position=0).tolist()
     for seed in (np.uint8(7), kind.put(7, "int32"), kind.put(7, "uint32")):
@@ -61,4 +68,72 @@ def test_what_servers_write_for_no_top_k(kind, off):
     assert results(off) == results(300)
     for ks in ([off] * 4, kind.put([off] * 4)):
         assert results(None, ks=ks) == results(300)
-        assert results(5, ks=ks) == results(5)
+        assert results(None, ks=ks, max_k=300) == results(300)
+    kept = kind.get(filter_logits(x, ks=[off, 1, 7, off])) > -np.inf
+    assert kept.sum(1).tolist() == [300, 1, 7, 300]
+
+
+def test_max_k_changes_only_the_columns_of_the_survivors(kind):
+    x = kind.put(np.random.default_rng(0).standard_normal((3, 300)), "float32")
+    ks = kind.put([5, 1, 9])
+    free, bounded = (sample(x, ks=ks, max_k=max_k, seed=7, position=0, survivors=True) for max_k in (None, 9))
+    assert kind.lists(bounded) == kind.lists([free.tokens, free.survivors[:, :9], free.probabilities[:, :9]])
+    assert kind.lists([filter_logits(x, ks=ks, max_k=9)]) == kind.lists([filter_logits(x, ks=ks)])
+    kept = filter_logits(x, ks=[1, 2, 1], max_k=2, min_tokens_to_keep=4, keep_ties=True)
+    assert (kind.get(kept) > -np.inf).sum(1).tolist() == [4, 4, 4]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "words"),
+    [
+        ({"k": 1, "ks": [0, 1]}, TypeError, "k and ks are both given.*max_k"),
+        ({"k": [0, 1]}, TypeError, "pass them as ks, in its place"),
+        ({"k": 2, "max_k": 2}, TypeError, "max_k is given without ks"),
+        ({"ks": [1, 1], "max_k": 0}, ValueError, "max_k is 0: it must be from 1"),
+        ({"ks": [1, 1], "max_k": 1.5}, TypeError, "max_k"),
+        ({"ks": [1, 3], "max_k": 2}, ValueError, r"ks\[1\] is 3: it must be from 1 to 2, which max_k allows"),
+        ({"ks": [0, 1], "max_k": 2}, ValueError, r"ks\[0\] is 0.*leave max_k out"),
+    ],
+)
+def test_counts_that_do_not_fit_together(kind, arguments, error, words):
+    x = kind.put(np.zeros((2, 9), "float32"))
+    with pytest.raises(error, match=words):
+        sample(x, seed=0, position=0, **arguments)
+    with pytest.raises(error, match=words):
+        filter_logits(x, **arguments)
+
+
+@pytest.mark.only("torch")
+def test_the_operators_as_a_program_of_9525bc86_calls_them(kind):
+    """There `k` is the bound of `ks`, and stands in for those outside it."""
+    import cluster_topk.ops  # noqa: F401
+
+    x, ks = kind.put(np.arange(27).reshape(3, 9), "float32"), kind.put([0, 1, 7])
+    operators = kind.xp.ops.cluster_topk
+    assert operators.filter_logits(x, 2, ks).isfinite().sum(1).tolist() == [2, 1, 2]
+    assert operators.filter_logits(x, 0, ks).isfinite().sum(1).tolist() == [9, 1, 7]
+    assert operators.sample(x, 2, ks, survivors=True)[1].tolist() == [[8, 7], [8, -1], [8, 7]]
+
+
+@pytest.mark.only("torch")
+@pytest.mark.parametrize("rows", [(), (1,), (3,)])
+@pytest.mark.parametrize("form", ["a number", "a tensor", "one for each row"])
+def test_the_randomness_of_vmap(kind, rows, form):
+    torch, x = kind.xp, kind.xp.zeros(5, *rows, 20_000)
+    seed = {"a number": 7, "a tensor": torch.tensor(7), "one for each row": torch.arange(x[0, ..., 0].numel())}[form]
+    seed = seed.reshape(rows) if form == "one for each row" else seed
+
+    def draw(x, seed=seed):
+        return sample(x, seed=seed, position=0).tokens
+
+    different = torch.vmap(draw, randomness="different")(x)
+    assert len(different.unique()) == different.numel()
+    assert different[0].equal(draw(x[0]))
+    for randomness in ("same", "error"):
+        assert torch.vmap(draw, randomness=randomness)(x).tolist() == [draw(x[0]).tolist()] * 5
+    # Items with seeds of their own draw by these.
+    seeds = torch.tensor([1, 2, 1, 3, 1])
+    in_a_loop = torch.stack([draw(x[0], seed) for seed in seeds])
+    assert torch.vmap(draw, randomness="different")(x, seeds).equal(in_a_loop)
+    nested = torch.vmap(torch.vmap(draw, randomness="different"), randomness="same")(x.expand(2, *x.shape))
+    assert nested.tolist() == [different.tolist()] * 2

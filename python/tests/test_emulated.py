@@ -160,7 +160,7 @@ CAPTURED = {
     "copies": lambda x, allowed: topk(x[:, ::-1], 5, ks=KS, out=OUT).indices,
     "booleans": lambda x, allowed: topk(x, 5, mask=allowed).indices,
     "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
-    "filter": lambda x, allowed: filter_logits(FLOATS, 5, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
+    "filter": lambda x, allowed: filter_logits(FLOATS, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
     "masked filter": lambda x, allowed: filter_logits(FLOATS, 1, mask=allowed, min_tokens_to_keep=3),
     "starts": lambda x, allowed: topk(x, 2, starts=KS, lengths=KS, mask=allowed).indices,
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5, largest=True, id_offsets=0).indices,

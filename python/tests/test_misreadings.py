@@ -91,7 +91,7 @@ REFUSED = {
     "groups": (lambda x: route(x[0, :4], 2, activation="identity", groups=2), ValueError, "needs best_groups"),
     "ks": (lambda x: topk(x, 1, ks=[True, False]), TypeError, "ks is a list .* it holds a <class 'bool'>"),
     "lengths": (lambda x: topk(x, 1, lengths=[True, 3]), TypeError, "lengths is a list .*bool"),
-    "ks of sample": (lambda x: sample(x, 1, ks=[True, False], **DRAW), TypeError, "ks is a list .*bool"),
+    "ks of sample": (lambda x: sample(x, ks=[True, False], **DRAW), TypeError, "ks is a list .*bool"),
     "id_offsets": (
         lambda x: merge([topk(x, 1)], 1, id_offsets=[True], largest=True),
         TypeError,

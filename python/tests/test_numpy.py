@@ -142,6 +142,38 @@ for call in (lambda: topk(x, x.size, out=out), lambda: merge(x[None], out[1][Non
     assert run(program, MALLOC_ARENA_MAX="1") == "[64] [33]\nTrue 7.0 7\nTrue 7.0 7\n"
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the limit is that of Linux")
+def test_no_job_ends_the_process_for_want_of_memory():
+    """The keys are broadcast, so each call has room for its result, and at most for some of its scratch."""
+    program = """
+import os, resource
+os.environ["RAYON_NUM_THREADS"] = "1"
+import numpy as np
+from cluster_topk import filter_logits, sample, sparsify, topk_packed
+zero, draw = np.zeros(1, "float32"), {"seed": 0, "position": 0}
+long, many = np.zeros(1 << 22, "float32"), np.broadcast_to(zero, (1 << 22, 1))
+offsets, out = np.arange((1 << 22) + 1, dtype="int32"), np.zeros((1 << 22, 1), "float32")
+sample(long[:99], top_p=0.5, **draw)
+size = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+resource.setrlimit(resource.RLIMIT_AS, (size + (48 << 20),) * 2)
+print(filter_logits(np.empty((2**31 - 1, 0), "float32")).shape, sample(long, **draw).tokens >= 0)
+print(filter_logits(long, 1, top_p=0.5, keep_ties=True, out=out[:, 0]).max())
+for call in (
+    lambda: sample(long, top_p=0.5, **draw),
+    lambda: filter_logits(long, top_p=0.5, out=out[:, 0]),
+    lambda: sample(many, **draw),
+    lambda: filter_logits(many, out=out),
+    lambda: sparsify(many, 1, out=out),
+    lambda: topk_packed(long, 1, offsets=offsets),
+):
+    try:
+        call()
+    except MemoryError:
+        print("refused")
+"""
+    assert run(program, MALLOC_ARENA_MAX="1") == "(2147483647, 0) True\n0.0\n" + 6 * "refused\n"
+
+
 def test_no_framework_is_imported():
     assert run("import sys, cluster_topk; print({'numpy', 'torch', 'cupy'} & set(sys.modules))") == "set()\n"
 

@@ -18,7 +18,7 @@ STORED = Path(__file__).with_name("stored")
 PICKLE = STORED / "e91814b1.pickle"
 # Its `Accumulator` knows that its chunks have had no ids.
 WITH_KIND_OF_IDS = STORED / "ceb85b11.pickle"
-RELEASED = STORED / "11c6332e.pickle"
+WITH_RECORD_OF_IDS = STORED / "11c6332e.pickle"
 RESULTS = {
     "TopK": [[[3]], [[1]]],
     "Selected": [[[3]], [[1]], None, None, None, None, [1]],
@@ -49,7 +49,7 @@ def test_pickled_results(name):
 
 
 @pytest.mark.only("numpy")
-@pytest.mark.parametrize("file", [PICKLE, WITH_KIND_OF_IDS, RELEASED], ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", [PICKLE, WITH_KIND_OF_IDS, WITH_RECORD_OF_IDS], ids=lambda file: file.stem)
 def test_a_pickled_accumulator_goes_on(kind, file):
     accumulator = pickle.loads(file.read_bytes())["Accumulator"]
     assert kind.lists(accumulator.add(np.float32([[0]]))) == [[[0, 1]], [[3, 0]]]
@@ -58,7 +58,7 @@ def test_a_pickled_accumulator_goes_on(kind, file):
 
 
 @pytest.mark.only("numpy")
-@pytest.mark.parametrize("file", [WITH_KIND_OF_IDS, RELEASED], ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", [WITH_KIND_OF_IDS, WITH_RECORD_OF_IDS], ids=lambda file: file.stem)
 def test_a_pickled_accumulator_still_refuses_ids(file):
     accumulator = pickle.loads(file.read_bytes())["Accumulator"]
     with pytest.raises(ValueError, match="ids"):

@@ -452,7 +452,7 @@ def test_arrays_that_differ_within_a_batch(kind):
         lambda x, n: [sparsify(x, 2, ks=n, mask=x[0] > 2)],
         lambda x, n: [sparsify(x, 2, 0, mask=n > 0, flags=True)],
         lambda x, n: [sparsify(x, 2, None, ks=n[0], mask=x < 3), sparsify(x[0, 0], 1, ks=n[0] // 2, mask=n[1] > 0)],
-        lambda x, n: [filter_logits(x, 2, ks=n + 1, top_p=n[0] / 2, mask=n[:1].int() + 100)],
+        lambda x, n: [filter_logits(x, ks=n + 1, top_p=n[0] / 2, mask=n[:1].int() + 100)],
         lambda x, n: sample(x, seed=n, position=n[0], temperature=n + 1.0, mask=x[0] > 1, survivors=True),
         lambda x, n: route(x, 2, activation="sigmoid", padding=n > 1),
         lambda x, n: route(x, 2, activation="sigmoid", bias=x[0], unpadded_tokens=n[0]),

@@ -57,7 +57,7 @@ WITH_A_FLOAT = {
     "temperature": lambda x, t: sample(x, 9, temperature=t, **DRAW),
     "filters": lambda x, t: sample(x, 9, min_p=t, top_p=1 - t / 2, **DRAW),
     "list": lambda x, t: sample(x, 9, temperature=[t, 1, 2 * t], **DRAW),
-    "filter_logits": lambda x, t: [filter_logits(x, 9, top_p=t, ks=[3, -1, 5], keep_ties=True)],
+    "filter_logits": lambda x, t: [filter_logits(x, top_p=t, ks=[3, 9, 5], max_k=9, keep_ties=True)],
     "weight_sum": lambda x, t: route(x, 3, activation="sigmoid", weight_sum=t),
     "weight_factor": lambda x, t: route(x, 3, activation="softmax", weight_factor=t),
     "sum of 0": lambda x, t: route(x[:, :2] - x[0, :2].flip(0), 2, activation="identity", weight_sum=t),

@@ -1,4 +1,4 @@
-"""The example of speculative decoding, with Markov chains of three tokens in place of its models."""
+"""The example of speculative decoding, with Markov chains in place of its models."""
 
 import runpy
 from pathlib import Path
@@ -6,40 +6,52 @@ from pathlib import Path
 import pytest
 import torch
 
+from cluster_topk import sample
+
 pytestmark = pytest.mark.only("torch")
-# Row `i` has the probabilities of the token behind token `i`.
-DRAFT = torch.tensor([[0.6, 0.3, 0.1], [0.2, 0.2, 0.6], [0.0, 0.5, 0.5]])
-TARGET = torch.tensor([[0.1, 0.5, 0.4], [0.7, 0.0, 0.3], [0.3, 0.4, 0.3]])
-MODELS = (lambda tokens: DRAFT[tokens]), (lambda tokens: TARGET[tokens])
-REQUESTS = 50_000
+REQUESTS, VOCABULARY, COUNT = 12, 40, 30
 
 
 @pytest.fixture(scope="module")
-def example():
-    return runpy.run_path(Path(__file__).parents[1] / "examples/speculative.py")
+def generate():
+    return runpy.run_path(Path(__file__).parents[1] / "examples/speculative.py")["generate"]
 
 
-def test_the_first_five_tokens_have_the_distribution_of_the_target(kind, example):
-    # The last of them may be the token that follows a draft which was accepted whole.
-    assert example["DRAFTED"] + 1 == 5
-    texts, lengths = torch.zeros(REQUESTS, 10, dtype=torch.int64), torch.ones(REQUESTS, dtype=torch.int64)
-    for length in range(1, 6):
-        seeds = (lengths == length).nonzero()[:, 0]
-        tokens, lengths[seeds] = example["step"](*MODELS, texts[seeds, :length], seeds)
-        texts[seeds, : tokens.shape[1]] = tokens
-    found = torch.bincount((texts[:, 1:6] * torch.tensor([81, 27, 9, 3, 1])).sum(1), minlength=243) / REQUESTS
-    expected = TARGET[0]
-    for _ in range(4):
-        expected = expected[..., None] * TARGET
-    expected = expected.flatten()
-    # Four standard deviations.
-    assert ((found - expected).abs() <= 4 * (expected / REQUESTS).sqrt()).all(), (found, expected)
+def logits(seed):
+    """Row `i` has the logits of the token behind token `i`."""
+    return 2 * torch.randn(VOCABULARY, VOCABULARY, generator=torch.Generator().manual_seed(seed))
 
 
-def test_a_request_repeats_from_its_seed_at_any_place_of_a_batch(kind, example):
-    seeds, prompts = torch.arange(100), torch.zeros(100, 1, dtype=torch.int64)
-    tokens, lengths = example["step"](*MODELS, prompts, seeds)
-    assert len(set(lengths.tolist())) == example["DRAFTED"] + 1
-    for seed in seeds.tolist():
-        alone = example["generate"](*MODELS, prompts[0], seed, 20)
-        assert alone[: lengths[seed]].equal(tokens[seed, : lengths[seed]])
+def text_alone(target, prompt, rule):
+    text = prompt.tolist()
+    for _ in range(COUNT):
+        text.append(int(sample(target[text[-1]], position=len(text), **rule).tokens))
+    return text[-COUNT:]
+
+
+RULES = {
+    "no filter": {},
+    "shared filters": {"k": 9, "top_p": 0.9, "temperature": 0.8},
+    "own filters": {
+        "ks": torch.arange(REQUESTS) - 1,
+        "min_p": torch.linspace(0, 0.1, REQUESTS),
+        "temperature": torch.arange(REQUESTS) % 4 / 2,
+    },
+}
+
+
+@pytest.mark.parametrize("name", RULES)
+def test_the_text_is_that_of_the_target_whatever_the_drafts_are(kind, generate, name):
+    target, rule = logits(0), {"seed": torch.arange(REQUESTS), **RULES[name]}
+    prompts = [torch.arange(request, 2 * request + 1) for request in range(REQUESTS)]
+    expected = []
+    for request, prompt in enumerate(prompts):
+        own = {name: value[request] if isinstance(value, torch.Tensor) else value for name, value in rule.items()}
+        expected.append(text_alone(target, prompt, own))
+    passes = []
+    for draft in (target, target + logits(1) / 5, logits(2)):
+        tokens, count = generate(draft.__getitem__, target.__getitem__, prompts, COUNT, rule)
+        assert tokens.tolist() == expected
+        passes.append(count)
+    # The target as its own draft is always accepted, and a similar one more often than an unrelated one.
+    assert COUNT / 5 == passes[0] < passes[1] < passes[2] <= COUNT

@@ -2,31 +2,45 @@ use super::{ScalarSource, TableRows};
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::logits::{descending, exp, is_possible, ln, number_of};
 
-/// What decides which of a row's candidates survive, and how likely each is.
+/// What decides which of a row's candidates survive, how likely each is, and which [is drawn](Self::entry).
 ///
 /// Weights are added as integers, [`units`](Self::units). So their sums do not depend on the order of the
-/// additions, and all engines draw the same token.
+/// additions, and all engines have the same survivors.
 #[derive(Clone, Copy, Debug)]
 pub struct DrawRule {
     /// The logit of the first candidate, which is the largest.
     pub best: f32,
     /// Unless it is above 0, only the first candidate survives.
     pub temperature: f32,
-    /// The least weight that survives.
-    pub min_p: f32,
+    /// The least [exponent](Self::exponent) that min-p leaves: at most 0, and −∞ without a min-p. Unlike a
+    /// rounded weight, an exponent never rises as the logit falls.
+    pub least_exponent: f32,
     /// The share of all weight after which no further candidate survives.
     pub top_p: f32,
 }
 
 impl DrawRule {
-    /// The number of [buckets](Self::bucket).
-    pub const BUCKETS: u32 = 1024;
+    /// The least weight that has [units](Self::units).
+    pub const LIGHTEST: f32 = 1.0 / (1u64 << 63) as f32;
 
     /// The softmax of logits as they are, the largest of which is `best`.
     #[must_use]
     #[inline(always)]
     pub const fn plain(best: f32) -> Self {
-        Self { best, temperature: 1.0, min_p: 0.0, top_p: 1.0 }
+        Self { best, temperature: 1.0, least_exponent: f32::NEG_INFINITY, top_p: 1.0 }
+    }
+
+    /// That of a row whose best logit is not yet known. A min-p above 1 makes it greedy.
+    #[must_use]
+    #[inline(always)]
+    pub const fn new([temperature, min_p, top_p]: [f32; 3]) -> Self {
+        let has_min_p = min_p > 0.0 && min_p <= 1.0;
+        Self {
+            best: f32::NEG_INFINITY,
+            temperature: if min_p > 1.0 { 0.0 } else { temperature },
+            least_exponent: if has_min_p { least_exponent_with(min_p) } else { f32::NEG_INFINITY },
+            top_p,
+        }
     }
 
     /// How many of `most` tokens top-k leaves. A `k` that is not from 1 to `most` turns it off: servers write
@@ -52,14 +66,23 @@ impl DrawRule {
     }
 
     /// Whether only the first candidate survives.
+    #[must_use]
     #[inline(always)]
-    pub(super) const fn is_greedy(self) -> bool {
-        self.temperature <= 0.0 || self.temperature.is_nan() || self.min_p > 1.0
+    pub const fn is_greedy(self) -> bool {
+        self.temperature <= 0.0 || self.temperature.is_nan()
+    }
+
+    /// Whether min-p can remove a token.
+    #[must_use]
+    #[inline(always)]
+    pub const fn has_min_p(self) -> bool {
+        self.least_exponent > f32::NEG_INFINITY
     }
 
     /// The logarithm of a [weight](Self::weight). Logits of +∞ share all probability.
+    #[must_use]
     #[inline(always)]
-    const fn exponent(self, logit: f32) -> f32 {
+    pub const fn exponent(self, logit: f32) -> f32 {
         // Only the difference from so large a logit can overflow. Halving changes no other result.
         let scale = if self.best > 1e30 { 0.5 } else { 1.0 };
         let exponent = (logit * scale - self.best * scale) / (self.temperature * scale);
@@ -73,12 +96,11 @@ impl DrawRule {
         exp(self.exponent(logit))
     }
 
-    /// Whether the candidate of this rank is left for top-p, provided that all before it are.
+    /// Whether a candidate is possible, and min-p leaves it. All better ones then are, too.
     #[must_use]
     #[inline(always)]
-    pub const fn admits(self, rank: u32, logit: f32) -> bool {
-        let is_too_light = self.weight(logit) < self.min_p;
-        is_possible(logit) && (rank == 0 || !is_too_light)
+    pub const fn admits(self, logit: f32) -> bool {
+        is_possible(logit) & (!self.has_min_p() || self.exponent(logit) >= self.least_exponent)
     }
 
     /// The weight of a candidate in units of 2^−63, rounded down. The longest row loses less than 2^−32 of
@@ -93,14 +115,22 @@ impl DrawRule {
     #[must_use]
     #[inline(always)]
     pub const fn admitted_units(self, logit: f32) -> u64 {
-        fixed(self.admitted(self.weight(logit)))
+        fixed(self.admitted_weight(logit))
     }
 
-    /// A weight that min-p leaves, and else 0.
+    /// The weight of a candidate that min-p leaves, and else 0.
     #[must_use]
     #[inline(always)]
-    pub const fn admitted(self, weight: f32) -> f32 {
-        if weight < self.min_p { 0.0 } else { weight }
+    pub const fn admitted_weight(self, logit: f32) -> f32 {
+        let exponent = self.exponent(logit);
+        self.admitted(exponent, exp(exponent))
+    }
+
+    /// The same, given its exponent and its weight.
+    #[must_use]
+    #[inline(always)]
+    pub const fn admitted(self, exponent: f32, weight: f32) -> f32 {
+        if exponent < self.least_exponent { 0.0 } else { weight }
     }
 
     /// The [units](Self::units) of a weight.
@@ -110,28 +140,6 @@ impl DrawRule {
         fixed(weight)
     }
 
-    /// The least weight that has [admitted units](Self::admitted_units).
-    #[must_use]
-    #[inline(always)]
-    pub const fn lightest(self) -> f32 {
-        const OF_ONE_UNIT: f32 = 1.0 / (1u64 << 63) as f32;
-        if self.min_p > OF_ONE_UNIT { self.min_p } else { OF_ONE_UNIT }
-    }
-
-    /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets
-    /// evenly.
-    #[must_use]
-    #[inline(always)]
-    pub const fn bucket(self, logit: f32) -> u32 {
-        /// A sum with it has an integer in its low bits.
-        const ROUNDS: f32 = (1 << 23) as f32;
-        // Lighter ones, which are seldom searched, and NaNs give the last bucket; if the best logit does, so
-        // do all others.
-        let scaled = (self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature);
-        let bucket = (scaled + ROUNDS).to_bits().wrapping_sub(ROUNDS.to_bits());
-        if bucket < Self::BUCKETS { bucket } else { Self::BUCKETS - 1 }
-    }
-
     /// A number that orders tokens as candidates are ordered. Its low half is the token.
     #[must_use]
     #[inline(always)]
@@ -139,26 +147,33 @@ impl DrawRule {
         (descending(logit) as u64) << 32 | token as u64
     }
 
-    /// Draws from tokens that are not sorted, and gives the token's [place](Self::place) and the units of the
-    /// survivors. `all` are the sums of the possible tokens, or of those with [units](Self::admitted_units).
-    /// If top-p is a share of the whole `vocabulary`, these are its units.
-    ///
-    /// Each step is one of the `selections`. A row without units has no token.
+    /// Whether a token has a [place](Self::place) up to the `last`.
+    #[must_use]
     #[inline(always)]
-    pub fn draw_unsorted(
+    pub const fn is_within(logit: f32, token: u32, last: u64) -> bool {
+        // By halves, which vector units compare faster.
+        let (own, least) = (descending(logit), (last >> 32) as u32);
+        (own < least) | (own == least) & (token <= last as u32)
+    }
+
+    /// The [place](Self::place) at which top-k and top-p end among tokens that are not sorted, or `u64::MAX`,
+    /// and the units of the survivors. `all` are the sums of the possible tokens, or of those with
+    /// [units](Self::admitted_units). If top-p is a share of the whole `vocabulary`, these are its units.
+    ///
+    /// Each filter is one of the `selections`.
+    #[inline(always)]
+    pub fn survivors(
         self,
         (k, all, vocabulary): (u32, Sums, Option<Mass>),
-        random: u64,
         mut selections: impl Selections,
-    ) -> Option<(u64, Mass)> {
-        let logit = |place: u64| number_of((place >> 32) as u32);
-        let through = |(place, before): (u64, Mass)| before.and(Mass::of(self.admitted_units(logit(place))));
+    ) -> (u64, Mass) {
+        let through = |(place, before): (u64, Mass)| {
+            (place, before.and(Mass::of(self.admitted_units(number_of((place >> 32) as u32)))))
+        };
         let kth = selections.find(Limit::of_tokens(k.saturating_sub(1)), k < all.tokens);
-        let total = kth.map_or(all.units, through);
+        let (last, total) = kth.map_or((u64::MAX, all.units), through);
         let nucleus = self.nucleus(vocabulary.unwrap_or(total));
-        let total = selections.find(Limit::of_units(nucleus), total.exceeds(nucleus)).map_or(total, through);
-        let place = selections.place(Limit::of_units(total.share(random)), total.exceeds(Mass::default()))?;
-        Some((place, total))
+        selections.find(Limit::of_units(nucleus), total.exceeds(nucleus)).map_or((last, total), through)
     }
 
     /// If top-p is a share of `total` units, a candidate survives unless those before it exceed this. So the
@@ -189,22 +204,30 @@ impl DrawRule {
     pub const fn log_probability(self, logit: f32, total: Mass) -> f32 {
         self.exponent(logit) - ln(total.weight())
     }
+}
 
-    /// The seed with which a `row` draws. One that all rows share is the batch's, and gives each row another.
-    /// Programs count their own seeds up in the lower half.
-    #[must_use]
-    #[inline(always)]
-    pub const fn seed_of_row(seed: u64, is_shared: bool, row: u32) -> u64 {
-        seed.wrapping_add((if is_shared { row as u64 } else { 0 }) << 32)
+/// The exponent at which the weight reaches a `min_p` above 0 and up to 1. A logarithm gives it but for the
+/// rounding errors of both functions, and a bisection does the rest.
+#[inline(always)]
+const fn least_exponent_with(min_p: f32) -> f32 {
+    /// No lower exponent has a weight.
+    const LOWEST: f32 = -87.0;
+    /// They leave a fraction of the step from one weight to the next.
+    const ROUNDS: u32 = 8;
+    let estimate = -ln(1.0 / min_p);
+    let estimate = if estimate > LOWEST { estimate } else { LOWEST };
+    let error = (1.0 - estimate) * (2.0 * f32::EPSILON);
+    let (mut refused, mut admitted, mut round) = (estimate - error, estimate + error, 0);
+    admitted = if admitted < 0.0 { admitted } else { 0.0 };
+    while round < ROUNDS {
+        let middle = 0.5 * (refused + admitted);
+        if middle == refused || middle == admitted {
+            break;
+        }
+        (refused, admitted) = if exp(middle) < min_p { (middle, admitted) } else { (refused, middle) };
+        round += 1;
     }
-
-    /// The random number of a row. It draws the unit that is this [share](Mass::share) of the survivors'.
-    #[must_use]
-    #[inline(always)]
-    pub const fn random(seed: u64, position: u64) -> u64 {
-        let [low, high, ..] = philox([position as u32, (position >> 32) as u32, 0, 0], seed);
-        (high as u64) << 32 | low as u64
-    }
+    admitted
 }
 
 /// `number` × 2^63, rounded down, for a number from +0 to 1. Vector units and most GPUs are slow to convert
@@ -386,20 +409,6 @@ impl Sums {
     }
 }
 
-/// The counter-based generator Philox4x32-10 of Salmon, Moraes, Dror and Shaw (Parallel random numbers: as
-/// easy as 1, 2, 3, 2011).
-#[inline(always)]
-const fn philox(mut counter: [u32; 4], key: u64) -> [u32; 4] {
-    let (mut low, mut high, mut round) = (key as u32, (key >> 32) as u32, 0);
-    while round < 10 {
-        let [a, b, c, d] = counter;
-        let (of_a, of_c) = (a as u64 * 0xd251_1f53, c as u64 * 0xcd9e_8d57);
-        counter = [(of_c >> 32) as u32 ^ b ^ low, of_c as u32, (of_a >> 32) as u32 ^ d ^ high, of_a as u32];
-        (low, high, round) = (low.wrapping_add(0x9e37_79b9), high.wrapping_add(0xbb67_ae85), round + 1);
-    }
-    counter
-}
-
 /// Where a kernel finds a parameter of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -410,6 +419,15 @@ pub struct RowParameter {
     pub step: u64,
     /// The bits of a number that the host knows.
     pub bits: u64,
+}
+
+impl RowParameter {
+    /// The `f32` of all rows, if the host knows it.
+    #[must_use]
+    #[inline(always)]
+    pub const fn known_float(self) -> Option<f32> {
+        if self.address == 0 { Some(f32::from_bits(self.bits as u32)) } else { None }
+    }
 }
 
 /// The caller's logits, for the kernels that read whole rows.
@@ -480,10 +498,10 @@ pub struct DrawParams {
 }
 
 impl DrawParams {
-    /// The most threads, and those of a block that reads a whole row: one for each bucket.
-    pub const THREADS: u32 = DrawRule::BUCKETS;
+    /// The most threads, and those of a block that reads a whole row: one for each bucket of its histograms.
+    pub const THREADS: u32 = 1024;
     /// The reductions for which a kernel has scratch memory.
-    pub const SLOTS: u32 = 4;
+    pub const SLOTS: u32 = 5;
     /// That of one of them: three `u64` of each warp.
     pub const SLOT_BYTES: u32 = 3 * 8 * 32;
     /// That of all, at the front of the dynamic shared memory.
@@ -498,38 +516,40 @@ impl DrawParams {
 pub struct SearchMemory;
 
 impl SearchMemory {
-    /// The most [places](DrawRule::place) that a list holds. A bucket of 150,000 normal logits has up to
+    /// The most [places](DrawRule::place) that the list holds. A bucket of 150,000 normal logits has up to
     /// half of that.
     pub const PLACES: u32 = 3072;
     /// The most tokens that are compared with each other.
     pub const MOST_FINALISTS: u32 = 32;
-    /// Thirteen `u64`: a limit, and how far its search has come.
-    pub const TARGET_BYTES: u32 = 13 * 8;
+    /// Twelve `u64`: a limit, and how far its search has come.
+    pub const TARGET_BYTES: u32 = 12 * 8;
     /// A `u64` of each block.
     pub const EXCHANGE_BYTES: u32 = 8 * MAX_CLUSTER_WIDTH;
     /// Four words for each bucket, and for each run of 32 buckets.
-    pub const HISTOGRAM_BYTES: u32 = 16 * (DrawRule::BUCKETS + DrawRule::BUCKETS / 32);
+    pub const HISTOGRAM_BYTES: u32 = 16 * (DrawParams::THREADS + DrawParams::THREADS / 32);
 
     /// For each [slot](DrawParams::SLOTS) an exchange between the blocks of a cluster.
     pub const EXCHANGES: u32 = DrawParams::REDUCTION_BYTES;
     /// Two histograms.
     pub const HISTOGRAMS: u32 = Self::EXCHANGES + DrawParams::SLOTS * Self::EXCHANGE_BYTES;
-    /// Two lists.
-    pub const LISTS: u32 = Self::HISTOGRAMS + 2 * Self::HISTOGRAM_BYTES;
+    /// The list.
+    pub const LIST: u32 = Self::HISTOGRAMS + 2 * Self::HISTOGRAM_BYTES;
     /// Two `u64` for each finalist.
-    pub const FINALISTS: u32 = Self::LISTS + 2 * 8 * Self::PLACES;
-    /// Two targets.
-    pub const TARGETS: u32 = Self::FINALISTS + 16 * Self::MOST_FINALISTS;
+    pub const FINALISTS: u32 = Self::LIST + 8 * Self::PLACES;
+    /// The target.
+    pub const TARGET: u32 = Self::FINALISTS + 16 * Self::MOST_FINALISTS;
     /// The units of the tokens that are left and of the vocabulary, two `u64` each.
-    pub const TOTALS: u32 = Self::TARGETS + 2 * Self::TARGET_BYTES;
-    /// Temperature, min-p, top-p and `k`, a word each.
+    pub const TOTALS: u32 = Self::TARGET + Self::TARGET_BYTES;
+    /// Temperature, least exponent, top-p and `k`, a word each.
     pub const PARAMETERS: u32 = Self::TOTALS + 4 * 8;
-    /// The random number, a `u64`.
-    pub const RANDOM: u32 = Self::PARAMETERS + 4 * 4;
-    /// For each block the length of its part of each list, a `u32`.
-    pub const LIST_COUNTS: u32 = Self::RANDOM + 8;
+    /// The four words of the [race](super::Race).
+    pub const RACE: u32 = Self::PARAMETERS + 4 * 4;
+    /// Five words of each thread: what its first pass has learnt about the race.
+    pub const PROSPECTS: u32 = Self::RACE + 4 * 4;
+    /// For each block the length of its part of the list, a `u32`.
+    pub const LIST_COUNTS: u32 = Self::PROSPECTS + 5 * 4 * DrawParams::THREADS;
     /// The number of finalists, a `u32`.
-    pub const FINALIST_COUNT: u32 = Self::LIST_COUNTS + 2 * 4 * MAX_CLUSTER_WIDTH;
+    pub const FINALIST_COUNT: u32 = Self::LIST_COUNTS + 4 * MAX_CLUSTER_WIDTH;
     /// The end.
     pub const BYTES: u32 = Self::FINALIST_COUNT + 4;
 }
@@ -542,7 +562,7 @@ mod tests {
     #[test]
     fn the_lightest_weight_with_units_has_one() {
         use super::DrawRule;
-        let lightest = DrawRule::plain(0.0).lightest();
+        let lightest = DrawRule::LIGHTEST;
         assert_eq!([lightest, lightest.next_down(), 0.0].map(DrawRule::units_of), [1, 0, 0]);
     }
 
@@ -551,14 +571,5 @@ mod tests {
         use super::Mass;
         let less = [[5, 1], [5, 0], [4, 1 << 32]].map(|halves| Mass(halves).less_one().0);
         assert_eq!(less, [[5, 0], [4, 0xffff_ffff], [4, 0xffff_ffff]]);
-    }
-
-    /// The known answers that the authors publish with their library, Random123.
-    #[test]
-    fn the_generator_is_philox() {
-        assert_eq!(super::philox([0; 4], 0), [0x6627_e8d5, 0xe169_c58d, 0xbc57_ac4c, 0x9b00_dbd8]);
-        let of_pi =
-            super::philox([0x243f_6a88, 0x85a3_08d3, 0x1319_8a2e, 0x0370_7344], 0x299f_31d0_a409_3822);
-        assert_eq!(of_pi, [0xd16c_fe09, 0x94fd_cceb, 0x5001_e420, 0x2412_6ea1]);
     }
 }

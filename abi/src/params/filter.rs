@@ -1,5 +1,5 @@
 use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Selections, Sums, Vocabulary};
-use crate::logits::{descending, is_possible, number_of};
+use crate::logits::number_of;
 
 /// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl FilterRule {
     /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more
     /// than `k` of the best.
     ///
-    /// `vocabulary` and `selections` are those of [`DrawRule::draw_unsorted`]. `ties_behind` counts the
+    /// `vocabulary` and `selections` are those of [`DrawRule::survivors`]. `ties_behind` counts the
     /// tokens behind a place that have its logit, and gives 0 without a place.
     #[inline(always)]
     pub fn last_place(
@@ -80,11 +80,7 @@ impl FilterRule {
     #[must_use]
     #[inline(always)]
     pub const fn keeps(self, logit: f32, token: u32, last: u64) -> bool {
-        // By halves, which vector units compare faster.
-        let (own, least) = (descending(logit), (last >> 32) as u32);
-        let is_within = (own < least) | (own == least) & (token <= last as u32);
-        let is_too_light = self.draw.min_p > 0.0 && self.draw.weight(logit) < self.draw.min_p;
-        is_possible(logit) & is_within & !is_too_light
+        DrawRule::is_within(logit, token, last) & self.draw.admits(logit)
     }
 }
 

@@ -20,7 +20,9 @@ impl DeviceLimits {
 }
 
 impl Planner {
-    pub(super) const fn without_limit(mut self) -> Self {
+    /// The same planner without a limit on cooperative launches.
+    #[must_use]
+    pub const fn without_limit(mut self) -> Self {
         self.limits.max_cooperative_blocks = None;
         self
     }

@@ -11,6 +11,7 @@ mod plan;
 mod policy;
 mod portable;
 mod pruning;
+mod race;
 mod sanitize;
 mod selector;
 mod serving_memory;

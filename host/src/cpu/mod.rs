@@ -29,12 +29,12 @@ mod runtime;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use draw::{Search, Vocabulary, keep_survivors};
+pub(crate) use draw::{Search, Sorted, Vocabulary, Weights, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
 pub(crate) use route::{route, scratch_bytes as routing_scratch_bytes};
-pub(crate) use runtime::scratch::filled;
+pub(crate) use runtime::scratch::{collected, filled, reserve};
 #[cfg(feature = "forced-level")]
 pub use runtime::simd::FORCED_LEVEL;
 pub(crate) use runtime::strided::read_strided;

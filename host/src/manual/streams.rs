@@ -72,8 +72,8 @@
 //!   clusters of 8 in any case.
 //!
 //! None of them is sure to prevent every deadlock. The blocks of a cluster also start together, within one
-//! group of multiprocessors, and a cluster of 16 can need nearly all of its group. So a kernel that holds a
-//! few multiprocessors of each group may stall it. [`ClusterCaps`](crate::gpu::ClusterCaps) limits the width.
+//! group of multiprocessors, so a kernel that holds most multiprocessors of each group may stall even a
+//! cluster of 8. [`ClusterCaps`](crate::gpu::ClusterCaps) limits the width further.
 //!
 //! Each can change the size of the workspace, so ask for it with the engine that will run the call.
 //!

@@ -4,7 +4,7 @@ use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::{Call, Form, Spec};
-use crate::cpu::filled;
+use crate::cpu::{collected, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -49,7 +49,8 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
 }
 
 impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of the selection from the chunk.
+    /// The [plan](crate::Job::plan) of the selection from the chunk, which `run` leaves out for very short
+    /// rows.
     ///
     /// # Errors
     ///
@@ -64,7 +65,7 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         })
     }
 
-    /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
+    /// Merges the best items of the chunk with those so far, by selections on the engine of `env`.
     ///
     /// # Errors
     ///
@@ -96,8 +97,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
 }
 
 impl<'i, K: Key> Chunk<'i, K, HostMemory> {
-    /// The keys of a checked chunk, if its rows are lists as they lie, and so short that a selection from them
-    /// would cost more than it saves the merge.
+    /// The keys of a checked chunk, if its rows are lists as they lie, and so short that a selection from
+    /// them would cost more than it saves the merge.
     fn short_rows(self, goal: Goal, length: usize) -> Option<&'i [K]> {
         const SHORT: usize = 32;
         let (keys, Form::Rows { pitch, starts: None, .. }, 1) = self.keys.lower() else { return None };
@@ -183,7 +184,8 @@ fn join<K: Key>(
         IdMap::Offsets(_) => listed + offset,
         IdMap::Table(table, pitch) => table[query * pitch + listed.max(0) as usize].into(),
     };
-    let (held_ids, words, mut has_gaps) = (best.ids[..queries * held].to_vec(), places.div_ceil(32), false);
+    let held_ids = collected(best.ids[..queries * held].iter().copied())?;
+    let (words, mut has_gaps) = (places.div_ceil(32), false);
     let mut items = filled(u32::MAX, queries * words)?;
     let mut leave_out = |query: usize, place: usize| {
         items[query * words + place / 32] ^= 1 << (place % 32);

@@ -1,6 +1,7 @@
 //! The words of a mask, made from booleans or from indices.
 
 use crate::args::{Integer, LIMIT};
+use crate::cpu::filled;
 use crate::error::{ArgumentName, Error};
 use crate::memory::{HostMemory, Input, Memory};
 use crate::table::{Mask, MaskLengths};
@@ -59,9 +60,10 @@ impl MaskBits {
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] for an index outside the keys, or a length above 2^31 − 1.
+    /// [`Error::OutOfBounds`] for an index outside the keys, or a length above 2^31 − 1, and
+    /// [`Error::OutOfMemory`].
     pub fn only(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
-        let mut words = vec![0; known_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32)];
+        let mut words = filled(0, known_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
         for index in indices {
             let (argument, value, hi) = (ArgumentName::MaskedIndex, index.widen(), length as i128 - 1);
             if !(0..=hi).contains(&value) {

@@ -1,5 +1,6 @@
 //! The best keys along an axis, in one call.
 
+use crate::cpu::filled;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
@@ -83,7 +84,8 @@ impl Top {
         }
         let [outer, inner] = [&shape[..axis], &shape[axis + 1..]].map(|dims| product(dims) as usize);
         let k = self.k.min(shape[axis]);
-        let (mut best, mut indices) = (vec![K::zeroed(); outer * k * inner], vec![0; outer * k * inner]);
+        let (mut best, mut indices) =
+            (filled(K::zeroed(), outer * k * inner)?, filled(0, outer * k * inner)?);
         let lines = Segments::axis(keys, [outer, shape[axis], inner]);
         let request = select(self.direction, lines, k).keys_and_indices(&mut best, &mut indices);
         let request = if self.by_magnitude { request.by_magnitude() } else { request };

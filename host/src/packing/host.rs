@@ -2,7 +2,7 @@
 
 use super::{Packing, Shape, selection, spec};
 use crate::args::{Argument, DeferredSequence};
-use crate::cpu::filled;
+use crate::cpu::{filled, reserve};
 use crate::env::{Engine, Env};
 use crate::error::{BufferName, Error};
 use crate::job::job;
@@ -38,8 +38,11 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
         for lengths in shape.classes() {
             let is_listed = |one: &HostSegment| one.k > 0 && lengths.contains(&one.len);
             let class = || segments.iter().zip(&offsets).filter(|(one, _)| is_listed(one));
-            let listed = class().map(|(one, _)| (one.start / stride, one.start / stride + one.len, one.k));
-            let (begins, ends, ks): (Vec<_>, Vec<_>, Vec<_>) = listed.collect();
+            let count = class().count();
+            let (mut begins, mut ends, mut ks) = (filled(0, count)?, filled(0, count)?, filled(0, count)?);
+            for (at, (one, _)) in class().enumerate() {
+                (begins[at], ends[at], ks[at]) = (one.start / stride, one.start / stride + one.len, one.k);
+            }
             let Some(&pitch) = ks.iter().max() else { continue };
             let (windows, mut rows) =
                 (Segments::windows(self.whole.keys, &begins, &ends), filled(0, ks.len() * pitch)?);
@@ -47,6 +50,7 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
             let mut mask_rows = Vec::new();
             if let Some(mask) = &self.whole.eligible.mask {
                 let numbers = (0..shape.segments).filter(|&number| is_listed(&segments[number]));
+                reserve(&mut mask_rows, count)?;
                 mask_rows.extend(numbers.map(|number| row_of(&mask.row_map, number) as i64));
             }
             let mask = self.whole.eligible.mask.map(|mask| mask.shortened().with_rows(&mask_rows));

@@ -1,19 +1,25 @@
 //! The best tokens of rows in host memory. Each row gets as many as its own filters need.
 
-use super::rule::Rule;
+use super::rule::RowRule;
 use super::{Candidates, MOST_SORTED, SPEC};
 use crate::args::{Argument, DeferredSequence};
 use crate::call::{Call, Form};
-use crate::cpu::{Vocabulary, filled};
+use crate::cpu::{Sorted, Vocabulary, collected, filled};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::validate::HostShape;
 use cluster_topk_abi::params::DrawRule;
+use core::ops::Range;
 
 /// Whole rows of up to so many logits are sorted, many at a time.
 const LONGEST_SORTED_ROW: usize = 12;
+
+/// The best of so many `f32` is found by comparing them as they are, which is faster than a selection that
+/// ranks them. Threads share a longer row.
+const SCANNED_ROWS: Range<usize> = 8192..1 << 18;
 
 /// The logits and the tokens of each row, the largest first.
 pub(super) struct Best<K> {
@@ -25,22 +31,18 @@ pub(super) struct Best<K> {
 }
 
 impl<K: Logit> Best<K> {
-    /// Room for the candidates of rows of this `length` with these `ks`. A row whose candidates are faster
+    /// Room for the candidates of rows of this `length` with these `rules`. A row whose candidates are faster
     /// to find by a search gets only the best, unless it `must_sort`.
-    pub(super) fn new(
-        rule: &Rule<'_, HostMemory>,
-        (ks, length): (&[usize], usize),
-        must_sort: impl Fn(DrawRule) -> bool,
-    ) -> Result<Self, Error> {
-        let count = |(row, &k): (usize, &usize)| {
-            let rule = rule.of_row(row, 0.0);
-            let k = rule.candidates(k as i64, k as u32) as usize;
+    pub(super) fn new(rules: &[RowRule], length: usize, must_sort: bool) -> Result<Self, Error> {
+        let count = |&RowRule { draw, k }: &RowRule| {
+            let k = DrawRule { best: 0.0, ..draw }.candidates(k.into(), k) as usize;
             let is_many = k == length || k > MOST_SORTED.min((length / 16).max(1024));
-            if is_many && k > LONGEST_SORTED_ROW && !must_sort(rule) { 1 } else { k as u32 }
+            if is_many && k > LONGEST_SORTED_ROW && !must_sort { 1 } else { k as u32 }
         };
-        let counts = Vec::from_iter(ks.iter().enumerate().map(count));
+        let counts = collected(rules.iter().map(count))?;
         let pitch = counts.iter().copied().max().unwrap_or(0) as usize;
-        let (logits, tokens) = (filled(K::IMPOSSIBLE, ks.len() * pitch)?, filled(-1, ks.len() * pitch)?);
+        let (logits, tokens) =
+            (filled(K::IMPOSSIBLE, rules.len() * pitch)?, filled(-1, rules.len() * pitch)?);
         Ok(Self { counts, pitch, logits, tokens })
     }
 
@@ -64,8 +66,30 @@ impl<K: Logit> Best<K> {
         mut self,
         engine: &impl Engine<HostMemory>,
         from: Candidates<'_, K, HostMemory>,
+        length: usize,
     ) -> Result<Self, Error> {
-        engine.run(self.selection(from.shortened()), &SPEC)?;
+        if self.pitch != 1 || !SCANNED_ROWS.contains(&length) || size_of::<K>() < size_of::<f32>() {
+            engine.run(self.selection(from.shortened()), &SPEC)?;
+            return Ok(self);
+        }
+        HostShape::resolve(&self.selection(from.shortened()))?;
+        let (cpu, rows) = (engine.cpu(), self.counts.len());
+        cpu.share(
+            &mut self.tokens,
+            (rows * length) as u64,
+            rows.div_ceil(4 * cpu.threads()),
+            |first, tokens| {
+                for (row, token) in (first..).zip(tokens) {
+                    *token = from.row(row, length).best().map_or(-1, |token| token as i32);
+                }
+            },
+        );
+        for (row, (logit, &token)) in self.logits.iter_mut().zip(&self.tokens).enumerate() {
+            if let Ok(token) = usize::try_from(token) {
+                let Vocabulary { elements, stride, .. } = from.row(row, length);
+                *logit = elements[token * stride];
+            }
+        }
         Ok(self)
     }
 
@@ -75,16 +99,18 @@ impl<K: Logit> Best<K> {
     }
 
     /// The `k` first logits and tokens of a row, unless it has to be searched for them.
-    pub(super) fn sorted(&self, row: usize, k: u32) -> Option<(&[K], &[i32])> {
+    pub(super) fn sorted(&self, row: usize, k: u32) -> Option<Sorted<'_, K>> {
         let places = row * self.pitch..row * self.pitch + k as usize;
-        (k <= self.counts[row]).then(|| (&self.logits[places.clone()], &self.tokens[places]))
+        (k <= self.counts[row])
+            .then(|| Sorted { logits: &self.logits[places.clone()], tokens: &self.tokens[places] })
     }
 
     /// About how many logits the rows make a draw read, if only those that are searched are read whole.
-    pub(super) fn work(&self, ks: &[usize], length: usize) -> u64 {
-        let of_row =
-            |(&count, &k): (&u32, &usize)| if (count as usize) < k { length as u64 } else { count.into() };
-        self.counts.iter().zip(ks).map(of_row).sum()
+    pub(super) fn work(&self, rules: &[RowRule], length: usize) -> u64 {
+        let of_row = |(&count, rule): (&u32, &RowRule)| {
+            if count < rule.k && !rule.draw.is_greedy() { length as u64 } else { count.into() }
+        };
+        self.counts.iter().zip(rules).map(of_row).sum()
     }
 }
 

@@ -188,7 +188,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn preferred_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
         let prefers_search = self.rule.needs_vocabulary() || is_faster_unsorted(shape);
-        let sorts = shape.is_sorted && (self.survivors.is_some() || !prefers_search);
+        let sorts = self.survivors.is_some() || shape.max_k <= MOST_SORTED && !prefers_search;
         (!sorts).then(|| self.search(gpu)).transpose()
     }
 
@@ -270,6 +270,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             is_top_p_of_vocabulary: needs_vocabulary.into(),
         };
+        // A draw adds up the weights of its survivors only for their log-probability.
+        let of_draw =
+            if log_softmax.is_some() { DrawParams { log_probabilities: 0, ..params } } else { params };
         launch.begin(&scratch)?;
         if let Some((selection, _)) = selection {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
@@ -277,11 +280,13 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         match search {
             // SAFETY: `checked` has found all buffers long enough, and `search` the mask.
-            Some(search) => unsafe { search.launch(&launch, params) }?,
+            Some(search) => unsafe { search.launch(&launch, of_draw) }?,
             None => {
                 // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found
                 // all buffers long enough, and the selection the mask.
-                unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?
+                unsafe {
+                    launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &of_draw)
+                }?
             }
         }
         if let Some(sum) = log_softmax {

@@ -26,10 +26,13 @@
 //!    [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
 //! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely
 //!    always survives. Top-p is a share of what is left, or [of the vocabulary](Sampling::top_p_among).
-//! 5. One survivor is drawn, by its probability. One that is less than 2^−63 times as likely as the first is
-//!    never drawn.
+//! 5. One survivor is drawn, by its probability. It is a *race*: each token has a random number, which is
+//!    distributed exponentially, and the survivor whose probability divided by that number is largest wins.
+//!    One that is less than 2^−61 times as likely as the first never does.
 //!
-//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit.
+//! A token's number depends only on its index and the row's [`Draw`]. So a filter that keeps the winner does
+//! not change the token, and logits that are rounded differently, as those of another batch size are, seldom
+//! do. With equal logits the result is the same on every engine, bit for bit.
 //! Penalties and a logit bias are the caller's: apply them to the logits first.
 //!
 //! [`filter_logits`] stops before the draw, for a program that has its own.
@@ -40,8 +43,8 @@
 //! at most 64 logits. It also does so for rows of up to 4,096 logits if they are at most 8 times as long as
 //! the bound of `k`, and for any rows if the [`workspace`](Sampling::workspace) is missing or too small for
 //! the sort. So it needs a workspace only for the survivors.
-//! The CPU decides for each row. Without a min-p it also searches for more than 1,024 candidates that exceed
-//! a sixteenth of the row, and in a row of more than 12 logits that has no top-k.
+//! The CPU decides for each row. It also does without a sort for more than 1,024 candidates that exceed a
+//! sixteenth of the row, and in a row of more than 12 logits that has no top-k.
 
 mod best;
 #[cfg(feature = "gpu")]
@@ -76,12 +79,12 @@ const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride:
 /// The most candidates that are sorted without need. One block sorts so many.
 const MOST_SORTED: usize = 4096;
 
-/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or
+/// What the random numbers of a row are computed from, by the generator Philox4x32-10. Each is a `u64`, or
 /// [deferred](IntoParameter).
 ///
-/// One seed for several rows is the batch's: row `r` draws with `seed + (r << 32)`, wrapping, whatever the
-/// positions are. With a [`DeferredSequence`](crate::args::DeferredSequence) of seeds each row draws with its
-/// own, and so gets the same token at any place of a batch.
+/// With a [`DeferredSequence`](crate::args::DeferredSequence) of seeds each row draws with its own, and so
+/// gets the same token at any place of a batch. One seed for several rows is the batch's. The first row then
+/// draws as it would alone, and the others are independent of it, of each other, and of all other seeds.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -99,6 +102,10 @@ pub struct Draw<S, P> {
     pub seed: S,
     /// The position of the token in its sequence, or any other number that differs from one draw to the
     /// next.
+    ///
+    /// Two models that draw with the same seed and position mostly agree, so speculative decoding can accept
+    /// a draft if it equals the target's token. A verification by rejection assumes independent draws
+    /// instead, and needs different positions for them.
     pub position: P,
 }
 
@@ -123,9 +130,11 @@ pub enum Among {
 /// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one
 /// of the forms of [`args`](crate::args).
 ///
-/// A `k`, or an upper bound of `k`, that is not from 1 to that length counts as the length: it turns top-k
-/// off. A `k` in a buffer that is not from 1 to its bound means the bound, on every engine. So with the
-/// length as the bound, 0 and −1 turn top-k off for a row.
+/// A `k` that is not from 1 to that length turns top-k off: servers write 0, −1 or the largest integer for
+/// that. In a buffer it does so if its bounds admit 0, as `0..=50` and `..=50` do; their upper end then
+/// counts for nothing. Bounds from 1 on, such as `1..=50`, promise that every row has a top-k, which makes a
+/// GPU faster. A `k` that breaks them is [`Error::OutOfBounds`] in host memory. On a GPU one that is not from
+/// 1 to the upper bound means that bound.
 pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -194,9 +203,6 @@ struct Shape {
     rows: usize,
     length: usize,
     max_k: usize,
-    /// Whether the candidates are selected, unless a GPU must weigh the whole row anyway. Otherwise the row
-    /// is searched, in host memory behind a selection of its best token.
-    is_sorted: bool,
 }
 
 /// What the selection gets.
@@ -267,9 +273,9 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
     ///
-    /// A row of each output has as many elements as the upper bound of `k`, or as there are logits if that
-    /// turns top-k off. Those behind the survivors become −1 and 0. For this all candidates are sorted, which
-    /// is slow for a whole vocabulary.
+    /// A row of each output has as many elements as the upper bound of `k`, or as there are logits if
+    /// top-k [may be off](sample). Those behind the survivors become −1 and 0. For this all candidates are
+    /// sorted, which is slow for a whole vocabulary.
     pub fn survivors(
         self,
         tokens_out: impl Output<'o, Elem = i32, Memory = M>,
@@ -309,7 +315,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         if let Some((_, out)) = &self.log_probabilities {
             long_enough(BufferName::LogProbabilities, rows as u128, M::view_mut_len::<f32>(out))?;
         }
-        Ok(Shape { rows, length, max_k, is_sorted: max_k <= MOST_SORTED || self.survivors.is_some() })
+        Ok(Shape { rows, length, max_k })
     }
 }
 

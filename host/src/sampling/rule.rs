@@ -3,10 +3,12 @@
 use super::Among;
 use super::parameter::{IntoParameter, Parameter};
 use crate::args::{Lowered, Source};
+use crate::cpu::collected;
 use crate::error::{BufferName, Error};
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
 use crate::validate::filters::{RANGES, Range, within};
+use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
 
 #[derive(Clone, Copy)]
@@ -35,6 +37,11 @@ impl<'i, M: Memory> Rule<'i, M> {
         self.top_p_among == Among::Vocabulary && self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
     }
 
+    /// Whether the bounds of a `k` in a buffer let a row turn top-k off.
+    const fn admits_no_top_k(&self) -> bool {
+        self.k.lo <= 0
+    }
+
     fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
         let [temperature, min_p, top_p] = RANGES;
         [
@@ -48,7 +55,7 @@ impl<'i, M: Memory> Rule<'i, M> {
     pub(super) fn checked(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
         let bound = match self.k.source {
             Source::Immediate(k) => k,
-            _ => most_items(self.k, rows)? as i128,
+            _ => most_items(self.k, rows).map(|most| if self.admits_no_top_k() { 0 } else { most })? as i128,
         };
         let max_k = top_k(bound, length);
         for (parameter, buffer, range) in self.floats() {
@@ -64,24 +71,47 @@ impl<'i, M: Memory> Rule<'i, M> {
     }
 }
 
+/// The filters of a row in host memory.
+#[derive(Clone, Copy)]
+pub(super) struct RowRule {
+    /// Its best logit is not yet known.
+    pub(super) draw: DrawRule,
+    /// The most candidates.
+    pub(super) k: u32,
+}
+
 impl Rule<'_, HostMemory> {
-    /// Checks the numbers in the buffers of a checked rule, and returns the `k` of each row.
-    pub(super) fn ks(&self, rows: usize, max_k: usize) -> Result<Vec<usize>, Error> {
+    /// Checks the numbers in the buffers of a checked rule.
+    pub(super) fn check_buffers(&self, rows: usize) -> Result<(), Error> {
+        let count = |is_each: bool| if is_each { rows } else { rows.min(1) };
         for (parameter, _, range) in self.floats() {
             let is_each = parameter.is_per_row();
-            (0..rows).try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
+            (0..count(is_each))
+                .try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
         }
-        Ok((0..rows).map(|row| top_k(self.k.source.get(row).unwrap_or(0), max_k)).collect())
+        let Lowered { source, lo, hi } = self.k;
+        let is_each = matches!(source, Source::Sequence(_));
+        if matches!(source, Source::Immediate(_)) || self.admits_no_top_k() {
+            return Ok(());
+        }
+        (0..count(is_each)).try_for_each(|row| {
+            known_k(is_each.then_some(row), source.get(row).unwrap_or(0), lo, hi).map(drop)
+        })
     }
 
-    /// That of a row whose largest logit is `best`.
-    pub(super) fn of_row(&self, row: usize, best: f32) -> DrawRule {
-        DrawRule {
-            best,
-            temperature: self.temperature.of(row),
-            min_p: self.min_p.of(row),
-            top_p: self.top_p.of(row),
-        }
+    /// Checks them, and returns the filters of each row.
+    pub(super) fn of_rows(&self, rows: usize, max_k: usize) -> Result<Vec<RowRule>, Error> {
+        self.check_buffers(rows)?;
+        // Rows mostly share their numbers, and a min-p takes as long as the draw from a short row.
+        let mut before = None;
+        collected((0..rows).map(|row| {
+            let floats = [self.temperature, self.min_p, self.top_p].map(|parameter| parameter.of(row));
+            let draw = match before {
+                Some((same, draw)) if same == floats => draw,
+                _ => before.insert((floats, DrawRule::new(floats))).1,
+            };
+            RowRule { draw, k: top_k(self.k.source.get(row).unwrap_or(0), max_k) as u32 }
+        }))
     }
 }
 

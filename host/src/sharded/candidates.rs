@@ -11,6 +11,7 @@
 use super::terms::{PayloadCode, Terms};
 use crate::args::{IntView, LIMIT, Lowered, Source};
 use crate::call::{Call, Eligible, Fill, Form, IndexMap, PayloadOut};
+use crate::cpu::filled;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
@@ -167,11 +168,11 @@ impl Candidates {
     /// The offsets of the other ranks' shards. Ranks write indices within their shards; the first rank
     /// contributes these words, so that the sum over all ranks gives indices in the segment. `None` on
     /// the other ranks, without indices, and with samples: then each rank adds its own offset.
-    pub(super) fn offsets(&self) -> Option<Vec<u32>> {
+    pub(super) fn offsets(&self) -> Result<Option<Vec<u32>>, Error> {
         if self.rank > 0 || !self.payload.is_index() || self.items() == 0 || self.samples.is_some() {
-            return None;
+            return Ok(None);
         }
-        let mut words = vec![0u32; self.items() * self.payload.bytes() / 4];
+        let mut words = filled(0u32, self.items() * self.payload.bytes() / 4)?;
         for row in words.chunks_exact_mut(self.row() * self.payload.bytes() / 4) {
             for (&[start, end], first) in self.columns.array_windows().zip(&self.firsts) {
                 // Little-endian or not: the low word of an index of 8 bytes.
@@ -181,7 +182,7 @@ impl Candidates {
                 }
             }
         }
-        Some(words)
+        Ok(Some(words))
     }
 
     /// Checks that the call's outputs hold what is selected of the whole segments.

@@ -7,6 +7,7 @@ use super::steps::{enqueue, load, scratch_bytes};
 use super::workspace::Workspace;
 use super::{Communicator, Place};
 use crate::call::Call;
+use crate::cpu::filled;
 use crate::error::Error;
 use crate::gpu::{DeviceMemory, Gpu, Lifetimes};
 use crate::key::Key;
@@ -92,7 +93,7 @@ impl<C: Communicator> Communicator for ThroughHost<C> {
 
 impl<C: Communicator> DeviceCommunicator for ThroughHost<C> {
     unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
-        let mut sums = vec![0; words];
+        let mut sums = filled(0, words)?;
         // SAFETY: the caller's promise.
         unsafe { gpu.read(address, &mut sums) }?;
         self.0.all_reduce_sum(&mut sums)?;
@@ -123,7 +124,8 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         let scratch = scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
         // Calls may come with less workspace than they ask for.
         load(gpu, call, candidates, specs, scratch, Gpu::prepare_with_substitute)?;
-        let table = candidates.samples().map_or_else(|| candidates.offsets(), |_| Some(candidates.lists()));
+        let table =
+            if candidates.samples().is_some() { Some(candidates.lists()) } else { candidates.offsets()? };
         Ok(Prepared::on_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }
 

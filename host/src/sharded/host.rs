@@ -4,6 +4,7 @@ use super::Communicator;
 use super::candidates::{ALIGN, Candidates, payload_at};
 use super::memory::{Prepared, ShardMemory, Specs};
 use crate::call::{Call, PayloadOut, Spec};
+use crate::cpu::{collected, filled, reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::key::Key;
@@ -22,10 +23,10 @@ struct Items {
 
 impl Items {
     /// `count` zeros with `width` bytes beside each key.
-    fn zeros<K: Key>(count: usize, width: usize) -> Self {
+    fn zeros<K: Key>(count: usize, width: usize) -> Result<Self, Error> {
         let payload_at = payload_at(count, size_of::<K>());
-        let words = vec![0; (payload_at + count * width).div_ceil(ALIGN)];
-        Self { words, payload_at, keys: count * size_of::<K>() }
+        let words = filled(0, (payload_at + count * width).div_ceil(ALIGN))?;
+        Ok(Self { words, payload_at, keys: count * size_of::<K>() })
     }
 
     fn keys<K: Key>(&self) -> &[K] {
@@ -78,25 +79,28 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
         specs: &Specs,
     ) -> Result<(), Error> {
         let width = candidates.payload().bytes();
-        let mut all = Items::zeros::<K>(candidates.items(), width);
+        let mut all = Items::zeros::<K>(candidates.items(), width)?;
         let mut counts = None;
         if candidates.items() > 0 {
             if let Some(samples) = candidates.samples() {
                 let own = candidates.list(candidates.rank());
-                let mut lists = Items::zeros::<K>(candidates.segments() * own, width);
+                let mut lists = Items::zeros::<K>(candidates.segments() * own, width)?;
                 let (keys, payload) = lists.parts::<K>();
                 select_own(engine, &call, candidates, &specs.own, keys, payload)?;
                 prepared.begin_exchange();
                 let sampled = exchange_samples::<K>(communicator, candidates, samples, &lists)?;
                 let of_ranks = candidates.lists();
                 let ranking = Ranking::of(K::TYPE, call.direction, call.eligible.nans);
-                let best = |row: &[K]| best_samples(row, samples, &of_ranks, ranking);
                 let row = (samples.lists * samples.max_per_list) as usize;
-                let best: Vec<_> = sampled.keys::<K>().chunks_exact(row).map(best).collect();
-                counts = Some(copy_candidates::<K>(candidates, samples, &best, &mut lists, &mut all));
+                let mut best = filled(0, candidates.segments() * of_ranks.len())?;
+                for (row, best) in sampled.keys::<K>().chunks_exact(row).zip(best.chunks_mut(of_ranks.len()))
+                {
+                    count_best_samples(row, samples, &of_ranks, ranking, best)?;
+                }
+                counts = Some(copy_candidates::<K>(candidates, samples, &best, &mut lists, &mut all)?);
             } else {
                 let (keys, payload) = all.parts::<K>();
-                if let Some(offsets) = candidates.offsets() {
+                if let Some(offsets) = candidates.offsets()? {
                     payload[..offsets.len() * 4].copy_from_slice(bytemuck::must_cast_slice(&offsets));
                 }
                 let own = candidates.own();
@@ -145,7 +149,7 @@ fn exchange_samples<K: Key>(
     let (rank, max_per_list, step) =
         (candidates.rank(), samples.max_per_list as usize, samples.step as usize);
     let row = samples.lists as usize * max_per_list;
-    let mut sampled = Items::zeros::<K>(candidates.segments() * row, 0);
+    let mut sampled = Items::zeros::<K>(candidates.segments() * row, 0)?;
     // An empty list has no samples.
     let lists = lists.keys::<K>().chunks_exact(candidates.list(rank).max(1));
     for (row, list) in sampled.parts::<K>().0.chunks_exact_mut(row).zip(lists) {
@@ -156,42 +160,47 @@ fn exchange_samples<K: Key>(
     Ok(sampled)
 }
 
-/// How many of each list's samples are among the best of a segment. Of equal ones those of the lower rank
-/// come first, since their items have the lower indices.
-fn best_samples<K: Key>(row: &[K], samples: Samples, lists: &[u32], ranking: Ranking) -> Vec<u32> {
+/// Adds to `best` how many of each list's samples are among the best of a segment. Of equal ones those of the
+/// lower rank come first, since their items have the lower indices.
+fn count_best_samples<K: Key>(
+    row: &[K],
+    samples: Samples,
+    lists: &[u32],
+    ranking: Ranking,
+    best: &mut [u32],
+) -> Result<(), Error> {
     let rank_of = move |key: &K| {
         let directed = key.ordered().to_u64() ^ ranking.direction.mask();
         directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
     };
     let places = row.chunks_exact(samples.max_per_list as usize).zip(lists).enumerate();
-    let mut all: Vec<_> = places
-        .flat_map(|(rank, (keys, &items))| {
-            let keys = &keys[..samples.of_list(items) as usize];
-            keys.iter().map(move |key| (rank_of(key), rank))
-        })
-        .collect();
+    let mut all = Vec::new();
+    reserve(&mut all, row.len())?;
+    for (rank, (keys, &items)) in places {
+        all.extend(keys[..samples.of_list(items) as usize].iter().map(|key| (rank_of(key), rank)));
+    }
     let wanted = samples.wanted as usize;
     // There are as many, or the ranks exchange no samples.
     all.select_nth_unstable(wanted - 1);
-    let mut best = vec![0; lists.len()];
     all[..wanted].iter().for_each(|(_, rank)| best[*rank] += 1);
-    best
+    Ok(())
 }
 
 /// Copies the candidates among this rank's `lists` to its part of each row; returns the number of all ranks'
-/// candidates for each segment. `best` has the samples of each list that are among the best.
+/// candidates for each segment. `best` has, for each segment, the samples of each list that are among the
+/// best.
 fn copy_candidates<K: Key>(
     candidates: &Candidates,
     samples: Samples,
-    best: &[Vec<u32>],
+    best: &[u32],
     lists: &mut Items,
     all: &mut Items,
-) -> Vec<u32> {
+) -> Result<Vec<u32>, Error> {
     let (own, row, width) =
         (candidates.list(candidates.rank()), candidates.row(), candidates.payload().bytes());
     let (from_keys, from_payload) = lists.parts::<K>();
     let (to_keys, to_payload) = all.parts::<K>();
-    let segment = |(segment, best): (usize, &Vec<u32>)| {
+    let segment = |(segment, best): (usize, &[u32])| {
         let parts =
             candidates.lists().into_iter().zip(best).map(|(items, &best)| samples.candidates(items, best));
         let parts: Vec<u32> = parts.collect();
@@ -203,5 +212,5 @@ fn copy_candidates<K: Key>(
             .copy_from_slice(&from_payload[from * width..][..items * width]);
         parts.iter().sum()
     };
-    best.iter().enumerate().map(segment).collect()
+    collected(best.chunks(samples.lists as usize).enumerate().map(segment))
 }

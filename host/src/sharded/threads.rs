@@ -1,6 +1,7 @@
 //! Ranks that are threads of one process.
 
 use super::{Communicator, Place};
+use crate::cpu::reserve;
 use crate::error::{Error, ShardError};
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -101,6 +102,7 @@ impl Communicator for Threads {
         let mut state = meeting.wait(meeting.lock(), |state| state.unread == 0 && !state.left)?;
         if state.added == 0 {
             state.sums.clear();
+            reserve(&mut state.sums, words.len())?;
             state.sums.extend_from_slice(words);
             state.unequal = None;
         } else if state.sums.len() == words.len() {

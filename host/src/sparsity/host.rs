@@ -2,7 +2,7 @@
 
 use super::{Out, Rows, Shape, Sparsifying, spec};
 use crate::call::Call;
-use crate::cpu::{Cpu, filled};
+use crate::cpu::{Cpu, collected, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -49,7 +49,6 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             Out::Keys(out) => scatter(&env.engine.cpu(), shape, &indices, |at| keys[at], out),
             Out::Flags(out) => scatter(&env.engine.cpu(), shape, &indices, |_| 1, out),
         }
-        Ok(())
     }
 
     /// Calls `then` with the selection of the items, and returns them, too.
@@ -88,9 +87,9 @@ fn scatter<T: Key>(
     indices: &[u32],
     item: impl Fn(usize) -> T + Send + Sync,
     out: &mut [T],
-) {
+) -> Result<(), Error> {
     let Shape { rows, length, items, pitch, written } = shape;
-    let mut outs = Vec::from_iter(out[..written].chunks_mut(pitch.max(1)).take(rows));
+    let mut outs = collected(out[..written].chunks_mut(pitch.max(1)).take(rows))?;
     cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
         for (row, out) in (first..).zip(outs) {
             out[..length].fill(T::zeroed());
@@ -98,4 +97,5 @@ fn scatter<T: Key>(
             places.for_each(|at| out[indices[at] as usize] = item(at));
         }
     });
+    Ok(())
 }

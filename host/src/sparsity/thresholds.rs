@@ -4,7 +4,7 @@
 use super::{Out, Rows, Shape, Sparsifying};
 use crate::call::{Call, KthOut, Spec};
 use crate::cpu::threshold::{Cut, Kth, Order, Row, TILE, histogram_bytes};
-use crate::cpu::{self, Cpu, filled, replace_masked};
+use crate::cpu::{self, Cpu, filled, replace_masked, reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::key::Key;
@@ -123,7 +123,7 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
                     replace_masked(out, &words[first / 32..], 0);
                 }
             }),
-        }
+        }?;
         Ok(())
     }
 
@@ -174,15 +174,18 @@ fn in_pieces<T: Send>(
     shape: Shape,
     out: &mut [T],
     write: impl Fn(usize, usize, &mut [T]) + Send + Sync,
-) {
+) -> Result<(), Error> {
     let Shape { length, pitch, written, .. } = shape;
     let per_row = length.div_ceil(PIECE);
     let rows = out[..written].chunks_mut(pitch);
-    let mut pieces = Vec::from_iter(rows.flat_map(|row| row[..length].chunks_mut(PIECE)));
+    let mut pieces = Vec::new();
+    reserve(&mut pieces, rows.len() * per_row)?;
+    pieces.extend(rows.flat_map(|row| row[..length].chunks_mut(PIECE)));
     let per_task = pieces.len().div_ceil(4 * cpu.threads());
     cpu.share(&mut pieces, written as u64, per_task, |first, pieces| {
         for (nth, piece) in (first..).zip(pieces) {
             write(nth / per_row, nth % per_row * PIECE, piece);
         }
     });
+    Ok(())
 }

@@ -100,7 +100,7 @@ def calls(x: Tensor) -> dict[str, tuple[Call, Call]]:
         "`k` = 50": (lambda: draw(K), lambda: top_k(x)),
         "`k` = 50 and top-p": (lambda: draw(K, top_p=TOP_P), lambda: top_k(x, has_top_p=True)),
         "`k` = 50 and a mask": (lambda: draw(K, mask=words), lambda: top_k(x + added)),
-        "`ks` without a `k`": (lambda: draw(ks=ks), lambda: each_k(x, ks)),
+        "`ks` without `max_k`": (lambda: draw(ks=ks), lambda: each_k(x, ks)),
         "`ks`, with top-k off in one row": (
             lambda: draw(ks=one_off),
             lambda: (

@@ -3,15 +3,29 @@
 from typing import Any, Literal
 
 from .._torch.probes import holds
-from .scalars import any_integer
+from .scalars import MOST_K, any_integer, are_several, wrong_class
 
 Among = Literal["survivors", "vocabulary"]
 
 
-def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any, top_p_among: Among) -> dict[str, Any]:
+def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
+    """The arguments by name, if they fit together."""
+    if k is not None and not isinstance(k, int) and are_several(k):
+        raise wrong_class("k", k, "one integer for all rows. For a k of each row pass them as ks, in its place")
+    if k is not None and ks is not None:
+        raise TypeError("k and ks are both given: pass one of them. A bound of ks, which is faster on a GPU, is max_k")
+    if max_k is not None:
+        if ks is None:
+            raise TypeError("max_k is given without ks, of which it is the bound: for all rows alike pass k")
+        max_k = any_integer("max_k", max_k)
+        if holds(max_k < 1) or holds(max_k > MOST_K):
+            raise ValueError(f"max_k is {max_k}: it must be from 1 to {MOST_K}, or None")
+    return {"k": k, "ks": ks, "max_k": max_k}
+
+
+def filter_arguments(temperature: Any, min_p: Any, top_p: Any, top_p_among: Among) -> dict[str, Any]:
     """The arguments by name. In place of None stands the number that turns that filter off."""
     return {
-        "ks": ks,
         "top_p_among": top_p_among,
         "temperature": 1.0 if temperature is None else temperature,
         "min_p": 0.0 if min_p is None else min_p,

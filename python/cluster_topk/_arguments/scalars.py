@@ -37,15 +37,15 @@ def wrong_dtype(name: str, x: Any, required: str) -> TypeError:
     return TypeError(f"{name} has the dtype {x.dtype}: it must be {required}")
 
 
-def _are_several(value: Any) -> bool:
+def are_several(value: Any) -> bool:
     """Whether it is a list, or an array of any library that cannot stand for one number."""
     return isinstance(value, (list, tuple, range)) or any(size != 1 for size in getattr(value, "shape", ()))
 
 
 def _not_a_number(name: str, value: Any, required: str) -> TypeError:
-    if name == "k" and _are_several(value):
+    if name == "k" and are_several(value):
         required += ". For a k of each row pass them as ks, and the largest of them as k"
-    elif name in _FOR_ALL_OR_EACH and _are_several(value):
+    elif name in _FOR_ALL_OR_EACH and are_several(value):
         required += ", or have one for each row as a list or an array"
     elif has_bools(value):
         required += ", not a bool"
@@ -54,7 +54,7 @@ def _not_a_number(name: str, value: Any, required: str) -> TypeError:
 
 def expect_one_k(k: Any) -> None:
     """For a function that has no `ks`, which the usual refusal would advise."""
-    if not isinstance(k, int) and _are_several(k):
+    if not isinstance(k, int) and are_several(k):
         raise wrong_class("k", k, "one integer for all rows")
 
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from .._arguments.parameters import Among, checked_min_tokens, filter_arguments
+from .._arguments.parameters import Among, checked_min_tokens, filter_arguments, top_k_arguments
 from .._arguments.scalars import MOST_K, is_integer, plain_integer
 from .._frameworks import Framework, framework_of
 from .._torch.probes import holds
@@ -14,6 +14,7 @@ def filter_logits(
     k: int | None = None,
     *,
     ks: Any = None,
+    max_k: int | None = None,
     temperature: Any = 1.0,
     min_p: Any = 0.0,
     top_p: Any = 1.0,
@@ -36,6 +37,7 @@ def filter_logits(
         logits: As for `sample`.
         k: As for `sample`.
         ks: As for `sample`.
+        max_k: As for `sample`.
         temperature: As for `sample`. With 0 a row keeps one token.
         min_p: As for `sample`. It applies before `top_p`.
         top_p: As for `sample`. If it ends among equal logits, it keeps the tokens with the smaller indices.
@@ -46,9 +48,9 @@ def filter_logits(
             smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
         out: The array to write to. It may be `logits`.
     """
-    k = plain_integer(k)
-    filters = filter_arguments(ks, temperature, min_p, top_p, top_p_among)
-    arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters}
+    counts = top_k_arguments(plain_integer(k), ks, max_k)
+    filters = filter_arguments(temperature, min_p, top_p, top_p_among)
+    arguments = {**counts, "mask": mask, "keep_ties": keep_ties, **filters}
     min_tokens = checked_min_tokens(min_tokens_to_keep)
     # No filter removes the best token.
     if holds(min_tokens <= 1):
@@ -59,11 +61,19 @@ def filter_logits(
     framework = framework_of("logits", logits)
     min_tokens = framework.smaller(min_tokens, MOST_K)
     if keep_ties:
-        arguments["k"], arguments["ks"] = _with_at_least(framework, logits, min_tokens, k, ks)
+        arguments.update(_with_at_least(framework, logits, min_tokens, **counts))
     kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
     # Top-p may end among equal logits, so these come without their ties.
-    no_filters = filter_arguments(ks=None, temperature=None, min_p=None, top_p=None, top_p_among="survivors")
-    only_top_k = {"k": min_tokens, "mask": mask, "keep_ties": False, "out": None, **no_filters}
+    no_filters = filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
+    only_top_k = {
+        "k": min_tokens,
+        "ks": None,
+        "max_k": None,
+        "mask": mask,
+        "keep_ties": False,
+        "out": None,
+        **no_filters,
+    }
     best = run("filter_logits", "logits", logits, only_top_k)
     with framework.working(logits):
         union = framework.module.where(best < kept, kept, best)
@@ -73,8 +83,8 @@ def filter_logits(
     return filter_logits(union, out=out)
 
 
-def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
-    """`k` and `ks`, with every count below `least` raised to it. Those that turn top-k off stay."""
+def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
+    """These three by name, with every count below `least` raised to it. Those that turn top-k off stay."""
     if is_integer(k) and not holds(k <= 0):
         framework.assume(k > 0)
         k = framework.larger(k, least)
@@ -85,4 +95,4 @@ def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: An
         with framework.working(ks):
             wide = framework.converted(ks, "int64")
             ks = framework.module.where((wide < 1) | (wide >= least), wide, least)
-    return k, ks
+    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.larger(max_k, least)}

@@ -104,7 +104,9 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
         places = framework.converted(tokens, "int64")
         places = framework.module.where((places < 0) | (places >= length), spare_place, places)
         marks = framework.allocate(tokens, (*tokens.shape[:-1], spare_place + 32), "bool", False)
-        marks = framework.put(marks, places, True)
+        marks = framework.marked(marks, places)
+        packed = words(framework, marks)[..., :word_count]
         if not allowed:
-            marks = ~marks & (framework.counting(marks, spare_place + 32) < length)
-        return framework.converted(words(framework, marks)[..., :word_count], "int32")
+            # Words are far fewer than marks. Behind the row the bits stay 0.
+            packed = packed ^ words(framework, framework.allocate(tokens, (length,), "bool", True))
+        return framework.converted(packed, "int32")

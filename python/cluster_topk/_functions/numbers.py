@@ -85,6 +85,8 @@ def check_filters(framework: Framework, logits: Any, arguments: Mapping[str, Any
     lists = [name for name in FLOATS if isinstance(arguments[name], (list, tuple))]
     if lists:
         _check(framework, logits, "", {name: _array(framework, name, arguments[name]) for name in lists})
+    if isinstance(arguments.get("ks"), (list, tuple)) and arguments.get("max_k") is not None:
+        _check(framework, logits, "int32", {name: _array(framework, name, arguments[name]) for name in ("ks", "max_k")})
 
 
 def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:

@@ -2,7 +2,7 @@
 
 from typing import Any, overload
 
-from .._arguments.parameters import Among, filter_arguments
+from .._arguments.parameters import Among, filter_arguments, top_k_arguments
 from .._arguments.scalars import flag
 from .._jobs import Sampled, Scored
 from .._torch.probes import is_tensor
@@ -22,6 +22,7 @@ def sample(
     top_p: Any = 1.0,
     top_p_among: Among = "survivors",
     ks: Any = None,
+    max_k: int | None = None,
     mask: Any = None,
     survivors: bool = False,
     log_probabilities: None = None,
@@ -38,6 +39,7 @@ def sample(
     top_p: Any = 1.0,
     top_p_among: Among = "survivors",
     ks: Any = None,
+    max_k: int | None = None,
     mask: Any = None,
     survivors: bool = False,
     log_probabilities: Among,
@@ -53,11 +55,15 @@ def sample(
     top_p: Any = 1.0,
     top_p_among: Among = "survivors",
     ks: Any = None,
+    max_k: int | None = None,
     mask: Any = None,
     survivors: bool = False,
     log_probabilities: Among | None = None,
 ) -> Sampled | Scored:
     """Draws a token from each row of logits, after applying mask, top-k, temperature, min-p and top-p in this order.
+
+    Each token has a random number of its own, and the survivors race with these. So a filter that keeps the winner does
+    not change the token, and logits that are rounded differently, as in another batch, seldom do.
 
     Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
     allowed token gives -1. Below, `rows` is the shape of `logits` without its last dimension.
@@ -80,34 +86,38 @@ def sample(
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
         k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off, and so
             do 0, a negative number and one above 2**31 - 1.
-        seed: The random number of a row depends only on its seed and position. One seed for several rows is the
-            batch's, and gives each row another. With an array of seeds a sequence draws the same tokens at any place
-            of a batch.
+        seed: The random number of a token depends only on its id, and on its row's seed and position. With an array of
+            seeds a sequence draws the same tokens at any place of a batch. One seed for several rows is the batch's,
+            and makes them independent. The items that `torch.vmap` maps draw as in a loop, but with
+            `randomness="different"` independently of each other.
         position: Which token of the sequence is drawn. Advance it with each token. Draws with one seed and position
-            share their random number, whatever their logits are. So give several draws for one token different
-            positions, such as the draft, the test of acceptance and the residual of speculative decoding.
+            share their random numbers, so a draft and its target mostly agree, and speculative decoding can compare
+            their tokens. A verification by rejection assumes independent draws, and needs different positions.
         temperature: What the logits are divided by, from 0 to inf. With 0 a row gives its best token. With inf all
             candidates are equally likely, unless some have a logit of inf.
         min_p: Removes the candidates that are less than `min_p` times as likely as the best.
         top_p: Keeps the fewest candidates that have this share of the probability.
         top_p_among: What `top_p` is a share of: the "survivors" of top-k and min-p, or, as in SGLang, the whole
             "vocabulary" after mask and temperature. A token then survives if each filter on its own would keep it.
-        ks: Integers of shape `rows`: a separate `k` for each row. One that is 0, negative or above `k` means `k`.
+        ks: In place of `k`, integers of shape `rows`: a `k` for each row. A 0 or -1 turns top-k off for its row.
+        max_k: The largest of `ks`, or more. A GPU chooses its kernels by it, so make it tight. Below the vocabulary it
+            admits no row whose top-k is off. A `ks` that breaks it is a ValueError, except in an array on a GPU, where
+            it counts as `max_k`.
         mask: As for `topk`.
         survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
-            shape `(*rows, k)`, padded with -1 and 0. With top-k off they have that of the logits, and take long: all
-            candidates are sorted.
+            shape `(*rows, k)` or `(*rows, max_k)`, padded with -1 and 0. Without either they have that of the logits,
+            and take long: all candidates are sorted.
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
     arguments = {
-        "k": k,
+        **top_k_arguments(k, ks, max_k),
         "mask": mask,
         "seed": seed,
         "position": position,
         "survivors": survivors,
         "log_probabilities": log_probabilities,
-        **filter_arguments(ks, temperature, min_p, top_p, top_p_among),
+        **filter_arguments(temperature, min_p, top_p, top_p_among),
     }
     if isinstance(arguments["log_probabilities"], bool):
         raise ValueError(f"log_probabilities is '{log_probabilities}': it must be 'survivors', 'vocabulary' or None")

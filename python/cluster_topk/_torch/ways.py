@@ -22,7 +22,7 @@ _AUTOGRAD = getattr(DispatchKey, "AutogradFunctionality", DispatchKey.AutogradOt
 
 
 def way(x: Tensor, out: Any) -> Way:
-    """The first row that holds decides. Compiled code has only the first two, in `compiled_way`.
+    """The first row that holds decides. Compiled code has only the first three, in `compiled_way`.
 
     | the call | way | why |
     | --- | --- | --- |

@@ -35,8 +35,9 @@ def prepare_draw(like: Any) -> None:
 def drawn(logits: Tensor, most_k: int | None, **rule: Any) -> Tensor:
     """`sample`, for `ks` of at most `most_k`."""
     rows, vocabulary = logits.shape
-    k = next((bound for bound in _BOUNDS if (most_k or vocabulary) <= bound <= vocabulary), None)
+    if "ks" in rule:
+        rule["max_k"] = next((bound for bound in _BOUNDS if (most_k or vocabulary) <= bound <= vocabulary), None)
     # The ranks of a server seed that generator alike, and must draw the same tokens.
     seeds = torch.randint(2**62, (rows,), device=logits.device)
     # A row without any token gives -1, by which a server would index its embeddings.
-    return sample(logits, k, seed=seeds, position=0, **rule).tokens.clamp_(min=0)
+    return sample(logits, seed=seeds, position=0, **rule).tokens.clamp_(min=0)

@@ -75,6 +75,8 @@ pub(crate) mod route;
 pub(crate) mod sample;
 pub(crate) mod sparsify;
 
+pub(crate) use parameters::least_k;
+
 use crate::argument::{Argument, Arguments};
 use crate::array::{Array, Dims};
 use crate::buffer::{Addressed, Buffer};

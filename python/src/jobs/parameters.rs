@@ -2,7 +2,7 @@
 
 use crate::argument::{Argument, Arguments};
 use crate::buffer::{Addressed, Buffer};
-use crate::inputs::{Elements, Inputs, bounded, is_array};
+use crate::inputs::{Elements, Inputs, is_array, within};
 use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, Lowered, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
 use cluster_topk_abi::params::DrawRule;
@@ -14,6 +14,8 @@ pub(super) struct Filters {
     pub(super) k: usize,
     /// The most candidates of a row.
     pub(super) candidates: usize,
+    /// The lower bound of `ks`.
+    least_k: usize,
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
     floats: [Given<f32>; 3],
@@ -26,6 +28,11 @@ pub(super) fn among(argument: Argument<'_>) -> PyResult<Among> {
     Ok(argument.choice(&words, |(word, _)| word)?.1)
 }
 
+/// Only a bound below the vocabulary's `length` rules out the rows whose top-k is off.
+pub(crate) const fn least_k(max_k: usize, length: usize) -> usize {
+    (max_k < length) as usize
+}
+
 impl Filters {
     /// Those for `rows` of `length` logits.
     pub(super) fn of<'py>(
@@ -34,7 +41,9 @@ impl Filters {
         rows: &[usize],
         length: usize,
     ) -> PyResult<Self> {
-        let k = arguments.optional("k", |k| k.integer())?.unwrap_or(0);
+        // The package has checked that a call has only one of them.
+        let k = arguments.optional("k", |k| k.integer())?;
+        let k = k.or(arguments.optional("max_k", |k| k.integer())?).unwrap_or(0);
         let candidates = DrawRule::top_k(k as i64, length as u32) as usize;
         let k = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
         let single = |number: &Argument<'py>| Ok(number.float()? as f32);
@@ -42,7 +51,7 @@ impl Filters {
         let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, rows, Elements::INTEGERS))?;
         let top_p_among = among(arguments.get("top_p_among")?)?;
-        Ok(Self { k, candidates, ks, floats, top_p_among })
+        Ok(Self { k, candidates, least_k: least_k(candidates, length), ks, floats, top_p_among })
     }
 
     /// # Safety
@@ -50,7 +59,7 @@ impl Filters {
     /// The buffers are as [`Addressed::read`] requires.
     pub(super) unsafe fn read<'a, M: Addressed>(&self) -> (Lowered<'a, M>, [Parameter<'a, f32, M>; 3]) {
         // SAFETY: the caller's promise.
-        let k = unsafe { bounded(self.ks, self.candidates) };
+        let k = unsafe { within(self.ks, self.least_k, self.candidates) };
         // SAFETY: as above.
         (k, self.floats.map(|given| unsafe { given.read::<M>() }))
     }

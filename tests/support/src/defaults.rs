@@ -120,26 +120,42 @@ macro_rules! default_calls {
                     $download(&tokens)
                 }};
             }
-            let seed = u64::MAX - (1 << 32);
-            let seeds = $upload(&[seed, u64::MAX, (1 << 32) - 1][..]);
+            let seed = 42u64;
             let (equal_seeds, positions) = ($upload(&[seed; 3][..]), $upload(&[3u64; 3][..]));
-            let of_rows = drawn!(k, DeferredSequence::new(&seeds), 3);
+            let of_rows = drawn!(k, seed, 3);
             assert_ne!(of_rows, [of_rows[0]; 3]);
-            assert_eq!(drawn!(k, seed, 3), of_rows);
-            assert_eq!(drawn!(k, Deferred::new(&seeds), DeferredSequence::new(&positions)), of_rows);
+            assert_ne!(drawn!(k, 1 << 32 | seed, 3)[..2], of_rows[1..]);
+            assert_eq!(drawn!(k, Deferred::new(&equal_seeds), DeferredSequence::new(&positions)), of_rows);
             assert_eq!(drawn!(k, DeferredSequence::new(&equal_seeds), 3), [of_rows[0]; 3]);
 
-            let (bound, ks) = (if k > 0 { k } else { length }, $upload(&[0, -1, i64::MAX][..]));
-            let ks = || DeferredSequence::new(&ks).bounds(0..=bound);
-            assert_eq!(drawn!(ks(), seed, 3), of_rows);
-            let mut filtered = $upload(&vec![7f32; 3 * length][..]);
+            // Bounds that admit 0 admit rows without a top-k, whatever their upper end is.
+            let (ks, mut filtered) = ($upload(&[0, -1, 1][..]), $upload(&vec![7f32; 3 * length][..]));
+            let ks = || DeferredSequence::new(&ks).bounds(0..=1);
+            let without_top_k = drawn!(0, seed, 3);
+            assert_eq!(drawn!(ks(), seed, 3), [without_top_k[0], without_top_k[1], 0]);
             filter_logits(rows, ks(), &mut filtered).run($env).unwrap();
-            assert_eq!($download(&filtered).iter().filter(|&&logit| logit == 0.0).count(), 3 * bound);
+            assert_eq!($download(&filtered).iter().filter(|&&logit| logit == 0.0).count(), 2 * length + 1);
             for off in [0, -1, i64::MAX].into_iter().filter(|_| k == 0) {
                 assert_eq!(drawn!(off, seed, 3), drawn!(length, seed, 3));
                 filter_logits(rows, off, &mut filtered).run($env).unwrap();
                 assert!($download(&filtered).iter().all(|&logit| logit == 0.0));
             }
+
+            // The rounded weight of the third token is above that of the second, and min-p lies between them.
+            let mut close = vec![-9f32; length];
+            close[..3].copy_from_slice(&[0.0, -0.031_162_850_558_757_782, -0.031_162_852_421_402_93].map(|logit: f64| logit as f32));
+            let (close, min_p) = ($upload(&close[..]), 0.969_317_73);
+            filter_logits(&close, k, &mut filtered).min_p(min_p).run($env).unwrap();
+            let kept = Vec::from_iter($download(&filtered)[..3].iter().map(|logit| logit.is_finite()));
+            assert!(kept[0] && kept[1] >= kept[2], "{kept:?}");
+            let mut seen = vec![false; 3];
+            for position in 0..6 {
+                let rows = Segments::rows(&close, 3, length).pitch(0);
+                let sampling = sample(rows, k, Draw { seed, position }, &mut tokens).min_p(min_p);
+                sampling.workspace(&mut $space).run($env).unwrap();
+                $download(&tokens).iter().for_each(|&token| seen[token as usize] = true);
+            }
+            assert_eq!(seen, kept);
         }
     }};
 }

@@ -4,7 +4,9 @@ use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample};
 use cluster_topk::{Logit, MaskBits};
+use cluster_topk_abi::params::Race;
 use rand::RngExt;
+use std::ops::RangeInclusive;
 
 /// Logits, and the parameters of each row.
 #[derive(Clone, Debug)]
@@ -29,6 +31,10 @@ pub struct Case {
 
 /// The tokens, the survivors, their probabilities, and the log-probabilities of the tokens.
 pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Vec<f32>);
+
+/// Seeds that give a token a variate below e^−25 times that of token 0, at the position 0; and these tokens.
+/// A search of 400 million seeds has found them.
+pub const RARE_SEEDS: [(u64, i32); 3] = [(48_210_316, 181), (282_471_904, 450), (380_287_781, 1508)];
 
 /// The bits of logits as `f32`.
 #[must_use]
@@ -83,20 +89,12 @@ impl Case {
         }
     }
 
-    /// A row of the logit 0 and `tail` times `logit`, and the token that it draws, by a sum in `f64`.
-    ///
-    /// The seed is the `nth` whose `random` number falls into the tail.
+    /// A row of the logit 0 and `tail` times `logit`.
     #[must_use]
-    pub fn with_tail(tail: usize, logit: f32, nth: usize, random: fn(u64, u64) -> u64) -> (Self, i32) {
-        let weight = f64::from(logit).exp();
-        let total = 1.0 + tail as f64 * weight;
-        let from_the_end = |seed| !random(seed, 0) as f64 / 2f64.powi(64) * total / weight;
-        // Clear of the ends of a token, and of the tail, whose weights are rounded to 24 bits.
-        let is_clear = |at: f64| at < 0.99 * tail as f64 && (at.fract() - 0.5).abs() < 0.1;
-        let seed = (0..).filter(|&seed| is_clear(from_the_end(seed))).nth(nth).expect("seeds do not end");
+    pub fn with_tail(tail: usize, logit: f32, seed: u64) -> Self {
         let mut logits = vec![logit; tail + 2];
         logits[0] = 0.0;
-        let case = Self {
+        Self {
             length: tail + 1,
             logits,
             max_k: tail + 1,
@@ -109,8 +107,7 @@ impl Case {
             positions: vec![0],
             among: Among::Survivors,
             ..Self::random(0, 1, 1, 1)
-        };
-        (case, (tail - from_the_end(seed) as usize) as i32)
+        }
     }
 
     /// The same with few equal logits, which only an `f32` holds.
@@ -162,6 +159,21 @@ impl Case {
         std::iter::once(unmasked).chain(self.allowed.is_some().then_some(self))
     }
 
+    /// The bounds of `k`. Only a `max_k` of the length lets a row turn top-k off.
+    #[must_use]
+    pub fn bounds(&self) -> RangeInclusive<usize> {
+        usize::from(self.max_k < self.length)..=self.max_k
+    }
+
+    /// Each `k`, or what a GPU takes it for if it breaks the bounds. The CPU engine would refuse that.
+    fn valid_ks(&self) -> Vec<i32> {
+        let bound = self.max_k as i32;
+        self.ks
+            .iter()
+            .map(|&k| if self.max_k == self.length || (1..=bound).contains(&k) { k } else { bound })
+            .collect()
+    }
+
     /// The mask, if there is one.
     #[must_use]
     pub fn mask(&self) -> Option<MaskBits> {
@@ -179,19 +191,18 @@ impl Case {
     #[must_use]
     pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Drawn {
         let (logits, mask) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.mask());
-        let mut drawn = self.unwritten();
+        let (mut drawn, ks) = (self.unwritten(), self.valid_ks());
         let rows = Segments::rows(&logits, self.rows, self.length).pitch(self.length + 1);
         let draw = Draw {
             seed: DeferredSequence::new(&self.seeds),
             position: DeferredSequence::new(&self.positions),
         };
-        let mut sampling =
-            sample(rows, DeferredSequence::new(&self.ks).bounds(0..=self.max_k), draw, &mut drawn.0)
-                .temperature(DeferredSequence::new(&self.temperatures))
-                .min_p(DeferredSequence::new(&self.min_ps))
-                .top_p(DeferredSequence::new(&self.top_ps))
-                .top_p_among(self.top_p_among)
-                .log_probabilities(self.among, &mut drawn.3);
+        let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(self.bounds()), draw, &mut drawn.0)
+            .temperature(DeferredSequence::new(&self.temperatures))
+            .min_p(DeferredSequence::new(&self.min_ps))
+            .top_p(DeferredSequence::new(&self.top_ps))
+            .top_p_among(self.top_p_among)
+            .log_probabilities(self.among, &mut drawn.3);
         if self.wants_survivors {
             sampling = sampling.survivors(&mut drawn.1, &mut drawn.2);
         }
@@ -266,7 +277,8 @@ impl Case {
     pub fn filtered_on_cpu<K: Logit>(&self, convert: fn(f32) -> K, keeps_ties: bool) -> Vec<u32> {
         let (logits, pitch) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.length + 1);
         let (mut copy, mut in_place) = (vec![convert(99.0); logits.len()], logits.clone());
-        let ks = || DeferredSequence::new(&self.ks).bounds(0..=self.max_k);
+        let ks = self.valid_ks();
+        let ks = || DeferredSequence::new(&ks).bounds(self.bounds());
         let mask = self.mask();
         for filtering in [
             filter_logits(Segments::rows(&logits, self.rows, self.length).pitch(pitch), ks(), &mut copy),
@@ -304,7 +316,7 @@ impl Case {
         }
     }
 
-    /// Checks the survivors and their probabilities, that the token is one of them, and its log-probability.
+    /// Checks the survivors and their probabilities, that the token wins their race, and its log-probability.
     ///
     /// # Panics
     ///
@@ -333,6 +345,11 @@ impl Case {
                 rank.map_or(count == 0 && *token == -1, |rank| probabilities[rank] > 0.0),
                 "row {row}: token {token}"
             );
+            let race = Race::new(self.seeds[row], self.positions[row], 0, false);
+            let score = |&(token, weight): &(i32, f64)| weight / f64::from(race.variate(token as u32));
+            let highest = candidates[..count].iter().map(score).max_by(f64::total_cmp);
+            let own = rank.map(|rank| score(&candidates[rank]) * (1.0 + 2e-5));
+            assert!(own >= highest, "row {row}: token {token} has not won");
             let expected = rank.map_or(f64::NEG_INFINITY, |rank| match self.among {
                 Among::Survivors => (candidates[rank].1 / total).ln(),
                 _ => self.log_softmax(row, *token as usize),

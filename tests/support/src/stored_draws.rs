@@ -1,5 +1,5 @@
-//! Whole vocabularies, and what earlier commits have drawn from them and left of them. Users rely on a seed
-//! to give the same token in every version, so no line of `tests/stored-draws.txt` is ever renewed.
+//! Whole vocabularies, and what is drawn from them and left of them. Users rely on a seed to give the same
+//! token in every later version, so `tests/stored-draws.txt` pins these results, and nothing renews it.
 //!
 //! The rows are made by integer arithmetic of their own: no version of a library changes them.
 

@@ -286,7 +286,10 @@ fn nothing_to_do_is_no_error() {
         .output_pitch(0)
         .run(env)
         .unwrap_err();
-    max_keys(Segments::rows(&none, 2, 0), DeferredSequence::new(&[0u8, 0]), &mut out).run(env).unwrap();
+    max_keys(Segments::rows(&none, 2, 0), DeferredSequence::new(&[0u8, 0]), &mut out)
+        .without_fill()
+        .run(env)
+        .unwrap();
     assert_eq!(out, [-7; 4]);
 }
 

@@ -105,6 +105,7 @@ fn changing_lengths_in(contract: Contract, pitch: usize, rounds: usize) {
     let others = [[full[0], 0, 0], [500, full[0], full[0] / 2], [0, 0, full[0]], [0; 3]];
     change(&changing, &others.map(|lengths| bytemuck::cast_slice(&lengths).to_vec()));
 
+    let sum = |indices: &[u32]| indices.iter().copied().map(u64::from).sum::<u64>();
     let mut spoiled = 0;
     for round in 0..rounds {
         let racing = run(&changing);
@@ -112,7 +113,7 @@ fn changing_lengths_in(contract: Contract, pitch: usize, rounds: usize) {
         for _ in 0..1 + round % 2 {
             let out = run(&steady);
             scores.chunks(pitch).zip(out.chunks(k)).for_each(|(row, indices)| assert_are_best(row, indices));
-            spoiled += usize::from(racing.iter().sum::<u32>() != out.iter().sum());
+            spoiled += usize::from(sum(&racing) != sum(&out));
         }
     }
     assert!(spoiled > 0, "the lengths have changed");

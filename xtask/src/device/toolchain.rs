@@ -45,8 +45,8 @@ impl Toolchain {
         let found = Self::named(if by_name { TESTED } else { "nightly" }.to_owned())?;
         if !is_tested(&found.commit) {
             bail!(
-                "the device code is tested with {TESTED}, and `{}` is {}. `rustup toolchain install {TESTED} --component rust-src`, \
-                 and it is used; or set {OVERRIDE}={} to try this one",
+                "the device code is tested with {TESTED}, and `{}` is {}. `rustup toolchain install \
+                 {TESTED} --component clippy,rust-src`, and it is used; or set {OVERRIDE}={} to try this one",
                 found.name,
                 found.compiler(),
                 found.name,
@@ -59,8 +59,11 @@ impl Toolchain {
     pub(crate) fn named(name: String) -> Result<Self> {
         let run = |arguments: &[&str]| {
             let mut rustc = clean(Command::new("rustup"));
-            process::stdout(rustc.args(["run", &name, "rustc"]).args(arguments))
-                .with_context(|| format!("no toolchain `{name}`; `rustup toolchain install {TESTED}`"))
+            process::stdout(rustc.args(["run", &name, "rustc"]).args(arguments)).with_context(|| {
+                format!(
+                    "no toolchain `{name}`; `rustup toolchain install {TESTED} --component clippy,rust-src`"
+                )
+            })
         };
         let version = run(&["-vV"])?;
         let field = |key: &str| {

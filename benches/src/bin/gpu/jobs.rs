@@ -214,7 +214,7 @@ impl Timed<'_> {
         macro_rules! call {
             ($logits:expr, $ks:expr, $top_ps:expr, $seeds:expr, $tokens:expr) => {{
                 let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
-                let ks = DeferredSequence::new($ks).bounds(0..=bound);
+                let ks = DeferredSequence::new($ks).bounds(1..=bound);
                 sample(Segments::rows($logits, rows, length), ks, draw, $tokens)
                     .temperature(TEMPERATURE)
                     .top_p(DeferredSequence::new($top_ps))

@@ -7,7 +7,7 @@
 
 use super::group;
 use super::parameters::Parameters;
-use super::search::{Counted, Memory, NO_GUESS, Search};
+use super::search::{Counted, Memory, Search};
 use super::slots::GroupSlot;
 use super::steps::{Filters, Step};
 use super::vocabulary::Logits;
@@ -21,8 +21,8 @@ use cluster_topk_abi::params::{FilterParams, FilterRule};
 /// memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &FilterParams) {
-    let [for_extremes, for_passes, for_lists, _] = GroupSlot::all();
-    let memory = Memory::new(for_passes, for_lists.of_block());
+    let [for_extremes, for_passes, for_list, ..] = GroupSlot::all();
+    let memory = Memory::new(for_passes, for_list.of_block());
     let parameters = Parameters::fetch(params.floats.each_ref(), &params.k, params.max_k);
     let rule_with = |best: f32| {
         let (rule, k) = parameters.with(best);
@@ -37,7 +37,8 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
             let FilterRule { draw, k, .. } = rule_with(best);
             Filters { rule: draw, k, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
         };
-        let (mut search, first) = Search::begin(&logits, memory, filters(), extremes, Counted::Possible);
+        let mut search = Search::new(&logits, memory, filters(), extremes, Counted::Possible);
+        let first = search.begin(filters(), extremes);
         last_place(&mut search, filters, first, || rule_with(best).keeps_ties)
     });
     let rule = rule_with(best);
@@ -46,7 +47,7 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     logits.copy(out, K::truncate(params.impossible.into()), |logit, token| rule.keeps(logit, token, last));
 }
 
-/// Takes the [steps](super::steps) from `step` up to the draw, and returns the place of the last survivor.
+/// Takes the [steps](super::steps) from `step` on, and returns the place of the last survivor.
 ///
 /// # Safety
 ///
@@ -58,14 +59,14 @@ unsafe fn last_place<K: Scalar>(
     mut step: Step,
     keeps_ties: impl Fn() -> bool,
 ) -> u64 {
-    if step == Step::Draw {
+    if step == Step::Done {
         return u64::MAX;
     }
     loop {
-        let place = search.find::<1>(|totals| (filters().limit(step, totals), NO_GUESS));
+        let place = search.find(|totals| filters().limit(step, totals));
         let keeps_ties = step != Step::TopP && keeps_ties();
         step = filters().step_after(step, keeps_ties);
-        if step == Step::Draw {
+        if step == Step::Done {
             return if keeps_ties { FilterRule::behind_ties(place) } else { place };
         }
         let ties = if keeps_ties { search.ties_behind(place) } else { 0 };

@@ -23,6 +23,8 @@
 //! | tail | the last bucket of a histogram, which has all logits that are too low for the others |
 //! | accountant | the thread of a block that computes what only one need compute |
 //! | slot | the scratch memory of one reduction |
+//! | entry, ceiling, floor, bar, contender | those of the [race](cluster_topk_abi::params::ScoreBounds) |
+//! | favourite | of a thread's tokens the one with the highest ceiling |
 //!
 //! # Shared memory
 //!
@@ -34,6 +36,7 @@ pub mod filter;
 mod group;
 mod interval;
 mod parameters;
+mod race;
 mod search;
 pub mod short;
 mod slots;
@@ -42,11 +45,12 @@ mod steps;
 mod tile;
 pub mod unsorted;
 pub mod vocabulary;
+mod walk;
 
 use crate::arch::global::Global;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::widened;
-use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Race, RowParameter};
 
 /// The bits of the token −1.
 const NO_TOKEN: u32 = u32::MAX;
@@ -78,45 +82,44 @@ unsafe fn write_row(params: &DrawParams, row: u32, (token, log_probability): (u3
     }
 }
 
-/// The bits of a parameter of this block's row.
+/// The bits of a parameter of a row.
 ///
 /// # Safety
 ///
-/// It describes live device memory, and is of this size.
-#[inline(always)]
-unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
-    of_row(of, group::row())
-}
-
-/// The same for any row.
-///
-/// # Safety
-///
-/// That of [`own`], and the parameter has that row.
+/// It describes live device memory, is of this size, and has that row.
 #[inline(always)]
 unsafe fn of_row<T: Scalar>(of: &RowParameter, row: u32) -> T {
     let address = of.address + u64::from(row) * of.step;
     if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
 }
 
-/// The random number of a row.
+/// The race of a row.
 ///
 /// # Safety
 ///
 /// `params` describes live device memory, and has that row.
 #[inline(always)]
-unsafe fn random_of(params: &DrawParams, row: u32) -> u64 {
-    let seed = DrawRule::seed_of_row(of_row(&params.seed, row), params.seed.step == 0, row);
-    DrawRule::random(seed, of_row(&params.position, row))
+unsafe fn race_of(params: &DrawParams, row: u32) -> Race {
+    Race::new(of_row(&params.seed, row), of_row(&params.position, row), row, params.seed.step == 0)
+}
+
+/// The rule of a row, but for its best logit. The `floats` are temperature, min-p and top-p.
+///
+/// # Safety
+///
+/// They describe live device memory, and have that row.
+#[inline(always)]
+unsafe fn rule_of(floats: [&RowParameter; 3], row: u32) -> DrawRule {
+    DrawRule::new(floats.map(|of| f32::from_bits(of_row(of, row))))
 }
 
 /// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take
 /// registers.
 #[inline(always)]
-fn anew(DrawRule { best, temperature, min_p, top_p }: DrawRule) -> DrawRule {
-    let [best, temperature, min_p, top_p] =
-        [best, temperature, min_p, top_p].map(|number| f32::from_bits(opaque(number.to_bits())));
-    DrawRule { best, temperature, min_p, top_p }
+fn anew(DrawRule { best, temperature, least_exponent, top_p }: DrawRule) -> DrawRule {
+    let [best, temperature, least_exponent, top_p] =
+        [best, temperature, least_exponent, top_p].map(|number| f32::from_bits(opaque(number.to_bits())));
+    DrawRule { best, temperature, least_exponent, top_p }
 }
 
 /// The same condition, for a branch that only some threads reach. The compiler would otherwise carry what it

@@ -4,7 +4,7 @@
 //! them afterwards, nor each take the many instructions that the forms of a parameter need.
 
 use super::search::is_accountant;
-use super::{group, own};
+use super::{group, rule_of};
 use crate::primitives::region::Region;
 use crate::primitives::segment::read;
 use cluster_topk_abi::params::{DrawRule, RowParameter, ScalarSource, SearchMemory};
@@ -22,10 +22,11 @@ impl Parameters {
     pub(super) unsafe fn fetch(floats: [&RowParameter; 3], k: &ScalarSource, max_k: u32) -> Self {
         let mut region = Region::new(SearchMemory::PARAMETERS, 4);
         if is_accountant() {
-            let [temperature, min_p, top_p] = floats.map(|of| own::<u32>(of));
             let k = DrawRule::top_k(read(k, group::row().into()), max_k);
+            let DrawRule { temperature, least_exponent, top_p, .. } = rule_of(floats, group::row());
+            let all = [temperature.to_bits(), least_exponent.to_bits(), top_p.to_bits(), k];
             let words = region.get_mut();
-            (0..).zip(&[temperature, min_p, top_p, k]).for_each(|(at, &word)| words.store(at, word));
+            (0..).zip(&all).for_each(|(at, &word)| words.store(at, word));
         }
         Self(region)
     }
@@ -34,7 +35,7 @@ impl Parameters {
     #[inline(always)]
     pub(super) fn with(&self, best: f32) -> (DrawRule, i64) {
         let words = self.0.get();
-        let [temperature, min_p, top_p] = [0, 1, 2].map(|at| f32::from_bits(words.load(at)));
-        (DrawRule { best, temperature, min_p, top_p }, words.load(3).into())
+        let [temperature, least_exponent, top_p] = [0, 1, 2].map(|at| f32::from_bits(words.load(at)));
+        (DrawRule { best, temperature, least_exponent, top_p }, words.load(3).into())
     }
 }

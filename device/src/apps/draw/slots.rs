@@ -15,6 +15,24 @@ use core::array::from_fn;
 
 const SLOTS: usize = DrawParams::SLOTS as usize;
 
+/// The least of the values of the lanes.
+///
+/// # Safety
+///
+/// The whole warp calls it together.
+#[inline(always)]
+pub(super) unsafe fn least_of_lanes(value: u64) -> u64 {
+    least_by_halves(value, |half| warp::reduce_min(ALL, half))
+}
+
+/// The least of the values of some threads, if `least` finds that of their words.
+#[inline(always)]
+pub(super) fn least_by_halves(value: u64, least: impl Fn(u32) -> u32) -> u64 {
+    let high = least((value >> 32) as u32);
+    let low = least(if (value >> 32) as u32 == high { value as u32 } else { u32::MAX });
+    u64::from(high) << 32 | u64::from(low)
+}
+
 /// The slot of a reduction over a block.
 pub(super) struct BlockSlot {
     number: u32,
@@ -63,6 +81,27 @@ impl BlockSlot {
         }
         block::sync();
         from_fn(|nth| all.load_below(nth as u32 * WARP + lane, lane, threads / WARP, neutral))
+    }
+
+    /// The least of the values of all threads.
+    ///
+    /// # Safety
+    ///
+    /// The whole block of `threads` calls it together.
+    #[inline(always)]
+    pub(super) unsafe fn least(self, threads: u32, value: u32) -> u32 {
+        let [of_warp] = self.of_warps(threads, [warp::reduce_min(ALL, value).into()], u64::MAX);
+        warp::reduce_min(ALL, of_warp as u32)
+    }
+
+    /// The same for values of 64 bits.
+    ///
+    /// # Safety
+    ///
+    /// The whole block of `threads` calls it together.
+    #[inline(always)]
+    pub(super) unsafe fn least_wide(self, threads: u32, value: u64) -> u64 {
+        least_of_lanes(self.of_warps(threads, [least_of_lanes(value)], u64::MAX)[0])
     }
 
     /// For each of the values, the sum of those of the threads below this one, and that of all.
@@ -171,6 +210,16 @@ impl GroupSlot {
     #[inline(always)]
     pub(super) unsafe fn least(self, value: u32) -> u32 {
         self.reduce(value.into(), u64::MAX, |value| warp::reduce_min(ALL, value as u32).into()).0 as u32
+    }
+
+    /// The same for values of 64 bits.
+    ///
+    /// # Safety
+    ///
+    /// See [`GroupSlot`].
+    #[inline(always)]
+    pub(super) unsafe fn least_wide(self, value: u64) -> u64 {
+        self.reduce(value, u64::MAX, |value| least_of_lanes(value)).0
     }
 
     /// The sum of the values of all threads.

@@ -4,17 +4,17 @@
 //! 1. The candidates end at the first that is impossible, or too light for min-p.
 //! 2. A prefix sum of their weights tells where top-p ends them. If it is a share of the vocabulary, a pass
 //!    over the row has added that up.
-//! 3. One unit of the survivors' weights is drawn. The thread that has it writes the token.
+//! 3. Each survivor gets its entry in the race. The thread that has the least writes the token.
 
+use super::race::Leader;
 use super::slots::BlockSlot;
 use super::vocabulary::Logits;
-use super::{NO_TOKEN, logit, own, random_of, write};
+use super::{NO_TOKEN, logit, race_of, rule_of, write};
 use crate::arch::global::Global;
-use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, thread};
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Race};
 
 /// This block's row.
 struct Row<'p, K> {
@@ -25,7 +25,7 @@ struct Row<'p, K> {
     rule: DrawRule,
     /// How many candidates count.
     k: u32,
-    random: u64,
+    race: Race,
 }
 
 impl<'p, K: Scalar> Row<'p, K> {
@@ -36,12 +36,11 @@ impl<'p, K: Scalar> Row<'p, K> {
     unsafe fn of(params: &'p DrawParams) -> Self {
         let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
         let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
-        let (random, k) = (random_of(params, thread::block_index()), read(&params.k, number));
+        let (race, k) = (race_of(params, thread::block_index()), read(&params.k, number));
         let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
         let floats = [&params.temperature, &params.min_p, &params.top_p];
-        let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
-        let rule = DrawRule { best, temperature, min_p, top_p };
-        Self { params, number, logits, rule, k: rule.candidates(k, params.max_k), random }
+        let rule = DrawRule { best, ..rule_of(floats, thread::block_index()) };
+        Self { params, number, logits, rule, k: rule.candidates(k, params.max_k), race }
     }
 
     /// The row's part of a buffer with a word for each candidate. One thread writes each.
@@ -59,8 +58,8 @@ impl<'p, K: Scalar> Row<'p, K> {
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);
-    let Row { rule, k, random, .. } = row;
-    let [for_vocabulary, for_refused, for_admitted, for_survivors] = BlockSlot::all();
+    let Row { rule, k, race, .. } = row;
+    let [for_vocabulary, for_admitted, for_survivors, for_winner, _] = BlockSlot::all();
     let vocabulary = (params.is_top_p_of_vocabulary != 0 && rule.top_p < 1.0 && k > 1)
         .then(|| Logits::<K>::of(&params.vocabulary, params.is_bf16).units(rule, for_vocabulary));
     let [candidates, survivors, probabilities] =
@@ -71,44 +70,33 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let end = (first + each).min(k);
     let with = |units: Mass, rank: u32| units.and(Mass::of(rule.units(logit(rank))));
 
-    let (mut admitted, mut units) = (first, Mass::default());
-    while admitted < end && rule.admits(admitted, logit(admitted)) {
-        units = with(units, admitted);
-        admitted += 1;
+    let (mut surviving, mut units) = (first, Mass::default());
+    while surviving < end && rule.admits(logit(surviving)) {
+        units = with(units, surviving);
+        surviving += 1;
     }
-    let refused = warp::reduce_min(ALL, if admitted < end { admitted } else { k });
-    if warp::reduce_min(ALL, for_refused.of_warps(params.threads, [refused.into()], k.into())[0] as u32)
-        < first
-    {
-        (admitted, units) = (first, Mass::default());
-    }
-    let [before, total] = for_admitted.prefix_sums(params.threads, units.0).map(Mass);
-
-    // At most one thread has the end of the nucleus within its run.
-    let (limit, mut surviving) = (rule.nucleus(vocabulary.unwrap_or(total)), admitted);
-    if before.and(units).exceeds(limit) {
-        (surviving, units) = (first, Mass::default());
-        while surviving < admitted && !before.and(units).exceeds(limit) {
-            units = with(units, surviving);
-            surviving += 1;
-        }
-    }
-    let total = Mass(for_survivors.prefix_sums(params.threads, units.0)[1]);
-
-    let drawn = total.share(random);
-    if before.and(units).exceeds(drawn) && !before.exceeds(drawn) {
-        let (mut rank, mut through) = (first, before);
-        while rank + 1 < surviving {
-            through = with(through, rank);
-            if through.exceeds(drawn) {
-                break;
+    if rule.top_p < 1.0 {
+        let [before, total] = for_admitted.prefix_sums(params.threads, units.0).map(Mass);
+        // At most one thread has the end of the nucleus within its run.
+        let (limit, admitted) = (rule.nucleus(vocabulary.unwrap_or(total)), surviving);
+        if before.and(units).exceeds(limit) {
+            (surviving, units) = (first, Mass::default());
+            while surviving < admitted && !before.and(units).exceeds(limit) {
+                units = with(units, surviving);
+                surviving += 1;
             }
-            rank += 1;
         }
-        write(params, (candidates.load(rank.into()), rule.log_probability(logit(rank), total)));
     }
-    if !total.exceeds(Mass::default()) && thread::index() == 0 {
-        write(params, (NO_TOKEN, f32::NEG_INFINITY));
+    let mut total = Mass::default();
+    if params.survivors != 0 || params.log_probabilities != 0 {
+        total = Mass(for_survivors.prefix_sums(params.threads, units.0)[1]);
+    }
+
+    let mut own = Leader::NONE;
+    (first..surviving).for_each(|rank| own.meet(rule, race, logit(rank), candidates.load(rank.into())));
+    let winner = for_winner.least_wide(params.threads, own.entry);
+    if own.entry == winner && (winner != Race::NO_ENTRY || thread::index() == 0) {
+        write(params, own.drawn(params, rule, total));
     }
     if params.survivors != 0 {
         for rank in first..surviving {

@@ -2,12 +2,12 @@
 //!
 //! | top-p is a share of | steps, of which a row leaves out those that remove nothing |
 //! | --- | --- |
-//! | the survivors | [`TopK`](Step::TopK), [`TopP`](Step::TopP), [`Draw`](Step::Draw) |
-//! | the vocabulary | [`TopKAndTopP`](Step::TopKAndTopP), [`Draw`](Step::Draw) |
+//! | the survivors | [`TopK`](Step::TopK), [`TopP`](Step::TopP) |
+//! | the vocabulary | [`TopKAndTopP`](Step::TopKAndTopP) |
 //!
 //! A filter that keeps ties takes `TopP` after `TopKAndTopP`, too.
 //!
-//! They give what [`DrawRule::draw_unsorted`] does. The kernels take them in a loop, so that they have the
+//! They give what [`DrawRule::survivors`] does. The kernels take them in a loop, so that they have the
 //! code of a selection once: fetching it again would take a good part of a call with few rows.
 
 use super::apart;
@@ -20,8 +20,8 @@ pub(super) enum Step {
     /// Top-p does not depend on top-k here, so one selection finds the filter that ends first.
     TopKAndTopP,
     TopP,
-    /// All filters are done.
-    Draw,
+    /// No filter is left.
+    Done,
 }
 
 /// Which filters a row has, and so which steps. A search has no registers for them, so each step reads them
@@ -47,6 +47,12 @@ impl Filters {
         self.is_top_p_of_vocabulary & self.has_top_p()
     }
 
+    /// Whether a search of a row with this `length` begins with top-k on its own.
+    #[inline(always)]
+    pub(super) fn begins_with_top_k(self, length: u32) -> bool {
+        (self.k < length) & !self.needs_vocabulary()
+    }
+
     /// The first step, if so many `tokens` count.
     #[inline(always)]
     pub(super) fn first_step(self, tokens: u32) -> Step {
@@ -54,7 +60,7 @@ impl Filters {
             (true, true) => Step::TopKAndTopP,
             (true, false) => Step::TopK,
             (false, _) if self.has_top_p() => Step::TopP,
-            (false, _) => Step::Draw,
+            (false, _) => Step::Done,
         }
     }
 
@@ -62,7 +68,7 @@ impl Filters {
     /// these.
     #[inline(always)]
     pub(super) fn step_after(self, step: Step, has_kept_ties: bool) -> Step {
-        if ((step == Step::TopK) | has_kept_ties) & self.has_top_p() { Step::TopP } else { Step::Draw }
+        if ((step == Step::TopK) | has_kept_ties) & self.has_top_p() { Step::TopP } else { Step::Done }
     }
 
     /// The limit of a filter's step. Only the thread that has the `totals` calls it.

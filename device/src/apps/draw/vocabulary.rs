@@ -1,11 +1,10 @@
 //! Passes over all logits of a row, by the blocks that share it.
-//!
-//! Their warps take turns, so all blocks get their share of every part of the vocabulary.
 
 use super::interval::Interval;
 use super::slots::{BlockSlot, GroupSlot};
-use super::tile::{Marks, TILE, Tile, WARP_TILE, for_marked, marks_of};
-use super::{THREADS, group, logit};
+use super::tile::{TILE, Tile, WARP_TILE, for_marked, marks_of};
+use super::walk::{Tiles, Walk, first_token, tile_step};
+use super::{NO_TOKEN, THREADS, group};
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
@@ -19,9 +18,6 @@ use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, ScalarForm, Vocabular
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
 use core::ops::Range;
-
-/// A bit for each of a thread's tiles; beyond 32 tiles they share the bits.
-pub(super) type Tiles = u32;
 
 /// What the first pass over a row finds.
 #[derive(Clone, Copy)]
@@ -108,13 +104,10 @@ impl<'p, K: Scalar> Logits<'p, K> {
     /// answered `true`, so that the next pass can skip the others.
     #[inline(always)]
     pub(super) fn visit_tiles(&self, tiles: Tiles, mut each: impl FnMut(Tile, u32) -> bool) -> Tiles {
-        let mut wanted = 0;
-        let mut bit: Tiles = 1;
-        for first in strided(first_token(), if tiles == 0 { 0 } else { self.readable }, tile_step()) {
-            if tiles & bit != 0 {
-                wanted |= if each(self.widened(self.tile(first)), first) { bit } else { 0 };
-            }
-            bit = bit.rotate_left(1);
+        let (mut wanted, mut walk) = (0, Walk::new(tiles));
+        while walk.first < self.readable {
+            wanted |= if each(self.widened(self.tile(walk.first)), walk.first) { walk.bit() } else { 0 };
+            walk = walk.next();
         }
         wanted
     }
@@ -145,33 +138,35 @@ impl<'p, K: Scalar> Logits<'p, K> {
         }
     }
 
-    /// Calls `each` with the logits of this thread's `tiles` that have `marks`, and their tokens, until soon
-    /// after it has answered `false`. The next tile loads meanwhile, which takes registers that other
-    /// passes lack.
+    /// [`visit_tiles`](Self::visit_tiles), in which the next tile loads meanwhile. That takes registers which
+    /// other passes lack. It ends if `each` answers `None`.
     #[inline(always)]
-    pub(super) fn stream(
-        &self,
-        mut tiles: Tiles,
-        marks: impl Fn(Tile) -> Marks,
-        mut each: impl FnMut(f32, u32) -> bool,
-    ) {
-        let step = tile_step();
+    pub(super) fn stream(&self, tiles: Tiles, mut each: impl FnMut(Tile, u32) -> Option<bool>) -> Tiles {
+        let (mut wanted, mut next) = (0, Walk::new(tiles));
         // No `Option`: its undefined bits would hold registers throughout any loop around this pass.
-        let (mut loaded, mut is_loaded) = ([Self::absent(); TILE as usize], false);
-        for next in strided(first_token(), self.readable + step, step) {
+        let (mut loaded, mut is_loaded, mut own) = ([Self::absent(); TILE as usize], false, next);
+        loop {
             let (bits, was_loaded) = (loaded, is_loaded);
-            is_loaded = next < self.readable && tiles & 1 != 0;
+            is_loaded = next.first < self.readable;
             if is_loaded {
-                loaded = self.tile(next);
+                loaded = self.tile(next.first);
             }
-            tiles = tiles.rotate_right(1);
             if was_loaded {
-                let tile = self.widened(bits);
-                for_marked(tile, marks(tile), |logit, item| {
-                    tiles = if each(logit, next - step + item * WARP) { tiles } else { 0 };
-                });
+                let answer = each(self.widened(bits), own.first);
+                wanted |= if answer == Some(true) { own.bit() } else { 0 };
+                is_loaded &= answer.is_some();
             }
+            if !is_loaded {
+                return wanted;
+            }
+            (own, next) = (next, next.next());
         }
+    }
+
+    /// Whether a thread has more than so many tiles.
+    #[inline(always)]
+    pub(super) fn has_more_tiles_than(&self, tiles: u32) -> bool {
+        self.length() > tiles * tile_step()
     }
 
     /// The first pass.
@@ -181,11 +176,22 @@ impl<'p, K: Scalar> Logits<'p, K> {
     /// The whole group calls it together, before any other exchange.
     #[inline(always)]
     pub(super) unsafe fn extremes(&self, slot: GroupSlot) -> Extremes {
+        self.extremes_with(slot, |_, _| {})
+    }
+
+    /// The same, which also calls `each` with each of this thread's tiles, and its first token.
+    ///
+    /// # Safety
+    ///
+    /// That of [`extremes`](Self::extremes).
+    #[inline(always)]
+    pub(super) unsafe fn extremes_with(&self, slot: GroupSlot, mut each: impl FnMut(Tile, u32)) -> Extremes {
         // A block must have started before another writes to it.
         group::arrive_relaxed();
         let mut own = Interval::EMPTY;
-        let with = |own: Interval, bits| {
+        let mut with = |own: Interval, bits, first| {
             let tile = self.widened(bits);
+            each(tile, first);
             // The product makes a NaN of an infinity.
             own.with(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)))
         };
@@ -193,9 +199,9 @@ impl<'p, K: Scalar> Logits<'p, K> {
         for first in strided(first_token(), self.readable, 2 * tile_step()) {
             let (one, second) = (self.tile(first), first + tile_step());
             if second < self.readable {
-                own = with(own, self.tile(second));
+                own = with(own, self.tile(second), second);
             }
-            own = with(own, one);
+            own = with(own, one, first);
         }
         group::wait();
         Extremes { own_best: own.largest, of_row: own.of_group(slot) }
@@ -258,14 +264,24 @@ impl<'p, K: Scalar> Logits<'p, K> {
         self.mask.is_some_and(|mask| word(mask) >> (token % 32) & 1 == 0)
     }
 
-    /// Replaces the log-probability of the token that this `row` has drawn, if any, by that among tokens with
-    /// `total` units. One thread.
+    /// The logit of a token, whatever the mask says, or −∞ behind the row.
+    #[inline(always)]
+    pub(super) fn logit(&self, token: u32) -> f32 {
+        if token < self.readable {
+            self.widened([self.elements.load(u64::from(token) * self.all.stride)])[0]
+        } else {
+            f32::NEG_INFINITY
+        }
+    }
+
+    /// Writes the log-probability of the token that this `row` has drawn, among tokens with `total` units.
+    /// One thread.
     ///
     /// # Safety
     ///
     /// `params` describes live device memory, and has log-probabilities.
     #[inline(always)]
-    pub(super) unsafe fn replace_log_probability(
+    pub(super) unsafe fn write_log_probability(
         &self,
         params: &DrawParams,
         row: u32,
@@ -274,10 +290,11 @@ impl<'p, K: Scalar> Logits<'p, K> {
     ) {
         let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(row), 1);
         let token = of_row(params.tokens).load(0);
-        if token < self.readable {
-            let logit = logit(params, self.elements.load(u64::from(token) * self.all.stride));
-            of_row(params.log_probabilities).store(0, rule.log_probability(logit, total).to_bits());
-        }
+        let log_probability = match token {
+            NO_TOKEN => f32::NEG_INFINITY,
+            _ => rule.log_probability(self.logit(token), total),
+        };
+        of_row(params.log_probabilities).store(0, log_probability.to_bits());
     }
 
     /// In each type of logits these are the bits of a NaN.
@@ -327,25 +344,12 @@ impl<'p, K: Scalar> Logits<'p, K> {
     }
 }
 
-/// The first token of this thread's first tile.
-#[inline(always)]
-fn first_token() -> u32 {
-    let (warp, lane) = (afresh::thread_index() / WARP, afresh::thread_index() % WARP);
-    (warp * group::width() + group::rank()) * WARP_TILE + lane
-}
-
-/// The tokens from a tile of a thread to its next.
-#[inline(always)]
-fn tile_step() -> u32 {
-    group::width() * THREADS * TILE
-}
-
-/// Replaces the log-probability of each drawn token by that under the softmax of the row as it is.
+/// Writes the log-probability of each drawn token under the softmax of the row as it is.
 ///
 /// # Safety
 ///
-/// Launched with a block of [`DrawParams::THREADS`] for each row, behind a draw that has written
-/// log-probabilities; `params` describes live device memory.
+/// Launched with a block of [`DrawParams::THREADS`] for each row, behind a draw; `params` describes live
+/// device memory, and has log-probabilities.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
     let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16).without_mask();
@@ -353,6 +357,6 @@ pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
     let rule = DrawRule::plain(logits.extremes(for_extremes).of_row.largest);
     let total = logits.units(rule, for_units.of_block());
     if thread::index() == 0 {
-        logits.replace_log_probability(params, thread::block_index(), rule, total);
+        logits.write_log_probability(params, thread::block_index(), rule, total);
     }
 }

@@ -1,8 +1,11 @@
-//! The steps of a draw or a filter that read a whole row of logits. None of them sorts or copies it.
+//! The steps of a draw or a filter that follow the selection. None of them sorts or copies a row of logits.
 
+mod race;
 mod search;
+mod sorted;
 
 pub(crate) use search::Search;
+pub(crate) use sorted::{Sorted, Weights};
 
 use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
@@ -49,8 +52,18 @@ impl<K: Logit> Vocabulary<'_, K> {
         room
     }
 
+    /// The first token that has the best logit, unless none is possible.
+    pub(crate) fn best(self) -> Option<usize> {
+        dispatch(Largest(self)).1
+    }
+
     /// The units of all tokens, whatever min-p makes of them.
     pub(crate) fn units(self, rule: DrawRule) -> Mass {
+        self.admitted_units(DrawRule { least_exponent: f32::NEG_INFINITY, ..rule })
+    }
+
+    /// Those of the tokens that min-p leaves.
+    pub(crate) fn admitted_units(self, rule: DrawRule) -> Mass {
         dispatch(Total { of: self, rule })
     }
 
@@ -58,24 +71,26 @@ impl<K: Logit> Vocabulary<'_, K> {
     /// the mask allows.
     pub(crate) fn log_softmax(self, token: usize, best: f32) -> f32 {
         let all = Self { mask: None, ..self };
-        let rule = DrawRule::plain(if self.mask.is_some() { dispatch(Largest(all)) } else { best });
+        let rule = DrawRule::plain(if self.mask.is_some() { dispatch(Largest(all)).0 } else { best });
         rule.log_probability(all.logit(token), all.units(rule))
     }
 }
 
+/// Finds the best logit, or −∞, and its first token.
 struct Largest<'a, K>(Vocabulary<'a, K>);
 
 impl<K: Logit> Vectorized for Largest<'_, K> {
-    type Output = f32;
+    type Output = (f32, Option<usize>);
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> f32 {
-        let (mut best, mut room) = (f32::NEG_INFINITY, [0.0; BLOCK]);
+    fn call<S: Simd>(self, _simd: S) -> Self::Output {
+        let (mut best, mut its_block, mut room) = (f32::NEG_INFINITY, None, [0.0; BLOCK]);
         for first in (0..self.0.length).step_by(BLOCK) {
             let own = largest(self.0.block(first, &mut room));
-            best = if own > best { own } else { best };
+            (best, its_block) = if own > best { (own, Some(first)) } else { (best, its_block) };
         }
-        best
+        let Some(first) = its_block else { return (best, None) };
+        (best, self.0.block(first, &mut room).iter().position(|&logit| logit == best).map(|nth| first + nth))
     }
 }
 
@@ -101,7 +116,8 @@ impl<K: Logit> Vectorized for Total<'_, K> {
     }
 }
 
-/// The weights of a block. In a loop with integers of 64 bits the floats would get half of each vector.
+/// The [admitted weights](DrawRule::admitted_weight) of a block. In a loop with integers of 64 bits the
+/// floats would get half of each vector.
 #[inline(always)]
 fn weigh<'w>(rule: DrawRule, logits: &[f32], weights: &'w mut [f32; BLOCK]) -> &'w [f32] {
     let weights = &mut weights[..logits.len()];
@@ -109,11 +125,11 @@ fn weigh<'w>(rule: DrawRule, logits: &[f32], weights: &'w mut [f32; BLOCK]) -> &
     let ((chunks, rest), (of_chunks, of_rest)) = (logits.as_chunks::<64>(), weights.as_chunks_mut::<64>());
     for (weights, logits) in of_chunks.iter_mut().zip(chunks) {
         for at in 0..64 {
-            weights[at] = rule.weight(logits[at]);
+            weights[at] = rule.admitted_weight(logits[at]);
         }
     }
     for (weight, &logit) in of_rest.iter_mut().zip(rest) {
-        *weight = rule.weight(logit);
+        *weight = rule.admitted_weight(logit);
     }
     weights
 }

@@ -1,8 +1,8 @@
-//! The search among the unsorted tokens of a row. One histogram of their weights serves top-k, top-p and the
-//! draw; each then selects among the tokens of one bucket.
+//! The search among the unsorted tokens of a row. One histogram of their weights serves top-k and top-p;
+//! each then selects among the tokens of one bucket.
 
 use super::{BLOCK, Vocabulary, weigh};
-use crate::cpu::runtime::scratch::filled;
+use crate::cpu::runtime::scratch::{filled, reserve};
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
@@ -37,6 +37,8 @@ pub(crate) struct Search {
     histogram: Vec<Sums>,
     /// The places and the units of a bucket's tokens.
     members: Vec<(u64, u64)>,
+    /// Why there was no room for these. A selection then finds any token.
+    failure: Option<Error>,
 }
 
 impl Search {
@@ -54,23 +56,18 @@ impl Search {
         let count = if length < LEAST_LENGTH { 0 } else { (OCTAVES << fineness) as usize + 1 };
         let (tallies, histogram) = (filled([0; TALLIES], count)?, filled(Sums::default(), count.max(1))?);
         let buckets = filled(0, length.next_multiple_of(64))?;
-        Ok(Self { buckets, fineness, tallies, histogram, members: Vec::new() })
+        Ok(Self { buckets, fineness, tallies, histogram, members: Vec::new(), failure: None })
     }
 
-    /// A token and its log-probability. The best token has the logit that `rule` says.
-    pub(crate) fn draw<K: Logit>(
+    /// [`DrawRule::survivors`]. The best token has the logit that `rule` says.
+    pub(crate) fn survivors<K: Logit>(
         &mut self,
         row: Vocabulary<'_, K>,
         (rule, k, vocabulary): (DrawRule, u32, Option<Mass>),
-        random: u64,
-    ) -> (u32, f32) {
+    ) -> Result<(u64, Mass), Error> {
         let (all, find) = self.of(Tokens { row, rule, need_units: true });
-        match rule.draw_unsorted((k, all, vocabulary), random, find) {
-            Some((place, total)) => {
-                (place as u32, rule.log_probability(row.logit(place as u32 as usize), total))
-            }
-            None => (u32::MAX, f32::NEG_INFINITY),
-        }
+        let survivors = rule.survivors((k, all, vocabulary), find);
+        self.failure.take().map_or(Ok(survivors), Err)
     }
 
     /// The place of the last token that a filter leaves.
@@ -79,16 +76,17 @@ impl Search {
         row: Vocabulary<'_, K>,
         rule: FilterRule,
         vocabulary: Option<Mass>,
-    ) -> u64 {
+    ) -> Result<u64, Error> {
         let (all, find) = self.of(Tokens { row, rule: rule.draw, need_units: false });
-        rule.last_place((all, vocabulary), find, |place| {
+        let last = rule.last_place((all, vocabulary), find, |place| {
             let Some(place) = place else { return 0 };
             let behind = place as u32 as usize + 1..row.length;
             behind.filter(|&token| u64::from(descending(row.logit(token))) == place >> 32).count() as u32
-        })
+        });
+        self.failure.take().map_or(Ok(last), Err)
     }
 
-    /// The sums of the tokens, and the selection among them that [`DrawRule::draw_unsorted`] describes.
+    /// The sums of the tokens, and the selection among them that [`DrawRule::survivors`] describes.
     fn of<K: Logit>(&mut self, tokens: Tokens<'_, K>) -> (Sums, impl FnMut(Limit) -> (u64, Mass)) {
         // The members stay for the next selection, which often finds the same bucket.
         let mut listed = None;
@@ -107,6 +105,9 @@ impl Search {
             }
             if listed.replace(bucket) != Some(bucket) {
                 dispatch(List { search: self, tokens, bucket: bucket as u16 });
+            }
+            if self.failure.is_some() {
+                return (0, Mass::default());
             }
             let mut left = &mut self.members[..];
             while left.len() > 1 {
@@ -186,7 +187,7 @@ impl<K: Logit> Vectorized for Tally<'_, '_, K> {
             for (((term, bucket), &weight), &logit) in
                 terms.iter_mut().zip(&mut *buckets).zip(weights).zip(logits)
             {
-                let units = significant_bits(rule.admitted(weight));
+                let units = significant_bits(weight);
                 *bucket = bucket_of(weight, fineness) as u16;
                 *term = units | u32::from(tokens.counts(logit, units)) << 31;
             }
@@ -230,11 +231,18 @@ impl<K: Logit> Vectorized for List<'_, '_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { search: Search { buckets, members, .. }, tokens, bucket } = self;
+        let Self { search: Search { buckets, members, failure, .. }, tokens, bucket } = self;
         members.clear();
         for (first, buckets) in (0..).step_by(64).zip(buckets.as_chunks::<64>().0) {
             let behind_row = (first + 64usize).saturating_sub(tokens.row.length);
             let mut found = Predicate::Equal(bucket).bitmask(simd, buckets) & u64::MAX >> behind_row;
+            if found == 0 {
+                continue;
+            }
+            if let Err(error) = reserve(members, found.count_ones() as usize) {
+                *failure = Some(error);
+                return;
+            }
             while found != 0 {
                 let token = first + found.trailing_zeros() as usize;
                 found &= found - 1;

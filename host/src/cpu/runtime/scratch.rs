@@ -109,8 +109,25 @@ pooled!(u8 u16 u32 u64);
 
 /// Scratch memory on the host. `vec!` would end the process if there is none.
 pub(crate) fn filled<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
-    let (mut scratch, bytes) = (Vec::new(), (len as u64).saturating_mul(size_of::<T>() as u64));
-    scratch.try_reserve_exact(len).map_err(|_| Error::OutOfMemory { bytes })?;
+    let mut scratch = Vec::new();
+    reserve(&mut scratch, len)?;
     scratch.resize(len, value);
     Ok(scratch)
+}
+
+/// The same in place of `collect`.
+pub(crate) fn collected<T>(items: impl ExactSizeIterator<Item = T>) -> Result<Vec<T>, Error> {
+    let mut scratch = Vec::new();
+    reserve(&mut scratch, items.len())?;
+    scratch.extend(items);
+    Ok(scratch)
+}
+
+/// The same in place of `Vec::reserve`.
+#[inline]
+pub(crate) fn reserve<T>(scratch: &mut Vec<T>, more: usize) -> Result<(), Error> {
+    let len = scratch.len().saturating_add(more) as u64;
+    scratch
+        .try_reserve(more)
+        .map_err(|_| Error::OutOfMemory { bytes: len.saturating_mul(size_of::<T>() as u64) })
 }

@@ -104,8 +104,12 @@ impl Question {
 
     /// An entry's time is that of its whole launch, and says nothing about one with fewer blocks.
     fn with_entry(&self, variant: Variant, workspace: u64) -> Result<Chosen, NoPlan> {
-        let offer = self.planner.variant(variant, &self.demand, self.backend);
-        if !offer.is_some_and(|offer| offer.is_changed_by_limit) {
+        let offer = |planner: &Planner| planner.variant(variant, &self.demand, self.backend);
+        let exceeds_limit = match offer(&self.planner) {
+            Some(offer) => offer.is_changed_by_limit,
+            None => offer(&self.planner.without_limit()).is_some(),
+        };
+        if !exceeds_limit {
             return self.with_variant(variant, workspace);
         }
         let choice = self.planned(workspace)?;

@@ -1,7 +1,7 @@
 //! Filtering logits in host memory.
 
 use super::{Filtering, Rows, Shape};
-use crate::cpu::{Search, Vocabulary, keep_survivors, read_strided, replace_masked};
+use crate::cpu::{Search, Sorted, Vocabulary, collected, keep_survivors, read_strided, replace_masked};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -10,6 +10,7 @@ use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::sampling::Candidates;
 use crate::sampling::best::Best;
+use crate::sampling::rule::RowRule;
 use crate::segments::Segments;
 use cluster_topk_abi::logits::{descending, is_possible};
 use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
@@ -47,7 +48,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
-        let best = Best::new(&self.rule, (&self.rule.ks(shape.rows, shape.max_k)?, shape.length), |_| false)?;
+        let best = Best::new(&self.rule.of_rows(shape.rows, shape.max_k)?, shape.length, false)?;
         with_candidates!(self, shape, all => best.plan(&env.engine, all))
     }
 
@@ -59,17 +60,17 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     /// written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, pitch, written, .. } = self.checked()?;
-        let (best, ends) = with_candidates!(self, shape, all => self.last_places(&env.engine, all, shape))?;
         if written == 0 {
-            return Ok(());
+            return self.rule.check_buffers(rows);
         }
+        let (best, ends) = with_candidates!(self, shape, all => self.last_places(&env.engine, all, shape))?;
         let (cpu, logits) = (env.engine.cpu(), self.logits);
         let mask = self.mask;
-        let mut outs = Vec::from_iter(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]));
+        let mut outs = collected(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]))?;
         cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
             for (row, out) in (first..).zip(outs) {
                 let (rule, last) = ends[row];
-                if let Some((logits, tokens)) =
+                if let Some(Sorted { logits, tokens }) =
                     best.sorted(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
                 {
                     out.fill(K::IMPOSSIBLE);
@@ -104,24 +105,24 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         all: Candidates<'_, K, HostMemory>,
         Shape { rows, length, max_k, .. }: Shape,
     ) -> Result<(Best<K>, Vec<End>), Error> {
-        let ks = self.rule.ks(rows, max_k)?;
-        let best = Best::new(&self.rule, (&ks, length), |_| false)?.selected(engine, all)?;
+        let rules = self.rule.of_rows(rows, max_k)?;
+        let best = Best::new(&rules, length, false)?.selected(engine, all, length)?;
         let needs_vocabulary = self.rule.needs_vocabulary();
-        let begun = |(row, &k): (usize, &usize)| {
-            let draw = self.rule.of_row(row, best.logit(row));
-            (FilterRule::of(draw, k as i64, max_k as u32, self.keeps_ties), FilterRule::NO_TOKEN)
+        let begun = |(row, &RowRule { draw, k }): (usize, &RowRule)| {
+            let draw = DrawRule { best: best.logit(row), ..draw };
+            (FilterRule::of(draw, k.into(), max_k as u32, self.keeps_ties), FilterRule::NO_TOKEN)
         };
         let (mut ends, cpu, refused) =
-            (Vec::from_iter(ks.iter().enumerate().map(begun)), engine.cpu(), OnceLock::new());
+            (collected(rules.iter().enumerate().map(begun))?, engine.cpu(), OnceLock::new());
         cpu.share(&mut ends, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, ends| {
             let mut kept = None;
             let mut search = |row: usize, rule: FilterRule| {
                 let whole = all.row(row, length);
                 let vocabulary = (needs_vocabulary && rule.draw.top_p < 1.0).then(|| whole.units(rule.draw));
-                Ok(match best.sorted(row, rule.k) {
-                    Some(candidates) => among_sorted((rule, vocabulary), candidates, whole),
+                match best.sorted(row, rule.k) {
+                    Some(candidates) => Ok(among_sorted((rule, vocabulary), candidates, whole)),
                     None => Search::kept_in(&mut kept, length)?.last_place(whole, rule, vocabulary),
-                })
+                }
             };
             for (row, (rule, last)) in (first..).zip(ends) {
                 match rule.evident(length as u32).map_or_else(|| search(row, *rule), Ok) {
@@ -138,29 +139,28 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
 /// share of the units of the `vocabulary`, if they are given.
 fn among_sorted<K: Logit>(
     (rule, vocabulary): (FilterRule, Option<Mass>),
-    (logits, tokens): (&[K], &[i32]),
+    Sorted { logits, tokens }: Sorted<'_, K>,
     row: Vocabulary<'_, K>,
 ) -> u64 {
-    let candidates = logits.iter().zip(tokens).map(|(&logit, &token)| (logit.into(), token as u32));
-    let possible = candidates.take_while(|&(logit, _)| is_possible(logit));
-    let mut places = Vec::from_iter(possible.map(|(logit, token)| DrawRule::place(logit, token)));
-    let kth = places.last().copied().unwrap_or(FilterRule::NO_TOKEN);
+    let possible = logits.partition_point(|&logit| is_possible(logit.into()));
+    let candidates = logits[..possible].iter().zip(tokens);
+    let candidates = candidates.map(|(&logit, &token)| DrawRule::place(logit.into(), token as u32));
+    let kth = candidates.clone().next_back().unwrap_or(FilterRule::NO_TOKEN);
     let last_candidate = if rule.keeps_ties { FilterRule::behind_ties(kth) } else { kth };
     if rule.draw.top_p >= 1.0 {
         return last_candidate;
     }
-    if rule.keeps_ties {
-        let behind = (kth as u32 as usize + 1..row.length).map(|token| (row.logit(token), token as u32));
-        let ties = behind.filter(|&(logit, _)| u64::from(descending(logit)) == kth >> 32);
-        places.extend(ties.map(|(logit, token)| DrawRule::place(logit, token)));
-    }
-    let units = |&place: &u64| Mass::of(rule.units_at(place));
-    let total = vocabulary.unwrap_or_else(|| places.iter().map(units).fold(Mass::default(), Mass::and));
-    let limit = rule.draw.nucleus(total);
-    let mut through = Mass::default();
+    let behind = kth as u32 as usize + 1..if rule.keeps_ties { row.length } else { 0 };
+    let ties = behind.filter(|&token| u64::from(descending(row.logit(token))) == kth >> 32);
+    let units = |place: u64| Mass::of(rule.units_at(place));
+    let total = vocabulary.unwrap_or_else(|| {
+        candidates.clone().map(units).fold(units(kth).times(ties.clone().count() as u32), Mass::and)
+    });
+    let (limit, mut through) = (rule.draw.nucleus(total), Mass::default());
     let completes = |place: &u64| {
-        through = through.and(units(place));
+        through = through.and(units(*place));
         through.exceeds(limit)
     };
-    places.into_iter().find(completes).unwrap_or(last_candidate)
+    let of_tie = |token: usize| kth >> 32 << 32 | token as u64;
+    candidates.chain(ties.map(of_tie)).find(completes).unwrap_or(last_candidate)
 }

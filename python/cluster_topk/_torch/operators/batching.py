@@ -28,7 +28,8 @@ def register_rule(library: torch.library.Library, name: str, rule: Callable[...,
     def kernel(*arguments: Any, **options: Any) -> Any:
         interpreter = private.INTERPRETER.get()()
         level = interpreter.level()
-        info = SimpleNamespace(batch_size=private.AS_VMAP.get()(interpreter).batchSize())
+        vmap = private.AS_VMAP.get()(interpreter)
+        info = SimpleNamespace(batch_size=vmap.batchSize(), randomness=vmap.randomness().name.lower())
         unwrapped = []
         in_dims = []
         for argument in arguments:

@@ -1,6 +1,5 @@
 """The operators `sample` and `filter_logits`, and the calls that go through them."""
 
-import math
 from collections.abc import Iterable
 from typing import Any, List  # noqa: UP035
 
@@ -23,6 +22,10 @@ from .lean import register_lean
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 # The parameters of sampling. An operator takes each either as a number or as an array.
 _PARAMETERS = ("seed", "position", *_FLOATS)
+# The place of `seed_array` among the arguments of `sample`.
+_SEEDS = 4
+# From a row's seed in one item of `vmap` to that in the next. No program's own seeds lie so far apart.
+_SEED_STEP = 0x61C8_8646_80B5_83EB
 
 
 def _sample(
@@ -44,6 +47,7 @@ def _sample(
     survivors: bool = False,
     log_probabilities: str | None = None,
     top_p_among: str = "survivors",
+    max_k: int | None = None,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
     return _native.sample(TORCH, logits, _with_arrays({**locals()}, _PARAMETERS))
 
@@ -62,16 +66,27 @@ def _filter_logits(
     top_p: float = 1.0,
     keep_ties: bool = False,
     top_p_among: str = "survivors",
+    max_k: int | None = None,
 ) -> Tensor:
     return _native.filter_logits(TORCH, logits, _with_arrays({**locals(), "out": None}, _FLOATS))
 
 
 def _with_arrays(arguments: dict[str, Any], parameters: Iterable[str]) -> dict[str, Any]:
     """An operator's arguments by name, with the array of each parameter that has one in place of its number."""
+    if arguments["k"] is not None and arguments["ks"] is not None:
+        arguments.update(_bounded_by_k(arguments["k"], arguments["ks"]))
     for name in parameters:
         if (numbers := arguments[name + "_array"]) is not None:
             arguments[name] = numbers.item() if _is_number_on_host(numbers, arguments["logits"]) else numbers
     return arguments
+
+
+def _bounded_by_k(k: int, ks: Tensor) -> dict[str, Any]:
+    """Programs that commit 9525bc86 has exported may have both. There `k` stands in for each of `ks` outside 1 to `k`."""
+    if not 1 <= k <= MOST_K:
+        return {"k": None}
+    ks = ks.long()
+    return {"k": None, "ks": ks.where((ks >= 1) & (ks <= k), k), "max_k": k}
 
 
 def _is_number_on_host(numbers: Tensor, logits: Tensor) -> Any:
@@ -86,6 +101,7 @@ def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = 
     if options.get("log_probabilities") is not None:
         results.append(logits.new_empty(rows, dtype=torch.float32))
     if survivors:
+        k = options.get("max_k") if k is None else k
         is_off = k is None or holds(k <= 0) or holds(k > MOST_K)
         if k is not None and not is_off:
             # A `k` that depends on data cannot tell the shape otherwise.
@@ -120,34 +136,50 @@ def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
     return kept_logits(logits, plain(logits, *arguments, **options) > -torch.inf)
 
 
-def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
-    batched = batch_first(info.batch_size, in_dims, arguments)
-    logits = batched[0]
-    if logits.dim() < 2:
-        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+def _for_all_rows(operator: Any, batched: list[Any]) -> list[Any]:
+    """The arguments of one call for the whole batch, which is their first dimension."""
+    logits, arguments = batched[0], batched.copy()
     for place, parameter in enumerate(getattr(operator, private.SCHEMA.name).arguments[: len(batched)]):
         if parameter.name == "mask":
-            batched[place] = mask_for_each_row(batched[place], logits, logits.dim() - 1)
+            arguments[place] = mask_for_each_row(batched[place], logits, logits.dim() - 1)
         elif parameter.name.endswith("_array"):
-            batched[place] = for_each_row(batched[place], logits, logits.dim() - 1)
-    return operator(*batched, **options), 0
+            arguments[place] = for_each_row(batched[place], logits, logits.dim() - 1)
+    return arguments
+
+
+def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    batched = batch_first(info.batch_size, in_dims, arguments)
+    if batched[0].dim() < 2:
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+    return operator(*_for_all_rows(operator, batched), **options), 0
 
 
 def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
-    """As in a loop, the rows that share a seed count from 0 in each item of the batch."""
+    """The items draw as in a loop, unless they share their seeds and are to have different randomness."""
     # torch leaves out trailing arguments that have their default.
-    missing = [None] * (5 - len(arguments))
+    missing = [None] * (_SEEDS + 1 - len(arguments))
+    given, seed_dim = [*arguments, *missing][_SEEDS], [*in_dims, *missing][_SEEDS]
     batched = batch_first(info.batch_size, in_dims, arguments) + missing
-    logits, seeds = batched[0], batched[4]
-    if seeds is None:
-        seeds = logits.new_full(logits.shape[:1], options.get("seed", 0), dtype=torch.int64)
+    logits, seeds = batched[0], batched[_SEEDS]
+    are_independent = info.randomness == "different" and seed_dim is None
+    # The rows of an item that has one seed count from 0, and those of a call can do so only once.
+    counts_rows = (seeds is None or seeds.dim() == 1) and logits.dim() > 2 and info.batch_size > 0
+    if logits.dim() < 2 or (counts_rows and not are_independent):
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+
+    if seeds is None and not are_independent:
+        batched[_SEEDS] = logits.new_full(logits.shape[:1], options.get("seed", 0), dtype=torch.int64)
     # The call refuses seeds of any other dtype.
-    if seeds.dim() == 1 and logits.dim() >= 2 and "int" in str(seeds.dtype):
-        # The rule is `DrawRule::seed_of_row`.
-        of_rows = TORCH.counting(logits, math.prod(logits.shape[1:-1])) << 32
-        batched[4] = (seeds.to(logits.device, torch.int64)[:, None] + of_rows).reshape(logits.shape[:-1])
-    dims = [0 if isinstance(each, Tensor) else None for each in batched]
-    return _batched(operator, info, dims, *batched, **options)
+    elif seeds is not None and "int" in str(seeds.dtype):
+        batched[_SEEDS] = seeds.to(logits.device, torch.int64)
+        if are_independent and seeds.dim() > 1:
+            items = TORCH.counting(logits, info.batch_size).reshape(-1, *[1] * (seeds.dim() - 1))
+            batched[_SEEDS] = batched[_SEEDS] + items * _SEED_STEP
+    for_all = _for_all_rows(operator, batched)
+    if are_independent and (given is None or given.dim() == 0):
+        # It is the seed of the whole batch.
+        for_all[_SEEDS] = given
+    return operator(*for_all, **options), 0
 
 
 define(
@@ -193,6 +225,7 @@ def sample(
     logits: Tensor,
     k: int | None,
     ks: Any,
+    max_k: int | None,
     mask: Any,
     survivors: bool,
     log_probabilities: str | None,
@@ -210,18 +243,26 @@ def sample(
     if k is not None:
         k = _with_sign(bits("k", k))
     options = {"survivors": survivors, "log_probabilities": log_probabilities, "top_p_among": word(top_p_among)}
-    return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, **options, **numbers)
+    return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, max_k=max_k, **options, **numbers)
 
 
 def filter_logits(
-    logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, top_p_among: str, out: Any, **parameters: Any
+    logits: Tensor,
+    k: int | None,
+    ks: Any,
+    max_k: int | None,
+    mask: Any,
+    keep_ties: bool,
+    top_p_among: str,
+    out: Any,
+    **parameters: Any,
 ) -> Any:
     arrays, numbers = _parameters(logits, parameters)
     mask = array("mask", mask, logits)
     if k is not None:
         k = _with_sign(bits("k", k))
     ks = array("ks", ks, logits)
-    options = {"keep_ties": flag("keep_ties", keep_ties), "top_p_among": word(top_p_among)}
+    options = {"keep_ties": flag("keep_ties", keep_ties), "top_p_among": word(top_p_among), "max_k": max_k}
     kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, **options, **numbers)
     if out is not None:
         expect_tensor("out", out)

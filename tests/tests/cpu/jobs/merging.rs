@@ -79,6 +79,27 @@ fn accumulated_chunks_are_the_best_of_all_keys() {
     }
 }
 
+/// Plain chunks of up to 32 keys are merged without a selection of their own.
+#[test]
+fn short_plain_chunks_are_accumulated_like_others() {
+    for (length, k) in [1, 5, 32, 33].into_iter().flat_map(|length| [1, 4, 40].map(|k| (length, k))) {
+        let key = |query: usize, column: usize| ((query + 1) * column * 7 % 11) as u32;
+        let (mut keys, mut ids) = (vec![99; 3 * k], vec![99; 3 * k]);
+        let mut accumulator = Accumulator::new(Smallest, [3, k], &mut keys, &mut ids);
+        for first in (0..40).map(|chunk| chunk * length) {
+            let chunk = Vec::from_iter((0..3 * length).map(|at| key(at / length, first + at % length)));
+            accumulator.add(Segments::rows(&chunk, 3, length)).run(&Env::cpu()).unwrap();
+        }
+        for query in 0..3 {
+            let mut expected =
+                Vec::from_iter((0..40 * length).map(|column| (key(query, column), column as i64)));
+            expected.sort_unstable();
+            let found = Vec::from_iter((query * k..(query + 1) * k).map(|at| (keys[at], ids[at])));
+            assert_eq!(found, expected[..k], "{k} of chunks of {length}");
+        }
+    }
+}
+
 #[test]
 fn each_query_has_its_own_ids() {
     for case in cases() {

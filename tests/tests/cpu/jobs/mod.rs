@@ -3,6 +3,7 @@
 mod every_job;
 mod filtering;
 mod merging;
+mod race;
 mod routing;
 mod sampling;
 mod short_way;

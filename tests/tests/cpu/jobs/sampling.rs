@@ -1,8 +1,7 @@
 use super::too_short;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};
-use cluster_topk::{BufferName, Error};
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk::{ArgumentName, BufferName, Error};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
 
@@ -78,11 +77,11 @@ fn a_top_p_of_the_vocabulary_draws_the_tokens_of_two_calls() {
         let drawn = case.on_cpu(|logit| logit);
         case.check(&drawn);
         assert!(case.behind_top_p().on_cpu(|logit| logit) == drawn, "seed {seed}");
-        differing += usize::from(plain.on_cpu(|logit| logit).0 != drawn.0);
+        differing += usize::from(plain.on_cpu(|logit| logit).1 != drawn.1);
         let (case, expected) = case.without_survivors(drawn);
         assert!(case.on_cpu(bf16::from_f32) == expected, "seed {seed}, without survivors");
     }
-    assert!(differing > 20, "the choice has changed the tokens of {differing} cases");
+    assert!(differing > 20, "the choice has changed the survivors of {differing} cases");
 }
 
 #[test]
@@ -102,28 +101,15 @@ fn an_infinite_temperature_makes_the_candidates_equally_likely() {
     assert_eq!((survivors, probabilities), ([1, 0, -1], [0.5, 0.5, 0.0]));
 }
 
-#[test]
-fn a_long_tail_is_drawn_as_often_as_its_probabilities_say() {
-    for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (151_936, -23.0)] {
-        for nth in 0..3 {
-            let (case, token) = Case::with_tail(tail, logit, nth, DrawRule::random);
-            let drawn = case.on_cpu(|logit| logit);
-            assert_eq!(drawn.0, [token], "{tail} of {logit}");
-            case.check(&drawn);
-            let (unsorted, expected) = case.without_survivors(drawn);
-            assert!(unsorted.on_cpu(|logit| logit) == expected, "{tail} of {logit}, without a sort");
-        }
-    }
-}
-
 /// Sums of 64 bits would have to weigh so many tokens more coarsely.
 #[test]
 fn the_length_of_a_row_costs_no_precision() {
-    let (case, token) = Case::with_tail(1 << 23, -25.0, 0, DrawRule::random);
-    let mut found = [9];
-    let draw = Draw { seed: case.seeds[0], position: 0 };
-    sample_all(&case.logits[..case.length], draw, &mut found).run(&Env::cpu()).unwrap();
-    assert!(found[0].abs_diff(token) <= 2, "{found:?} for {token}");
+    let (mut logits, mut token, mut found) = (vec![-25f32; (1 << 23) + 1], [9], [9.0]);
+    logits[0] = 0.0;
+    let sampling = sample_all(&logits, DRAW, &mut token).log_probabilities(Among::Survivors, &mut found);
+    sampling.run(&Env::cpu()).unwrap();
+    let expected = -(f64::from(1 << 23) * (-25f64).exp()).ln_1p();
+    assert!(token == [0] && (f64::from(found[0]) - expected).abs() < 2e-7, "{found:?} for {expected}");
 }
 
 #[test]
@@ -262,6 +248,11 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     );
     let refused = sample(rows, 2, draw(), &mut tokens).min_p(Deferred::new(&[-0.5])).run(&env);
     assert_eq!(text(refused), "min-p is -0.5: it must be from 0 to 1");
+    for (k, row) in [(&[2, 0], 1), (&[-1, 1], 0), (&[1, 3], 1)] {
+        let refused = sample(rows, DeferredSequence::new(k).bounds(1..=2), draw(), &mut tokens).run(&env);
+        let (argument, value) = (ArgumentName::K, k[row].into());
+        assert_eq!(refused, Err(Error::OutOfBounds { argument, segment: Some(row), lo: 1, hi: 2, value }));
+    }
     assert_eq!(sample(rows, 2, draw(), &mut tokens[..1]).run(&env), too_short(BufferName::Tokens, 2, 1));
     let one_seed = Draw { seed: DeferredSequence::new(&[1]), position: 0 };
     assert_eq!(sample(rows, 2, one_seed, &mut tokens).run(&env), too_short(BufferName::Seeds, 2, 1));

@@ -96,7 +96,7 @@ pub(super) fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
     let [temperatures, min_ps, top_ps] =
         [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
     let ks = upload(gpu, &case.ks);
-    let ks = DeferredSequence::new(&ks).bounds(0..=case.max_k);
+    let ks = DeferredSequence::new(&ks).bounds(case.bounds());
     let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
     let filtering = if is_in_place {
         filter_logits_in_place(&mut logits, [case.rows, case.length], ks)
@@ -159,7 +159,7 @@ fn filters_in_a_graph(gpu: &Gpu, length: usize) {
     let (logits, mut out) = (upload(gpu, &scattered), upload(gpu, &vec![7.0; 2 * length]));
     let (starts, mut k) = (upload(gpu, &[1, 0]), upload(gpu, &[0]));
     let rows = Segments::rows(&logits, 2, length).pitch(pitch).starts(&starts).element_stride(2);
-    let filtering = filter_logits(rows, Deferred::new(&k).bounds(0..=2), &mut out);
+    let filtering = filter_logits(rows, Deferred::new(&k).bounds(1..=2), &mut out);
     filtering.prepare(&env).unwrap();
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
     // it.

@@ -4,6 +4,7 @@
 mod filtering;
 mod masks;
 mod merging;
+mod race;
 mod routing;
 mod sampling;
 mod short_rows;
@@ -25,6 +26,7 @@ use std::assert_matches;
 
 pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
+    race::add(tests);
     filtering::add(tests);
     short_rows::add(tests);
     whole_rows::add(tests);

@@ -8,7 +8,6 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
-use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::sampling;
 use half::{bf16, f16};
 use std::assert_matches;
@@ -75,8 +74,8 @@ fn draws_among_the_vocabulary(gpu: &Gpu) {
 }
 
 fn draws_from_a_long_tail(gpu: &Gpu) {
-    for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (20_000, -23.0)] {
-        let (case, token) = sampling::Case::with_tail(tail, logit, 0, DrawRule::random);
+    for (tail, (seed, token)) in [4000, 151_936, 20_000].into_iter().zip(sampling::RARE_SEEDS) {
+        let case = sampling::Case::with_tail(tail, -25.0, seed);
         assert_eq!(case.on_cpu(|logit| logit).0, [token]);
         check_draw(gpu, &case, |logit| logit);
     }
@@ -172,7 +171,7 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     let mut log_probabilities = upload(gpu, &unwritten.3);
     let rows = Segments::rows(&logits, case.rows, case.length).pitch(case.length + 1);
     let draw = Draw { seed: DeferredSequence::new(&seeds), position: DeferredSequence::new(&positions) };
-    let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(0..=case.max_k), draw, &mut out.0)
+    let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(case.bounds()), draw, &mut out.0)
         .temperature(DeferredSequence::new(&temperatures))
         .min_p(DeferredSequence::new(&min_ps))
         .top_p(DeferredSequence::new(&top_ps))

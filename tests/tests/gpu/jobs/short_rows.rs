@@ -12,9 +12,8 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, sample, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Logit};
-use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::runner::gpu::of_gpu;
-use cluster_topk_tests::sampling::Case;
+use cluster_topk_tests::sampling::{Case, RARE_SEEDS};
 use cluster_topk_tests::stored_draws::{Batch, Kind, RULES, TEAM_LENGTHS};
 use half::{bf16, f16};
 use std::assert_matches;
@@ -132,7 +131,8 @@ fn hard_logits(gpu: &Gpu) {
         check_case(gpu, &case, length == 50);
     }
     // The drawn token is far less likely than the rounding errors of a sum of floats.
-    let (case, token) = Case::with_tail(2000, -19.0, 0, DrawRule::random);
+    let (seed, token) = RARE_SEEDS[0];
+    let case = Case::with_tail(2000, -25.0, seed);
     assert_eq!(drawn(gpu, &Case { wants_survivors: false, ..case }, |logit| logit).0, [token]);
 }
 

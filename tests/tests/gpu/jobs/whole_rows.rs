@@ -77,7 +77,7 @@ fn width_for_one_row(gpu: &Gpu, length: usize) -> u32 {
 }
 
 /// The engine as it is, with clusters of up to three blocks, and with the kernels of GPUs without clusters.
-fn engines(gpu: &Gpu) -> [Gpu; 3] {
+pub(super) fn engines(gpu: &Gpu) -> [Gpu; 3] {
     let narrow = ClusterCaps { max_cluster_width: Some(3), ..ClusterCaps::NONE };
     [gpu.clone(), gpu.clone().with_cluster_caps(narrow).unwrap(), gpu.clone().treated_as(8, 0)]
 }
@@ -219,7 +219,7 @@ fn flat_rows(gpu: &Gpu) {
 /// For the tests in `hostile`: calls that reach every barrier, with a cluster and with a block for a row.
 pub(crate) fn reach_every_step(gpu: &Gpu) {
     let [_, narrow, blocks] = engines(gpu);
-    // Both lists; a bound and ties; more ties than a list has room for; a greedy row.
+    // A list; a bound and ties; more ties than a list has room for; a greedy row.
     let rows =
         [(Kind::Flat, 0), (Kind::Tied, 1), (Kind::Peaked, 5), (Kind::FlatBf16, 1), (Kind::MaskedBf16, 7)];
     for (engine, (kind, rule)) in
@@ -232,6 +232,7 @@ pub(crate) fn reach_every_step(gpu: &Gpu) {
             assert!(are_changing() || result.is_ok(), "{result:?}");
         }
     }
+    super::race::reach_the_early_barrier(gpu);
     // A crowded bucket that has several logits.
     for engine in [&narrow, &blocks] {
         let case = with_gaps(Case { ks: vec![-1], wants_survivors: false, ..row_of(flat_with_an_outlier) });

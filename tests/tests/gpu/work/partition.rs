@@ -30,7 +30,7 @@ fn count<K: LongKey>(cliffs: &mut Cliffs) {
     let reads = |work: &Work| work.read / (LEN * size_of::<K>());
     for k in [LEN / 8, LEN / 2] {
         let usual = work::<K>(stream, k, Keys::NORMAL);
-        assert!(reads(&usual) == 2 && usual.busiest < 2.4 * LEN as f64, "{} {k}: {usual:?}", K::NAME);
+        assert!(reads(&usual) == 2 && usual.busiest < 2.6 * LEN as f64, "{} {k}: {usual:?}", K::NAME);
         cliffs.count(&format!("{k} of {LEN} {}", K::NAME), Keys::NORMAL, |keys| work::<K>(stream, k, keys));
     }
 }

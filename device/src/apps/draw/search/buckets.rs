@@ -4,7 +4,6 @@
 use super::histogram::TAIL;
 use super::span::Span;
 use crate::apps::draw::interval::Interval;
-use crate::apps::draw::tile::{Marks, Tile, marks_of};
 use crate::arch::float::multiply_add;
 use crate::arch::opaque;
 
@@ -50,16 +49,9 @@ impl Buckets {
         Span::of_logits(largest, largest - length)
     }
 
-    /// The logits of a tile that lie in one of two buckets before the [`TAIL`]. It computes with floats,
-    /// since a GPU compares at half their rate.
+    /// By how many buckets a logit lies behind one that comes before the [`TAIL`].
     #[inline(always)]
-    pub(super) fn marks(self, tile: Tile, buckets: [u32; 2]) -> Marks {
-        marks_of(tile, |logit| {
-            let [one, other] =
-                buckets.map(|bucket| self.raised(logit) - f32::from_bits(ROUNDS.to_bits() + bucket));
-            // The square of an integer is below 1 only for 0. PTX leaves the sign of a NaN open, but a mark
-            // too many only costs time.
-            multiply_add(one * other, one * other, -1.0).to_bits() >> 31
-        })
+    pub(super) fn behind(self, logit: f32, bucket: u32) -> f32 {
+        self.raised(logit) - f32::from_bits(ROUNDS.to_bits() + bucket)
     }
 }

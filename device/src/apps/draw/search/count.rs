@@ -2,11 +2,12 @@
 
 use super::histogram::{Histogram, TAIL, own_refused, own_tail};
 use super::row::Row;
-use super::target::{NO_GUESS, Target};
+use super::target::Target;
 use super::totals::is_accountant;
 use crate::apps::draw::exponents::Exponents;
 use crate::apps::draw::tile::marks_of;
-use crate::apps::draw::vocabulary::{Extremes, Tiles};
+use crate::apps::draw::vocabulary::Extremes;
+use crate::apps::draw::walk::Tiles;
 use crate::apps::draw::{THREADS, anew};
 use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
@@ -39,7 +40,7 @@ pub(super) unsafe fn bound<K: Scalar>(
     fine.merge(true);
     fine.finish(THREADS);
     if is_accountant() {
-        target.aim(Limit::of_tokens(k), NO_GUESS);
+        target.aim(Limit::of_tokens(k));
     }
     fine.narrow(target).number
 }
@@ -75,15 +76,16 @@ pub(super) unsafe fn add_up<K: Scalar>(
 fn add_all<K: Scalar>(row: &Row<'_, '_, K>, exponents: Exponents, has_tokens: bool, coarse: &mut Histogram) {
     let tail = own_tail();
     row.logits.visit_all(|tile| {
-        let weights = tile.map(|logit| exp(exponents.of_logit(logit)));
-        let mut buckets = tile.map(|logit| row.buckets.up_to(logit, tail));
+        let exponents = tile.map(|logit| exponents.of_logit(logit));
+        let (weights, mut buckets) = (exponents.map(exp), tile.map(|logit| row.buckets.up_to(logit, tail)));
         if has_tokens {
-            coarse.add_tokens(buckets, from_fn(|nth| row.counts(tile[nth], weights[nth]).into()));
+            let admitted = |nth: usize| row.rule.admitted(exponents[nth], weights[nth]);
+            coarse.add_tokens(buckets, from_fn(|nth| row.counts(tile[nth], admitted(nth)).into()));
         }
-        if row.rule.min_p > 0.0 {
+        if row.rule.has_min_p() {
             // The compiler must not do this for all rows to save the branch.
-            let (min_p, refused) = (anew(row.rule).min_p, own_refused());
-            buckets = from_fn(|nth| if weights[nth] < min_p { refused } else { buckets[nth] });
+            let (least, refused) = (anew(row.rule).least_exponent, own_refused());
+            buckets = from_fn(|nth| if exponents[nth] < least { refused } else { buckets[nth] });
         }
         coarse.add_units_of_tile(buckets, weights.map(DrawRule::units_of));
     });
@@ -101,10 +103,11 @@ fn add_up_to<K: Scalar>(
     let is_within = |logit: f32| is_possible(logit) & (row.bucket(logit) <= bound);
     row.logits.visit(if is_within(own_best) { Tiles::MAX } else { 0 }, is_within, |logit, _| {
         let (rule, bucket) = (anew(row.rule), row.buckets.up_to(logit, own_tail()));
-        let weight = rule.weight(logit);
-        coarse.add_tokens([bucket], [(has_tokens & row.counts(logit, weight)).into()]);
+        let exponent = rule.exponent(logit);
+        let (weight, is_refused) = (exp(exponent), exponent < rule.least_exponent);
         coarse
-            .add_units(if weight < rule.min_p { own_refused() } else { bucket }, DrawRule::units_of(weight));
+            .add_tokens([bucket], [(has_tokens & row.counts(logit, rule.admitted(exponent, weight))).into()]);
+        coarse.add_units(if is_refused { own_refused() } else { bucket }, DrawRule::units_of(weight));
     })
 }
 

@@ -2,13 +2,13 @@
 //! has room for, or the tail. Each pass reads only the tiles that have any of the tokens that are left.
 
 use super::histogram::{Histogram, TAIL};
-use super::list::Lists;
+use super::list::List;
 use super::row::Row;
 use super::target::Target;
 use crate::apps::draw::group;
 use crate::apps::draw::interval::Interval;
 use crate::apps::draw::slots::GroupSlot;
-use crate::apps::draw::vocabulary::Tiles;
+use crate::apps::draw::walk::{Tiles, aligned};
 use crate::arch::Scalar;
 use cluster_topk_abi::params::DrawRule;
 
@@ -31,7 +31,7 @@ impl Left {
     }
 }
 
-/// Narrows the target's bucket until the list 0 has the tokens that are left. If these are too many, and all
+/// Narrows the target's bucket until the list has the tokens that are left. If these are too many, and all
 /// have one logit, it returns that instead.
 ///
 /// # Safety
@@ -40,7 +40,7 @@ impl Left {
 #[inline(always)]
 pub(super) unsafe fn narrow<K: Scalar>(
     row: &Row<'_, '_, K>,
-    lists: &mut Lists,
+    list: &mut List,
     fine: &mut Histogram,
     target: &mut Target,
     slot: &mut GroupSlot,
@@ -50,7 +50,7 @@ pub(super) unsafe fn narrow<K: Scalar>(
     // Any other bucket that may have room has been tried.
     let mut may_have_room = (bucket.number == TAIL) & !bucket.is_crowded();
     loop {
-        if may_have_room && gather(row, left, lists) {
+        if may_have_room && gather(row, left, list) {
             return None;
         }
         fine.clear();
@@ -72,24 +72,24 @@ pub(super) unsafe fn narrow<K: Scalar>(
     }
 }
 
-/// Fills the list 0 with the tokens that are left, and says whether it had room.
+/// Fills the list with the tokens that are left, and says whether it had room.
 ///
 /// # Safety
 ///
-/// The whole group calls it together. A barrier has followed the last use of the lists.
+/// The whole group calls it together. A barrier has followed the last use of the list.
 #[inline(always)]
-unsafe fn gather<K: Scalar>(row: &Row<'_, '_, K>, left: Left, lists: &mut Lists) -> bool {
-    lists.clear();
+unsafe fn gather<K: Scalar>(row: &Row<'_, '_, K>, left: Left, list: &mut List) -> bool {
+    list.clear();
     group::sync();
     let mut has_room = true;
     row.logits.visit(
         left.tiles,
         |logit| left.has(row, logit),
         |logit, token| {
-            has_room = has_room && lists.pusher()(0, DrawRule::place(logit, token));
+            has_room = has_room && list.pusher()(DrawRule::place(logit, token));
         },
     );
-    lists.join::<1>()
+    list.join()
 }
 
 /// The same tokens, with the least interval and the fewest tiles. Most of a row may be left, so a tile has no
@@ -106,5 +106,5 @@ unsafe fn tightened<K: Scalar>(row: &Row<'_, '_, K>, left: Left, slot: GroupSlot
         own = own.with(logits, logits);
         logits.iter().fold(false, |any, logit| any | !logit.is_nan())
     });
-    Left { within: own.of_group(slot), tiles, ..left }
+    Left { within: own.of_group(slot), tiles: aligned(tiles), ..left }
 }

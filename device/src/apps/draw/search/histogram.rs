@@ -3,7 +3,7 @@
 //! A thread has a bucket, so a warp has a *run* of 32. The sums of the runs follow the buckets. One warp can
 //! then find a limit in two steps: its run, and its bucket.
 
-use super::target::{Bucket, NO_GUESS, Target};
+use super::target::{Bucket, Target};
 use crate::apps::draw::tile::{Tile, for_marked, marks_of};
 use crate::apps::draw::{THREADS, group};
 use crate::arch::shared::Shared;
@@ -12,7 +12,7 @@ use crate::arch::warp::{self, ALL};
 use crate::arch::{block, opaque};
 use crate::primitives::afresh;
 use crate::primitives::region::Region;
-use crate::primitives::{strided, warp_inclusive_sum};
+use crate::primitives::strided;
 use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
 use core::array::from_fn;
 
@@ -172,7 +172,7 @@ impl Histogram {
 
     /// The sums of a bucket.
     #[inline(always)]
-    pub(super) fn sums(&self, bucket: u32) -> Sums {
+    fn sums(&self, bucket: u32) -> Sums {
         sums_of(self.load(bucket))
     }
 
@@ -213,62 +213,6 @@ impl Histogram {
         }
         block::sync();
         target.bucket()
-    }
-
-    /// [`narrow`](Self::narrow) for a new target. Meanwhile a second warp narrows `guess` to the bucket that
-    /// will probably hold the [next limit](Target::next_share), or else to the same. It takes the units of
-    /// top-k's candidates from the limit of the guess, if the target counts tokens.
-    ///
-    /// # Safety
-    ///
-    /// The whole block calls it together. A barrier has followed [`finish`](Self::finish), and the last use
-    /// of the targets.
-    #[inline(always)]
-    pub(super) unsafe fn narrow_and_guess(&self, target: &mut Target, guess: &mut Target) -> [Bucket; 2] {
-        if afresh::thread_index() < 2 * WARP {
-            let (mut limit, next_share) = (target.limit(), target.next_share());
-            if afresh::thread_index() >= WARP && next_share != NO_GUESS {
-                // The units through the token that holds a limit of units are at most that token's more.
-                let mut through = limit.units;
-                if limit.tokens != Limit::NONE.tokens && through.exceeds(guess.limit().units) {
-                    through = guess.limit().units;
-                }
-                limit = Limit::of_units(through.share(next_share));
-            }
-            let (bucket, before) = self.locate(limit, Sums::default());
-            if afresh::thread_index() == 0 {
-                target.narrow(bucket, before);
-            }
-            if afresh::thread_index() == WARP {
-                guess.narrow(bucket, before);
-            }
-        }
-        block::sync();
-        [target.bucket(), guess.bucket()]
-    }
-
-    /// About the units of the first `k` tokens. It takes the tokens of a bucket to have the same weight, and
-    /// sums of one word, which makes it much faster than [`locate`](Self::locate).
-    ///
-    /// # Safety
-    ///
-    /// That of [`locate`](Self::locate).
-    #[inline(always)]
-    pub(super) unsafe fn about_units_of_first(&self, k: u32) -> Mass {
-        // No weight is above 1, so the high half of the result fits a word if it is divided by `k`.
-        let shift = u32::BITS - k.leading_zeros();
-        let (mut first, mut left, mut sum) = (THREADS, k, 0u32);
-        // The runs, and then the buckets of one.
-        for round in 0..2 {
-            let Sums { tokens, units } = self.sums(first + afresh::thread_index() % WARP);
-            let before = warp_inclusive_sum(tokens) - tokens;
-            let (kept, own) = (left.saturating_sub(before), (units.0[0] >> shift) as u32);
-            let part = if round == 1 { own.checked_div(tokens).unwrap_or(0).wrapping_mul(kept) } else { 0 };
-            sum = sum.wrapping_add(if kept >= tokens.max(1) { own } else { part });
-            let holder = warp::ballot(ALL, before + tokens <= left).count_ones().min(WARP - 1);
-            (first, left) = (holder * WARP, warp::shuffle(ALL, kept, holder));
-        }
-        Mass([u64::from(warp::reduce_add(ALL, sum)) << shift, 0])
     }
 
     /// The bucket that holds a limit, or else the [`TAIL`], and the sums before it. `before` are those before

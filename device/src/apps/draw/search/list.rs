@@ -12,96 +12,87 @@ use crate::primitives::strided;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::SearchMemory;
 
-/// The lists 0 and 1.
-pub(super) struct Lists {
+pub(super) struct List {
     places: Region<u64>,
-    /// For each block how many it has pushed to each list, even beyond the room of its part. As a `u64` that
-    /// is the block's *pair*.
+    /// For each block how many it has pushed, even beyond the room of its part.
     counts: Region<u32>,
 }
 
-impl Lists {
+impl List {
     /// # Safety
     ///
     /// That of [`Memory::new`](super::Memory::new).
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
-        let places = Region::new(SearchMemory::LISTS, 2 * SearchMemory::PLACES);
-        Self { places, counts: Region::new(SearchMemory::LIST_COUNTS, 2 * MAX_CLUSTER_WIDTH) }
+        let places = Region::new(SearchMemory::LIST, SearchMemory::PLACES);
+        Self { places, counts: Region::new(SearchMemory::LIST_COUNTS, MAX_CLUSTER_WIDTH) }
     }
 
-    /// Empties this block's parts. A barrier is to follow: one of the group if the lists have been used.
+    /// Empties this block's part. A barrier is to follow: one of the group if the list has been used.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
         if afresh::thread_index() == 0 {
-            self.counts.get_mut().cast::<u64>().store(group::rank(), 0);
+            self.counts.get_mut().store(group::rank(), 0);
         }
     }
 
-    /// A function that adds a place to the list with a number, and says whether that had room.
+    /// A function that adds a place, and says whether that had room.
     #[inline(always)]
-    pub(super) fn pusher(&mut self) -> impl Fn(u32, u64) -> bool {
+    pub(super) fn pusher(&mut self) -> impl Fn(u64) -> bool {
         let room = room();
-        let counts = self.counts.get_mut().slice(2 * group::rank(), 2);
-        let places = self.places.get_mut().slice(start(0, group::rank()), SearchMemory::PLACES + room);
-        move |number, place| {
-            let at = counts.fetch_add(number, 1);
+        let count = self.counts.get_mut().slice(group::rank(), 1);
+        let places = self.places.get_mut().slice(start(group::rank()), room);
+        move |place| {
+            let at = count.fetch_add(0, 1);
             if at < room {
-                places.store(number * SearchMemory::PLACES + at, place);
+                places.store(at, place);
             }
             at < room
         }
     }
 
-    /// Gives each block the first `N` lists of the whole group, and says whether all had room.
+    /// Gives each block the list of the whole group, and says whether all parts had room.
     ///
     /// # Safety
     ///
     /// The whole group calls it together.
     #[inline(always)]
-    pub(super) unsafe fn join<const N: usize>(&mut self) -> bool {
+    pub(super) unsafe fn join(&mut self) -> bool {
         block::sync();
-        let (places, pairs) = (self.places.get_mut(), self.counts.get_mut().cast::<u64>());
-        let fit = |pair: u64| (pair as u32).max((pair >> 32) as u32) <= room();
-        let own = pairs.load(group::rank());
+        let (places, counts) = (self.places.get_mut(), self.counts.get_mut());
+        let own = counts.load(group::rank());
         if !group::is_shared() {
-            return fit(own);
+            return own <= room();
         }
         if peer() != group::rank() && peer() < group::width() {
-            for number in 0..N as u32 {
-                let count = if fit(own) { (own >> (32 * number)) as u32 } else { 0 };
-                for at in share(start(number, group::rank()), count) {
-                    group::store_to(peer(), places, at, places.load(at));
-                }
+            for at in share(start(group::rank()), if own <= room() { own } else { 0 }) {
+                group::store_to(peer(), places, at, places.load(at));
             }
             if afresh::thread_index() == peer() * WARP {
-                group::store_to(peer(), pairs, group::rank(), own);
+                group::store_to(peer(), counts, group::rank(), own);
             }
         }
         group::sync();
         let lane = afresh::thread_index() % WARP;
-        warp::all(ALL, fit(pairs.load_below(lane, lane, group::width(), 0)))
+        warp::all(ALL, counts.load_below(lane, lane, group::width(), 0) <= room())
     }
 
-    /// The places of a list that has been joined.
+    /// The number of places, once it has been joined.
     ///
     /// # Safety
     ///
     /// The whole warp calls it together.
     #[inline(always)]
-    pub(super) unsafe fn count(&self, number: u32) -> u32 {
+    pub(super) unsafe fn count(&self) -> u32 {
         let lane = afresh::thread_index() % WARP;
-        warp::reduce_add(ALL, self.counts.get().load_below(2 * lane + number, lane, group::width(), 0))
+        warp::reduce_add(ALL, self.counts.get().load_below(lane, lane, group::width(), 0))
     }
 
     /// Calls `each` with this thread's share of its places that are `within`.
     #[inline(always)]
-    pub(super) fn visit(&self, number: u32, within: Span, mut each: impl FnMut(u64)) {
+    pub(super) fn visit(&self, within: Span, mut each: impl FnMut(u64)) {
         let (peer, places) = (peer(), self.places.get());
-        for at in share(
-            start(number, peer),
-            self.counts.get().load_below(2 * peer + number, peer, group::width(), 0),
-        ) {
+        for at in share(start(peer), self.counts.get().load_below(peer, peer, group::width(), 0)) {
             let place = places.load(at);
             if within.contains(place) {
                 each(place);
@@ -116,10 +107,10 @@ fn room() -> u32 {
     group::share_of(SearchMemory::PLACES)
 }
 
-/// Where the part of a block begins in a list.
+/// Where the part of a block begins in the list.
 #[inline(always)]
-fn start(number: u32, rank: u32) -> u32 {
-    number * SearchMemory::PLACES + rank * room()
+fn start(rank: u32) -> u32 {
+    rank * room()
 }
 
 /// The warps take turns at the ranks below the [padded width](group::padded_width). This warp copies to the

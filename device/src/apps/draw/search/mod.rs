@@ -4,8 +4,8 @@
 //! 1. One histogram of the row serves all of them. It [adds up](count) the tokens and the units of each
 //!    [bucket](Buckets). With a small `k` the best logits of the threads bound the candidates, so that most
 //!    tokens are left out.
-//! 2. A pass [gathers](gather) the places of the bucket that holds the limit in a list. It also gathers those
-//!    of the bucket that will probably hold the next limit, which then needs no pass.
+//! 2. A pass [gathers](gather) the places of the bucket that holds the limit in a list. Later passes
+//!    read only the tiles that reach that bucket.
 //! 3. While many are left, a histogram of the parts of their span [gives a narrower one](rank).
 //! 4. The few [finalists] are compared with each other.
 //!
@@ -31,25 +31,23 @@ mod ties;
 mod totals;
 
 pub(super) use row::Counted;
-pub(super) use target::NO_GUESS;
 pub(super) use totals::{Totals, is_accountant};
 
+use super::group;
 use super::slots::{BlockSlot, GroupSlot};
 use super::steps::{Filters, Step};
-use super::vocabulary::{Extremes, Logits, Tiles};
-use super::{apart, group};
-use crate::arch::thread::WARP;
-use crate::arch::{Scalar, block};
-use crate::primitives::afresh;
+use super::vocabulary::{Extremes, Logits};
+use super::walk::{Tiles, aligned};
+use crate::arch::Scalar;
 use buckets::Buckets;
 use cluster_topk_abi::logits::number_of;
 use cluster_topk_abi::params::{Limit, Mass};
 use core::mem::replace;
 use finalists::Finalists;
 use histogram::{Histogram, TAIL};
-use list::Lists;
+use list::List;
 use row::Row;
-use target::{Bucket, Target};
+use target::Target;
 
 /// The shared memory of a search. Each step gets the regions that it needs.
 pub(super) struct Memory {
@@ -57,17 +55,15 @@ pub(super) struct Memory {
     coarse: Histogram,
     /// The histogram of the threads' best logits, and then of the parts of one bucket.
     fine: Histogram,
-    lists: Lists,
+    list: List,
     finalists: Finalists,
     /// What the current selection looks for.
     target: Target,
-    /// Where the next one will probably end.
-    guess: Target,
     totals: Totals,
     /// For the results of passes over the row.
     for_passes: GroupSlot,
-    /// For the span of a list.
-    for_lists: BlockSlot,
+    /// For the span of the list.
+    for_list: BlockSlot,
 }
 
 impl Memory {
@@ -78,13 +74,12 @@ impl Memory {
     /// The launch provides [`SearchMemory`](cluster_topk_abi::params::SearchMemory). Each thread calls it
     /// once, and a barrier of the block follows.
     #[inline(always)]
-    pub(super) unsafe fn new(for_passes: GroupSlot, for_lists: BlockSlot) -> Self {
-        let ([mut coarse, fine], [target, guess], mut lists) =
-            (Histogram::both(), Target::both(), Lists::new());
+    pub(super) unsafe fn new(for_passes: GroupSlot, for_list: BlockSlot) -> Self {
+        let ([mut coarse, fine], target, mut list) = (Histogram::both(), Target::new(), List::new());
         coarse.clear();
-        lists.clear();
+        list.clear();
         let (finalists, totals) = (Finalists::new(), Totals::new());
-        Self { coarse, fine, lists, finalists, target, guess, totals, for_passes, for_lists }
+        Self { coarse, fine, list, finalists, target, totals, for_passes, for_list }
     }
 }
 
@@ -92,59 +87,52 @@ impl Memory {
 pub(super) struct Search<'l, 'p, K> {
     row: Row<'l, 'p, K>,
     memory: Memory,
-    /// Whether the lists have been used.
+    /// Whether the list has been used.
     has_gathered: bool,
-    /// The list that has the bucket of the guess.
-    ahead: Option<u32>,
 }
 
 impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
+    /// One that has not [begun](Self::begin).
+    #[inline(always)]
+    pub(super) fn new(
+        logits: &'l Logits<'p, K>,
+        memory: Memory,
+        filters: Filters,
+        extremes: Extremes,
+        counted: Counted,
+    ) -> Self {
+        let (rule, begins_with_top_k) = (filters.rule, filters.begins_with_top_k(logits.length()));
+        let buckets = Buckets::of(extremes.of_row, rule.temperature, begins_with_top_k);
+        Self { row: Row { logits, rule, buckets, counted, tiles: Tiles::MAX }, memory, has_gathered: false }
+    }
+
     /// Makes the histogram, and says which step is the first.
     ///
     /// # Safety
     ///
     /// The whole group calls it together, after the pass that has found the `extremes`.
     #[inline(always)]
-    pub(super) unsafe fn begin(
-        logits: &'l Logits<'p, K>,
-        mut memory: Memory,
-        filters: Filters,
-        extremes: Extremes,
-        counted: Counted,
-    ) -> (Self, Step) {
-        let Memory { coarse, fine, target, totals, .. } = &mut memory;
-        let (rule, has_top_k) = (filters.rule, filters.k < logits.length());
-        let begins_with_top_k = has_top_k & !filters.needs_vocabulary();
-        let buckets = Buckets::of(extremes.of_row, rule.temperature, begins_with_top_k);
-        let mut row = Row { logits, rule, buckets, counted, tiles: Tiles::MAX };
-        let bound = match begins_with_top_k {
-            true => count::bound(&row, extremes, filters.k, fine, target),
+    pub(super) unsafe fn begin(&mut self, filters: Filters, extremes: Extremes) -> Step {
+        let Self { row, memory: Memory { coarse, fine, target, totals, .. }, .. } = self;
+        let has_top_k = filters.k < row.logits.length();
+        let bound = match filters.begins_with_top_k(row.logits.length()) {
+            true => count::bound(row, extremes, filters.k, fine, target),
             false => TAIL,
         };
-        row.tiles = count::add_up(&row, extremes, bound, has_top_k, coarse);
+        row.tiles = aligned(count::add_up(row, extremes, bound, has_top_k, coarse));
         let admitted = coarse.admitted();
         if is_accountant() {
             let all = admitted.units.and(coarse.refused());
             totals.begin(admitted.units, if filters.needs_vocabulary() { all } else { Mass::default() });
         }
         // Without a top-k the histogram has no tokens.
-        (Self { row, memory, has_gathered: false, ahead: None }, filters.first_step(admitted.tokens))
+        filters.first_step(admitted.tokens)
     }
 
-    /// Lets the selection of the `k`-th token guess the next. One warp does that while the accountant
-    /// computes the limit.
-    ///
-    /// # Safety
-    ///
-    /// The whole block calls it together, before that selection, which is the first.
+    /// This thread's tiles that may have a token up to the one that was found last.
     #[inline(always)]
-    pub(super) unsafe fn prepare_guess(&mut self, k: u32) {
-        if afresh::thread_index() < WARP {
-            let units = self.memory.coarse.about_units_of_first(k);
-            if afresh::thread_index() == 0 {
-                self.memory.guess.aim(Limit::of_units(units), NO_GUESS);
-            }
-        }
+    pub(super) const fn tiles(&self) -> Tiles {
+        self.row.tiles
     }
 
     /// Only for the [accountant](is_accountant).
@@ -153,74 +141,48 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
         &self.memory.totals
     }
 
-    /// The place of the token that holds a limit. The [accountant](is_accountant) calls `aim` for the limit,
-    /// and for the [share](Target::next_share) that the next one will be. With two `LISTS` the pass
-    /// gathers for that one, too.
+    /// The place of the token that holds a limit, for which the [accountant](is_accountant) calls `aim`.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, with 1 or 2 `LISTS`.
+    /// The whole group calls it together.
     #[inline(always)]
-    pub(super) unsafe fn find<const LISTS: usize>(
-        &mut self,
-        aim: impl FnOnce(&Totals) -> (Limit, u64),
-    ) -> u64 {
-        let Memory { coarse, finalists, target, guess, totals, .. } = &mut self.memory;
-        let ahead = self.ahead.take();
+    pub(super) unsafe fn find(&mut self, aim: impl FnOnce(&Totals) -> Limit) -> u64 {
         if is_accountant() {
-            let (limit, next_share) = aim(totals);
-            target.aim(limit, next_share);
-            let is_as_guessed =
-                apart(ahead.is_some()) && guess.before().next_hold(coarse.sums(guess.bucket().number), limit);
-            // With one branch for both conditions ptxas abandons a convergence barrier.
-            if apart(is_as_guessed) {
-                target.narrow(guess.bucket(), guess.before());
-            }
-            finalists.clear();
+            self.memory.target.aim(aim(&self.memory.totals));
+            self.memory.finalists.clear();
         }
-        block::sync();
-        let is_as_guessed = ahead.is_some() && target.bucket().number != Bucket::UNKNOWN;
-        if ahead.is_some() & !is_as_guessed {
-            // All have read the bucket, which is written next.
-            block::sync();
-        }
-        let list = if is_as_guessed { ahead } else { self.fill_list::<LISTS>() };
-        let Memory { fine, lists, finalists, target, for_lists, .. } = &mut self.memory;
-        if let Some(list) = list {
-            rank::rank(&self.row, (lists, list), fine, finalists, target, for_lists);
+        let is_gathered = self.gather();
+        let Memory { fine, list, finalists, target, for_passes, for_list, .. } = &mut self.memory;
+        let tied =
+            if is_gathered { None } else { crowded::narrow(&self.row, list, fine, target, for_passes) };
+        match tied {
+            Some(logit) => ties::select(&self.row, logit, target, for_passes),
+            None => rank::rank(&self.row, list, fine, finalists, target, for_list),
         }
         target.place()
     }
 
-    /// Gathers the tokens among which the limit lies, and returns the number of their list. If they are too
-    /// many ties for a list, it ends the search instead.
+    /// Narrows the target to a bucket, and fills the list with that, unless it is [crowded].
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, with a new target. A barrier has followed its last use.
+    /// The whole group calls it together, with a new target.
     #[inline(always)]
-    unsafe fn fill_list<const LISTS: usize>(&mut self) -> Option<u32> {
-        let Memory { coarse, fine, lists, target, guess, for_passes, .. } = &mut self.memory;
-        let [own, guessed] =
-            if LISTS > 1 { coarse.narrow_and_guess(target, guess) } else { [coarse.narrow(target); 2] };
+    unsafe fn gather(&mut self) -> bool {
+        let Memory { coarse, list, target, .. } = &mut self.memory;
+        let bucket = coarse.narrow(target);
         let has_gathered = replace(&mut self.has_gathered, true);
-        if gather::takes(own) {
-            if has_gathered {
-                lists.clear();
-                group::sync();
-            }
-            let gathers_ahead = LISTS > 1 && gather::takes(guessed);
-            let other = if gathers_ahead { guessed.number } else { own.number };
-            self.ahead = gathers_ahead.then_some((other != own.number).into());
-            if gather::gather::<K, LISTS>(&self.row, [own.number, other], lists) {
-                return Some(0);
-            }
-            self.ahead = None;
+        if !gather::takes(bucket) {
+            return false;
         }
-        let tied = crowded::narrow(&self.row, lists, fine, target, for_passes);
-        let Some(logit) = tied else { return Some(0) };
-        ties::select(&self.row, logit, target, for_passes);
-        None
+        if has_gathered {
+            list.clear();
+            group::sync();
+        }
+        let tiles = gather::gather(&self.row, bucket.number, list);
+        self.row.tiles = aligned(tiles.unwrap_or(self.row.tiles));
+        tiles.is_some()
     }
 
     /// Leaves the tokens up to the one that was found last, and so many `ties` of it, as the survivors.

@@ -2,7 +2,7 @@
 
 use super::finalists::Finalists;
 use super::histogram::{Histogram, TAIL};
-use super::list::Lists;
+use super::list::List;
 use super::logit_at;
 use super::row::Row;
 use super::span::Span;
@@ -22,14 +22,14 @@ const _: () = assert!(Span::PARTS <= TAIL);
 #[inline(always)]
 pub(super) unsafe fn rank<K: Scalar>(
     row: &Row<'_, '_, K>,
-    (lists, list): (&Lists, u32),
+    list: &List,
     fine: &mut Histogram,
     finalists: &mut Finalists,
     target: &mut Target,
     slot: &mut BlockSlot,
 ) {
     let mut within = Span::ALL;
-    let mut left = lists.count(list);
+    let mut left = list.count();
     let mut is_first = true;
     while left > SearchMemory::MOST_FINALISTS {
         fine.clear();
@@ -39,17 +39,17 @@ pub(super) unsafe fn rank<K: Scalar>(
             span = row.buckets.span(target.bucket().number);
             block::sync();
         } else {
-            lists.visit(list, within, |place| span.include(place));
+            list.visit(within, |place| span.include(place));
             span = span.of_block(slot.again());
         }
-        lists.visit(list, within, |place| row.add(fine, span.part_of(place), logit_at(place)));
+        list.visit(within, |place| row.add(fine, span.part_of(place), logit_at(place)));
         fine.finish(Span::PARTS);
         let part = fine.narrow(target);
         (within, left) = (span.part(part.number, within), part.tokens);
         // Hidden, so that the compiler makes no copy of the round.
         is_first = opaque(0) != 0;
     }
-    lists.visit(list, within, |place| {
+    list.visit(within, |place| {
         let weight = row.admitted_weight(logit_at(place));
         if row.counts(logit_at(place), weight) {
             finalists.push(place, DrawRule::units_of(weight));

@@ -3,7 +3,8 @@
 use super::buckets::Buckets;
 use super::histogram::{Histogram, TAIL};
 use crate::apps::draw::anew;
-use crate::apps::draw::vocabulary::{Logits, Tiles};
+use crate::apps::draw::vocabulary::Logits;
+use crate::apps::draw::walk::Tiles;
 use crate::arch::Scalar;
 use cluster_topk_abi::logits::is_possible;
 use cluster_topk_abi::params::DrawRule;
@@ -21,7 +22,7 @@ pub(super) struct Row<'l, 'p, K> {
     pub(super) rule: DrawRule,
     pub(super) buckets: Buckets,
     pub(super) counted: Counted,
-    /// This thread's tiles that the coarse histogram has.
+    /// This thread's tiles that may have a token which a selection can still find.
     pub(super) tiles: Tiles,
 }
 
@@ -34,18 +35,13 @@ impl<K: Scalar> Row<'_, '_, K> {
     /// The weight of a logit if min-p admits it, and else 0.
     #[inline(always)]
     pub(super) fn admitted_weight(&self, logit: f32) -> f32 {
-        let rule = anew(self.rule);
-        rule.admitted(rule.weight(logit))
+        anew(self.rule).admitted_weight(logit)
     }
 
-    /// Whether top-k counts a token. Its weight may be that before min-p or after.
+    /// Whether top-k counts a token with this [admitted weight](Self::admitted_weight).
     #[inline(always)]
     pub(super) fn counts(&self, logit: f32, weight: f32) -> bool {
-        if self.counted == Counted::Possible {
-            is_possible(logit)
-        } else {
-            weight >= anew(self.rule).lightest()
-        }
+        if self.counted == Counted::Possible { is_possible(logit) } else { weight >= DrawRule::LIGHTEST }
     }
 
     /// Adds a token to a bucket of the `fine` histogram, if it counts.

@@ -1,8 +1,7 @@
 //! Ranges of [places](DrawRule::place).
 
 use crate::apps::draw::THREADS;
-use crate::apps::draw::slots::BlockSlot;
-use crate::arch::warp::{self, ALL};
+use crate::apps::draw::slots::{BlockSlot, least_of_lanes};
 use cluster_topk_abi::params::DrawRule;
 
 /// The places from `first` to `last`.
@@ -66,13 +65,7 @@ impl Span {
     /// The whole warp calls it together.
     #[inline(always)]
     unsafe fn of_lanes(self) -> Self {
-        let least = |place: u64| {
-            let high = warp::reduce_min(ALL, (place >> 32) as u32);
-            let low =
-                warp::reduce_min(ALL, if (place >> 32) as u32 == high { place as u32 } else { u32::MAX });
-            u64::from(high) << 32 | u64::from(low)
-        };
-        Self { first: least(self.first), last: !least(!self.last) }
+        Self { first: least_of_lanes(self.first), last: !least_of_lanes(!self.last) }
     }
 
     /// The span around those of the block's threads.

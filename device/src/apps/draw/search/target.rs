@@ -14,9 +14,6 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// The number of no bucket.
-    pub(super) const UNKNOWN: u32 = u32::MAX;
-
     /// Whether it certainly has more tokens than a list has room for.
     #[inline(always)]
     pub(super) const fn is_crowded(self) -> bool {
@@ -24,53 +21,40 @@ impl Bucket {
     }
 }
 
-/// The [share](Target::next_share) of a selection that does not know the next limit.
-pub(in super::super) const NO_GUESS: u64 = 0;
-
 pub(super) struct Target(Region<u64>);
 
 impl Target {
     const MOST_TOKENS: u32 = 0;
     const MOST_UNITS: u32 = 1;
-    const NEXT_SHARE: u32 = 3;
-    const BUCKET: u32 = 4;
-    const TOKENS_BEFORE: u32 = 5;
-    const UNITS_BEFORE: u32 = 6;
-    const TIES_BEFORE: u32 = 8;
-    const PLACE: u32 = 9;
-    const UNITS_OF_PLACE: u32 = 10;
-    const UNITS_BEFORE_PLACE: u32 = 11;
+    const BUCKET: u32 = 3;
+    const TOKENS_BEFORE: u32 = 4;
+    const UNITS_BEFORE: u32 = 5;
+    const TIES_BEFORE: u32 = 7;
+    const PLACE: u32 = 8;
+    const UNITS_OF_PLACE: u32 = 9;
+    const UNITS_BEFORE_PLACE: u32 = 10;
 
     /// # Safety
     ///
     /// That of [`Memory::new`](super::Memory::new).
     #[inline(always)]
-    pub(super) unsafe fn both() -> [Self; 2] {
-        const BYTES: u32 = SearchMemory::TARGET_BYTES;
-        [0, BYTES].map(|offset| Self(Region::new(SearchMemory::TARGETS + offset, BYTES / 8)))
+    pub(super) const unsafe fn new() -> Self {
+        Self(Region::new(SearchMemory::TARGET, SearchMemory::TARGET_BYTES / 8))
     }
 
-    /// Begins a selection of the token that holds a limit. It is in no bucket yet.
+    /// Begins a selection of the token that holds a limit.
     #[inline(always)]
-    pub(super) fn aim(&mut self, limit: Limit, next_share: u64) {
+    pub(super) fn aim(&mut self, limit: Limit) {
         let words = self.0.get_mut();
         words.store(Self::MOST_TOKENS, limit.tokens.into());
         store_mass(words, Self::MOST_UNITS, limit.units);
-        words.store(Self::NEXT_SHARE, next_share);
-        self.narrow(Bucket { number: Bucket::UNKNOWN, tokens: 0 }, Sums::default());
+        self.narrow(Bucket { number: 0, tokens: 0 }, Sums::default());
     }
 
     #[inline(always)]
     pub(super) fn limit(&self) -> Limit {
         let words = self.0.get();
         Limit { tokens: words.load(Self::MOST_TOKENS) as u32, units: load_mass(words, Self::MOST_UNITS) }
-    }
-
-    /// The next limit will be this [share](Mass::share) of the units through the token that is found; or
-    /// [`NO_GUESS`].
-    #[inline(always)]
-    pub(super) fn next_share(&self) -> u64 {
-        self.0.get().load(Self::NEXT_SHARE)
     }
 
     /// Leaves the tokens of a bucket, which have these sums `before` them.

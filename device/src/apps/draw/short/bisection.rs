@@ -1,4 +1,4 @@
-//! The selections of [`DrawRule::draw_unsorted`] in a short row:
+//! The selections of [`DrawRule::survivors`] in a short row:
 //!
 //! 1. Rounds halve an interval that has the logit of the token which holds the limit. After some of them the
 //!    interval shrinks to the logits that it still has, until that is only one. So neither a distant logit

@@ -2,7 +2,7 @@
 //!
 //! A search has histograms and lists, which cost more than all work on a few thousand
 //! logits. A team instead loads its row to registers, and selects by `bisection`. The rules are those of the
-//! CPU engine: [`DrawRule::draw_unsorted`] and [`FilterRule::last_place`]. They see one copy of the logits,
+//! CPU engine: [`DrawRule::survivors`] and [`FilterRule::last_place`]. They see one copy of the logits,
 //! so a row that changes meanwhile cannot mislead them.
 //!
 //! The teams of a warp take all steps together. If one row needs a step, the others ignore its result.
@@ -11,16 +11,16 @@ mod bisection;
 mod row;
 mod team;
 
-use super::search::logit_at;
+use super::slots::least_by_halves;
 use super::vocabulary::Logits;
-use super::{NO_TOKEN, of_row, random_of, write_row};
+use super::{race_of, rule_of, write_row};
 use crate::arch::Scalar;
 use crate::arch::global::Global;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
 use bisection::{Bisection, ties_behind};
 use cluster_topk_abi::params::{
-    DrawRule, FilterRule, RowParameter, ShortDrawParams, ShortFilterParams, ShortParams, Teams, Vocabulary,
+    DrawRule, FilterRule, Race, ShortDrawParams, ShortFilterParams, ShortParams, Teams, Vocabulary,
 };
 use core::array::from_fn;
 use row::Row;
@@ -35,9 +35,9 @@ use team::{Team, any_team};
 pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
     let team = Team::new(*teams);
     let mut row = Row::load(&team, &logits_of::<K>(&team, &params.vocabulary, params.is_bf16));
-    let given = rule_of(&team, [&params.temperature, &params.min_p, &params.top_p]);
+    let given = rule_of([&params.temperature, &params.min_p, &params.top_p], team.row());
     let k = read(&params.k, team.row().into());
-    let random = random_of(params, team.row());
+    let race = race_of(params, team.row());
 
     let extremes = row.extremes();
     // That makes a greedy row one with a single candidate.
@@ -46,15 +46,12 @@ pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawPar
     let vocabulary = row.weigh(rule, params.is_top_p_of_vocabulary != 0);
     let all = row.sums(k);
     let bisection = Bisection::new(&row, rule, (extremes, all), k > 0);
-    let drawn = rule.draw_unsorted((k, all, vocabulary), random, bisection);
-    if team.writes() {
-        let result = match drawn {
-            None => (NO_TOKEN, f32::NEG_INFINITY),
-            // Its divisions would take a good part of the time of a very short row.
-            Some((place, _)) if params.log_probabilities == 0 => (place as u32, 0.0),
-            Some((place, total)) => (place as u32, rule.log_probability(logit_at(place), total)),
-        };
-        write_row(params, team.row(), result);
+    let (last, total) = rule.survivors((k, all, vocabulary), bisection);
+    let own = row.own_leader((rule, if k == 0 { FilterRule::NO_TOKEN } else { last }), race);
+    let winner = least_by_halves(own.entry, |half| team.least([half])[0]);
+    // A team without a row has no entry.
+    if (own.entry == winner) & ((winner != Race::NO_ENTRY) | team.writes()) {
+        write_row(params, team.row(), own.drawn(params, rule, total));
     }
 }
 
@@ -69,7 +66,7 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
     let team = Team::new(*teams);
     let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
     let mut row = Row::load(&team, &logits);
-    let given = rule_of(&team, params.floats.each_ref());
+    let given = rule_of(params.floats.each_ref(), team.row());
     let k = read(&params.k, team.row().into());
 
     let extremes = row.extremes();
@@ -102,12 +99,12 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
     }
 }
 
-/// Replaces the log-probability of each drawn token by that under the softmax of the row as it is.
+/// Writes the log-probability of each drawn token under the softmax of the row as it is.
 ///
 /// # Safety
 ///
-/// Launched as the [`Teams`] say, behind a draw that has written log-probabilities; `params` describes live
-/// device memory.
+/// Launched as the [`Teams`] say, behind a draw; `params` describes live device memory, and has
+/// log-probabilities.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
     let team = Team::new(*teams);
@@ -117,7 +114,7 @@ pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &Short
     row.weigh(rule, false);
     let total = row.units();
     if team.writes() {
-        logits.replace_log_probability(params, team.row(), rule, total);
+        logits.write_log_probability(params, team.row(), rule, total);
     }
 }
 
@@ -130,15 +127,4 @@ pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &Short
 unsafe fn logits_of<'p, K: Scalar>(team: &Team, all: &'p Vocabulary, is_bf16: u32) -> Logits<'p, K> {
     let logits = Logits::of_row(all, is_bf16, team.row());
     if team.has_row() { logits } else { logits.unreadable() }
-}
-
-/// The rule of a team's row, but for its best logit. The `floats` are temperature, min-p and top-p.
-///
-/// # Safety
-///
-/// They describe live device memory.
-#[inline(always)]
-unsafe fn rule_of(team: &Team, floats: [&RowParameter; 3]) -> DrawRule {
-    let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(of_row(of, team.row())));
-    DrawRule { best: f32::NEG_INFINITY, temperature, min_p, top_p }
 }

@@ -3,10 +3,11 @@
 use super::team::{Team, any_team};
 use crate::apps::draw::exponents::Exponents;
 use crate::apps::draw::interval::Interval;
+use crate::apps::draw::race::{Leader, Prospect};
 use crate::apps::draw::vocabulary::Logits;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::{descending, exp, number_of};
-use cluster_topk_abi::params::{DrawRule, Mass, Sums, Teams};
+use cluster_topk_abi::params::{DrawRule, Mass, Race, ScoreBounds, Sums, Teams};
 use core::array::from_fn;
 
 const ITEMS: usize = Teams::ITEMS as usize;
@@ -122,18 +123,58 @@ impl<'t> Row<'t> {
     #[inline(always)]
     pub(super) unsafe fn weigh(&mut self, rule: DrawRule, is_of_vocabulary: bool) -> Option<Mass> {
         let Self { items, logits, weights, .. } = self;
+        let mut refused: Marks = 0;
+        let mut weigh = |item: usize, exponent: f32| {
+            weights[item] = exp(exponent);
+            refused |= Marks::from(exponent < rule.least_exponent) << item;
+        };
         match Exponents::of(rule) {
-            Some(usual) => {
-                for_items!(heavy, *items, |item| weights[item] = exp(usual.of_logit(logits[item])))
-            }
-            None => for_items!(heavy, *items, |item| weights[item] = rule.weight(logits[item])),
+            Some(usual) => for_items!(heavy, *items, |item| weigh(item, usual.of_logit(logits[item]))),
+            None => for_items!(heavy, *items, |item| weigh(item, rule.exponent(logits[item]))),
         }
         self.is_weighed = true;
         let vocabulary = if is_of_vocabulary { Some(self.units()) } else { None };
-        if any_team(rule.min_p > 0.0) {
-            for_items!(light, self.items, |item| self.weights[item] = rule.admitted(self.weights[item]));
+        if any_team(rule.has_min_p()) {
+            for_items!(light, self.items, |item| self.weights[item] =
+                if refused >> item & 1 == 1 { 0.0 } else { self.weights[item] });
         }
         vocabulary
+    }
+
+    /// The leader of this thread's contenders in a row that [is weighed](Self::weigh), and whose survivors
+    /// end at `last`.
+    ///
+    /// # Safety
+    ///
+    /// See [`Row`].
+    #[inline(always)]
+    pub(super) unsafe fn own_leader(self, (rule, last): (DrawRule, u64), race: Race) -> Leader {
+        let Self { team, items, logits, weights, .. } = self;
+        let bounds = ScoreBounds::new(race, rule.temperature);
+        // They take the registers of the weights.
+        let (mut ceilings, mut prospect) = (weights, Prospect::EMPTY);
+        let mut survivors: Marks = 0;
+        for_items!(heavy, items, |item| {
+            let (logit, token) = (logits[item], team.token(item as u32));
+            let survives = (weights[item] >= DrawRule::LIGHTEST) & DrawRule::is_within(logit, token, last);
+            ceilings[item] = if survives { bounds.ceiling(logit, token) } else { f32::NAN };
+            survivors |= Marks::from(survives) << item;
+            prospect = prospect.with(ceilings[item], logit, token);
+        });
+        let bar = prospect.bar((rule, last), bounds, |word| team.least([word])[0]);
+        let mut contenders: Marks = 0;
+        for_items!(light, items, |item| contenders |=
+            Marks::from(ScoreBounds::reaches(ceilings[item], bar)) << item);
+        contenders &= survivors;
+
+        let mut leader = Leader::NONE;
+        while contenders != 0 {
+            let (next, mut logit) = (contenders.trailing_zeros(), 0.0);
+            contenders &= contenders - 1;
+            for_items!(light, items, |item| logit = if item as u32 == next { logits[item] } else { logit });
+            leader.meet(rule, race, logit, team.token(next));
+        }
+        leader
     }
 
     /// The sums of all possible tokens. Only a top-k needs their number, so without one it may be the length.

@@ -1,0 +1,205 @@
+//! The race by which a token is drawn.
+//!
+//! | word | meaning |
+//! | --- | --- |
+//! | variate | a token's random number, distributed exponentially |
+//! | score | its weight divided by its variate. The survivor with the highest score wins |
+//! | entry | [a number](DrawRule::entry) that orders tokens by falling score, and then by index |
+//! | ceiling, floor | [bounds](ScoreBounds) of a score, which cost far less than the score |
+//! | bar | the highest floor of some survivors |
+//! | contender | a token whose ceiling is not below the bar. No other can win |
+
+use super::DrawRule;
+use crate::logits::{is_possible, ln_of_one_plus, number_of};
+
+/// The key from which the variates of a row's tokens are computed.
+#[derive(Clone, Copy, Debug)]
+pub struct Race(pub [u32; 4]);
+
+impl Race {
+    /// An entry behind that of every token. Its low half is the token −1.
+    pub const NO_ENTRY: u64 = u64::MAX;
+    /// The largest [number](Self::number).
+    const LAST_NUMBER: i32 = i32::MAX;
+
+    /// That of a `row`. The row counts only if the seed `is_shared` by all rows.
+    #[must_use]
+    #[inline(always)]
+    pub const fn new(seed: u64, position: u64, row: u32, is_shared: bool) -> Self {
+        Self(philox([position as u32, (position >> 32) as u32, if is_shared { row } else { 0 }, 0], seed))
+    }
+
+    /// The first 31 bits of a token's uniform number. Vector units convert only signed integers quickly.
+    #[inline(always)]
+    const fn number(self, token: u32) -> i32 {
+        (mixed(token, self.0) >> 1) as i32
+    }
+
+    /// −ln(1 − u) of a token's uniform number u. Small variates win, so u has 23 further bits there, and a
+    /// token whose probability is 2^−40 is still drawn at its rate.
+    #[must_use]
+    #[inline(always)]
+    pub const fn variate(self, token: u32) -> f32 {
+        let (number, [a, b, c, d]) = (self.number(token), self.0);
+        let fraction = ((mixed(token, [b, c, d, a]) >> 9) as i32 as f32 + 0.5) * (1.0 / (1 << 23) as f32);
+        ln_of_one_plus((number as f32 + fraction) / ((Self::LAST_NUMBER - number) as f32 + (1.0 - fraction)))
+    }
+
+    /// The score of a token that has this weight.
+    #[must_use]
+    #[inline(always)]
+    pub const fn score(self, weight: f32, token: u32) -> f32 {
+        weight / self.variate(token)
+    }
+
+    /// The [entry](DrawRule::entry) of a token that has this score.
+    #[must_use]
+    #[inline(always)]
+    pub const fn entry(score: f32, token: u32) -> u64 {
+        (!score.to_bits() as u64) << 32 | token as u64
+    }
+}
+
+impl DrawRule {
+    /// The variates lie between 2^−55 and 39, so a token with a lower exponent loses to the best one. All
+    /// others have [units](Self::units).
+    const LEAST_WINNING_EXPONENT: f32 = -43.0;
+
+    /// The survivor with the least entry is drawn. The low half of an entry is its token.
+    #[must_use]
+    #[inline(always)]
+    pub const fn entry(self, race: Race, logit: f32, token: u32) -> u64 {
+        Race::entry(race.score(self.weight(logit), token), token)
+    }
+
+    /// Whether a token survives, and is heavy enough to win with some variate. `last` is the
+    /// [place](Self::place) of the last survivor.
+    #[must_use]
+    #[inline(always)]
+    pub const fn may_win(self, logit: f32, token: u32, last: u64) -> bool {
+        is_possible(logit)
+            & Self::is_within(logit, token, last)
+            & (self.exponent(logit) >= self.least_winning_exponent())
+    }
+
+    /// No token with a lower logit [may win](Self::may_win), and nearly all others may. It is above −∞.
+    #[must_use]
+    #[inline(always)]
+    pub const fn least_winning_logit(self, last: u64) -> f32 {
+        /// Far more than the error of an exponent.
+        const MARGIN: f32 = 1.0 / 1024.0;
+        let distance = self.least_winning_exponent() * self.temperature * (1.0 + MARGIN);
+        // Infinities of both signs give a NaN, which is lost.
+        let of_weight = larger(f32::MIN, (self.best + distance).next_down());
+        if last == u64::MAX { of_weight } else { larger(of_weight, number_of((last >> 32) as u32)) }
+    }
+
+    #[inline(always)]
+    const fn least_winning_exponent(self) -> f32 {
+        larger(Self::LEAST_WINNING_EXPONENT, self.least_exponent)
+    }
+}
+
+/// The larger of two numbers, or `one` if the `other` is a NaN.
+#[inline(always)]
+const fn larger(one: f32, other: f32) -> f32 {
+    if other > one { other } else { one }
+}
+
+/// Bounds of the logarithms of scores, up to a constant of the row. They take no logarithm, since the bits of
+/// a float are nearly one, and need not know the best logit.
+///
+/// They decide how long a draw takes, and not what it finds. Where a temperature of +∞ or of nearly 0 makes a
+/// NaN of the ceiling of a token that [may win](DrawRule::may_win), all such tokens have the floor −∞.
+#[derive(Clone, Copy, Debug)]
+pub struct ScoreBounds {
+    race: Race,
+    /// What a logit of 1 adds to a bound.
+    per_logit: f32,
+}
+
+impl ScoreBounds {
+    /// What a doubled score adds to a bound.
+    const PER_DOUBLING: f32 = (1 << 15) as f32;
+
+    /// Those of a row whose temperature is above 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn new(race: Race, temperature: f32) -> Self {
+        Self { race, per_logit: Self::PER_DOUBLING * core::f32::consts::LOG2_E / temperature }
+    }
+
+    /// The upper bound. It takes the uniform number u for the variate, which is never less.
+    #[must_use]
+    #[inline(always)]
+    pub const fn ceiling(self, logit: f32, token: u32) -> f32 {
+        logit * self.per_logit - Self::logarithm(self.race.number(token) as f32)
+    }
+
+    /// The lower bound for a token that [may win](DrawRule::may_win), which is no NaN. It takes u / (1 − u)
+    /// for the variate, which is never more.
+    #[must_use]
+    #[inline(always)]
+    pub const fn floor(self, logit: f32, token: u32) -> f32 {
+        /// The most by which a [`ScoreBounds::logarithm`] is too small, and room for the rounding errors of a
+        /// score.
+        const SLACK: f32 = 0.0861 * ScoreBounds::PER_DOUBLING + 64.0;
+        /// Room for those of the bounds of a large logit.
+        const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
+        let number = self.race.number(token);
+        let of_rest =
+            Self::logarithm((Race::LAST_NUMBER - number) as f32) - Self::logarithm((1u32 << 31) as f32);
+        let floor = logit * self.per_logit - Self::logarithm(number as f32 + 1.0) + of_rest;
+        larger(f32::NEG_INFINITY, floor - SLACK - floor.abs() * RELATIVE_SLACK)
+    }
+
+    /// Whether a token with this `ceiling` contends. One with a NaN does.
+    #[must_use]
+    #[inline(always)]
+    pub const fn reaches(ceiling: f32, bar: f32) -> bool {
+        let is_below = ceiling < bar;
+        !is_below
+    }
+
+    /// [`PER_DOUBLING`](Self::PER_DOUBLING) times the binary logarithm, or a little less, plus a constant:
+    /// the high bits of the number as the low bits of a float from 2^23 on.
+    #[inline(always)]
+    const fn logarithm(number: f32) -> f32 {
+        f32::from_bits(((1 << 23) as f32).to_bits() + (number.to_bits() >> 8))
+    }
+}
+
+/// A permutation of the words that a key chooses. It is cheap, since every token takes one, and Philox has
+/// made the key. The constant factors are from Chris Wellons's Hash Function Prospector.
+#[inline(always)]
+const fn mixed(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
+    let word = word.wrapping_mul(d | 1).wrapping_add(a);
+    let word = (word ^ word >> 16).wrapping_mul(0x21f0_aaad).wrapping_add(b);
+    (word ^ word >> 15).wrapping_mul(0x735a_2d97).wrapping_add(c)
+}
+
+/// The counter-based generator Philox4x32-10 of Salmon, Moraes, Dror and Shaw (Parallel random numbers: as
+/// easy as 1, 2, 3, 2011).
+#[inline(always)]
+const fn philox(mut counter: [u32; 4], key: u64) -> [u32; 4] {
+    let (mut low, mut high, mut round) = (key as u32, (key >> 32) as u32, 0);
+    while round < 10 {
+        let [a, b, c, d] = counter;
+        let (of_a, of_c) = (a as u64 * 0xd251_1f53, c as u64 * 0xcd9e_8d57);
+        counter = [(of_c >> 32) as u32 ^ b ^ low, of_c as u32, (of_a >> 32) as u32 ^ d ^ high, of_a as u32];
+        (low, high, round) = (low.wrapping_add(0x9e37_79b9), high.wrapping_add(0xbb67_ae85), round + 1);
+    }
+    counter
+}
+
+#[cfg(test)]
+mod tests {
+    /// The known answers that the authors publish with their library, Random123.
+    #[test]
+    fn the_generator_is_philox() {
+        assert_eq!(super::philox([0; 4], 0), [0x6627_e8d5, 0xe169_c58d, 0xbc57_ac4c, 0x9b00_dbd8]);
+        let of_pi =
+            super::philox([0x243f_6a88, 0x85a3_08d3, 0x1319_8a2e, 0x0370_7344], 0x299f_31d0_a409_3822);
+        assert_eq!(of_pi, [0xd16c_fe09, 0x94fd_cceb, 0x5001_e420, 0x2412_6ea1]);
+    }
+}

@@ -1,0 +1,148 @@
+//! The variates of the race, the bounds of its scores, and the logit at which min-p cuts.
+
+use cluster_topk_abi::params::{DrawRule, Race, ScoreBounds};
+
+/// Pearson's statistic of cells that are equally likely, in standard deviations from its mean.
+fn deviations(cells: &[u32]) -> f64 {
+    let expected = f64::from(cells.iter().sum::<u32>()) / cells.len() as f64;
+    let squares: f64 = cells.iter().map(|&found| (f64::from(found) - expected).powi(2) / expected).sum();
+    let freedom = cells.len() as f64 - 1.0;
+    (squares - freedom) / (2.0 * freedom).sqrt()
+}
+
+/// Which of so many equally likely cells has a variate.
+fn cell(variate: f32, cells: usize) -> usize {
+    ((-(-f64::from(variate)).exp_m1() * cells as f64) as usize).min(cells - 1)
+}
+
+/// The same for the pairs of variates that `pair` makes of the numbers from 0 on.
+fn assert_independent(name: &str, pair: impl Fn(u64) -> [f32; 2]) {
+    let mut cells = [0; 256];
+    for [one, other] in (0..40_000).map(pair) {
+        cells[16 * cell(one, 16) + cell(other, 16)] += 1;
+    }
+    assert!(deviations(&cells).abs() < 4.5, "{name}: {}", deviations(&cells));
+}
+
+fn race(seed: u64, position: u64) -> Race {
+    Race::new(seed, position, 0, false)
+}
+
+#[test]
+fn tokens_that_differ_by_a_power_of_two_are_independent() {
+    for (bit, token) in (0..31).flat_map(|bit| [(bit, 0), (bit, 0x2b5c_3d17)]) {
+        let tokens = [token, token ^ 1 << bit];
+        assert_independent(&format!("{tokens:?}"), |seed| tokens.map(|token| race(seed, 0).variate(token)));
+    }
+}
+
+/// Only the least variates win.
+#[test]
+fn a_small_variate_says_nothing_about_that_of_another_token() {
+    for bit in 0..18 {
+        let mut cells = [0; 64];
+        for race in (0..4000).map(|seed| race(seed, 1)) {
+            for token in (0..256).map(|token| 1031 * token).filter(|&token| race.variate(token) < 1.0 / 64.0)
+            {
+                cells[cell(race.variate(token ^ 1 << bit), 64)] += 1;
+            }
+        }
+        assert!(deviations(&cells).abs() < 4.5, "bit {bit}: {}", deviations(&cells));
+    }
+}
+
+#[test]
+fn neighbouring_seeds_positions_and_rows_are_independent() {
+    for step in [1, 1 << 32] {
+        assert_independent("seeds", |nth| [0, 1].map(|next| race((2 * nth + next) * step, 3).variate(7)));
+        assert_independent("positions", |nth| [0, 1].map(|next| race(3, (2 * nth + next) * step).variate(7)));
+        let of_row = |seed, row| Race::new(seed, 0, row, true).variate(7);
+        assert_independent("a row and a seed", |nth| {
+            [of_row(2 * nth * step, 1), of_row((2 * nth + 1) * step, 0)]
+        });
+    }
+    assert_independent("rows", |nth| {
+        [0, 1].map(|next| Race::new(42, 0, 2 * nth as u32 + next, true).variate(7))
+    });
+    assert_independent("both", |nth| [race(nth, nth + 1).variate(7), race(nth + 1, nth).variate(7)]);
+}
+
+/// The key that differs from this one in its third word, and gives a token the least of all 2^32 words. That
+/// word is added last, so it turns the variate once around its range.
+fn with_least_word(Race([a, b, _, d]): Race, token: u32) -> Race {
+    let variate = |c: u32| Race([a, b, c, d]).variate(token);
+    let (mut before, mut behind) = (0, 1u64 << 32);
+    while behind - before > 1 {
+        let middle = before.midpoint(behind);
+        *(if variate(middle as u32) < variate(0) / 2.0 { &mut behind } else { &mut before }) = middle;
+    }
+    Race([a, b, behind as u32, d])
+}
+
+/// A token whose probability is 2^−40 wins only with such a variate.
+#[test]
+fn variates_below_the_least_word_are_spread_evenly() {
+    let mut cells = [0; 512];
+    for seed in 0..50_000 {
+        let key = race(seed, 0);
+        // The search needs a start from which the variate falls only once.
+        if !(0.3..3.0).contains(&Race([key.0[0], key.0[1], 0, key.0[3]]).variate(9)) {
+            continue;
+        }
+        let scaled = f64::from(with_least_word(key, 9).variate(9)) * 2f64.powi(31);
+        if scaled < 1.0 {
+            cells[(scaled * 512.0) as usize] += 1;
+        }
+    }
+    assert!(cells.iter().sum::<u32>() > 10_000 && deviations(&cells).abs() < 4.5, "{}", deviations(&cells));
+}
+
+/// Each token gets the highest logit with which its ceiling is still below the floor of the best.
+#[test]
+fn a_token_below_the_bar_loses() {
+    let mut close = 0;
+    for (seed, best) in (0..60_000).zip([0.0, 11.3, -700.0, 3e5, 1e-9, 2e37].into_iter().cycle()) {
+        let temperature = [1.0, 0.7, 1e-3, 40.0, 1e-12, 1e30, 1e-36][seed as usize % 7];
+        let (race, rule) = (race(seed, 2), DrawRule { temperature, ..DrawRule::plain(best) });
+        // Few of many tokens have the small variates for which the bounds are tight.
+        let least =
+            |first: u32| (first..first + 64).min_by_key(|&token| race.variate(token).to_bits()).unwrap();
+        let (bounds, [leader, other]) = (ScoreBounds::new(race, temperature), [0, 64].map(least));
+        let bar = bounds.floor(best, leader);
+        let contends = |logit: f32| ScoreBounds::reaches(bounds.ceiling(logit, other), bar);
+        let (mut out, mut within) = (best - 50.0 * temperature - best.abs() / 1e4, best);
+        if contends(out) {
+            assert!(temperature < 1e-30 || bar == f32::NEG_INFINITY, "seed {seed}");
+            continue;
+        }
+        for _ in 0..40 {
+            let middle = out.midpoint(within);
+            *(if contends(middle) { &mut within } else { &mut out }) = middle;
+        }
+        let [winning, losing] = [(best, leader), (out, other)]
+            .map(|(logit, token)| (rule.entry(race, logit, token), race.score(rule.weight(logit), token)));
+        assert!(winning.0 < losing.0, "seed {seed}");
+        close += usize::from(losing.1 > 0.98 * winning.1);
+    }
+    assert!(close > 100, "only {close} cases have tried the slack");
+}
+
+/// Around the cut the rounded weights may rise by their last bit. Only there may a weight say otherwise.
+#[test]
+fn min_p_cuts_at_the_logit_whose_weight_reaches_it() {
+    let spread = (f32::MIN_POSITIVE.to_bits()..1f32.to_bits()).step_by(50_021).map(f32::from_bits);
+    for min_p in spread.chain([1e-45, 0.05, 0.1, 0.5, 0.969_317_73, 1f32.next_down(), 1.0]) {
+        let rule = DrawRule { best: 0.0, ..DrawRule::new([1.0, min_p, 1.0]) };
+        let cut = rule.least_exponent;
+        assert!(
+            (f64::from(cut) - f64::from(min_p).ln().clamp(-87.0, 0.0)).abs() < 2e-7 * (1.0 - f64::from(cut))
+        );
+        let below = if cut < -0.06 { cut.next_down() } else { cut - f32::EPSILON / 32.0 };
+        assert!(rule.admits(cut) && !rule.admits(cut.next_down()), "{min_p}");
+        assert!(rule.weight(cut) >= min_p, "{min_p}");
+        assert!(
+            rule.weight(below) < min_p || rule.weight(below) <= min_p.next_up() && min_p > 0.5,
+            "{min_p}"
+        );
+    }
+}

@@ -1,0 +1,122 @@
+//! The [race](ScoreBounds) among the unsorted survivors of a row, in one pass. Few of them get a score.
+
+use super::{BLOCK, Vocabulary};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::logit::{Logit, largest};
+use cluster_topk_abi::params::{DrawRule, Race, ScoreBounds};
+use fearless_simd::{SimdBase, SimdMask, f32x16};
+
+/// The tokens whose ceilings are computed at once. Each has a bit of a `u64`.
+const CHUNK: usize = 64;
+
+impl<K: Logit> Vocabulary<'_, K> {
+    /// The token that wins, if the survivors end at the place `last`. The best token has the logit that
+    /// `rule` says.
+    pub(crate) fn winner(self, rule: DrawRule, race: Race, last: u64) -> u32 {
+        let (bounds, least) = (ScoreBounds::new(race, rule.temperature), rule.least_winning_logit(last));
+        let standing =
+            Standing { rule, race, last, bounds, least, bar: f32::NEG_INFINITY, entry: Race::NO_ENTRY };
+        dispatch(Pass { row: self, standing })
+    }
+}
+
+struct Pass<'a, K> {
+    row: Vocabulary<'a, K>,
+    standing: Standing,
+}
+
+impl<K: Logit> Vectorized for Pass<'_, K> {
+    type Output = u32;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) -> u32 {
+        let (Self { row, mut standing }, mut room) = (self, [0.0; BLOCK]);
+        for first in (0..row.length).step_by(BLOCK) {
+            let (chunks, rest) = row.block(first, &mut room).as_chunks::<CHUNK>();
+            let mut padded = None;
+            if !rest.is_empty() {
+                padded.insert([f32::NEG_INFINITY; CHUNK])[..rest.len()].copy_from_slice(rest);
+            }
+            for (nth, logits) in chunks.iter().chain(&padded).enumerate() {
+                let first = (first + nth * CHUNK) as u32;
+                // The first chunk sets the bar.
+                if first == 0 || standing.is_challenged(logits, first) {
+                    standing.meet(simd, logits, first);
+                }
+            }
+        }
+        standing.entry as u32
+    }
+}
+
+/// How far a race has come.
+struct Standing {
+    rule: DrawRule,
+    race: Race,
+    last: u64,
+    bounds: ScoreBounds,
+    /// No lower logit can win.
+    least: f32,
+    bar: f32,
+    /// The least so far.
+    entry: u64,
+}
+
+impl Standing {
+    /// Whether any of the tokens from `first` on contends. Nearly all of a race's time goes here.
+    #[inline(always)]
+    fn is_challenged(&self, logits: &[f32; CHUNK], first: u32) -> bool {
+        let Self { bounds, least, bar, .. } = *self;
+        // Behind a filter most chunks of a language model's logits have no survivor.
+        if !logits.iter().fold(false, |any, &logit| any | (logit >= least)) {
+            return false;
+        }
+        let mut any = false;
+        for (nth, &logit) in logits.iter().enumerate() {
+            any |= ScoreBounds::reaches(bounds.ceiling(logit, first.wrapping_add(nth as u32)), bar);
+        }
+        any
+    }
+
+    /// Goes on with these tokens.
+    #[inline(always)]
+    fn meet<S: Simd>(&mut self, simd: S, logits: &[f32; CHUNK], first: u32) {
+        let Self { rule, race, last, bounds, least, .. } = *self;
+        let heavy = marks(simd, logits, |logits| logits.simd_ge(least).to_bitmask());
+        let (mut ceilings, mut of_heavy) = ([0.0; CHUNK], [0.0; CHUNK]);
+        for nth in 0..CHUNK {
+            ceilings[nth] = bounds.ceiling(logits[nth], first.wrapping_add(nth as u32));
+            of_heavy[nth] = if logits[nth] >= least { ceilings[nth] } else { f32::NAN };
+        }
+        let reaching =
+            |bar: f32| heavy & !marks(simd, &ceilings, |ceilings| ceilings.simd_lt(bar).to_bitmask());
+        if reaching(self.bar) == 0 {
+            return;
+        }
+        // The highest ceiling goes first: behind it few tokens contend.
+        let favourite = reaching(largest(&of_heavy)).trailing_zeros() % CHUNK as u32;
+        if rule.may_win(logits[favourite as usize], first + favourite, last) {
+            let floor = bounds.floor(logits[favourite as usize], first + favourite);
+            self.bar = if floor > self.bar { floor } else { self.bar };
+        }
+        let mut contenders = reaching(self.bar);
+        while contenders != 0 {
+            let item = contenders.trailing_zeros();
+            contenders &= contenders - 1;
+            let (logit, token) = (logits[item as usize], first + item);
+            if rule.may_win(logit, token, last) {
+                self.entry = self.entry.min(rule.entry(race, logit, token));
+            }
+        }
+    }
+}
+
+/// A bit for each number, which `of_vector` gives for 16 at a time.
+#[inline(always)]
+fn marks<S: Simd>(simd: S, numbers: &[f32; CHUNK], of_vector: impl Fn(f32x16<S>) -> u64) -> u64 {
+    let mut marks = 0;
+    for (nth, numbers) in numbers.as_chunks::<16>().0.iter().enumerate() {
+        marks |= of_vector(f32x16::from_slice(simd, numbers)) << (16 * nth);
+    }
+    marks
+}

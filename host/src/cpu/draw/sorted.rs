@@ -1,0 +1,106 @@
+//! The filters and the race among candidates that are sorted. They are few, so each gets a score.
+
+use crate::cpu::runtime::scratch::reserve;
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::error::Error;
+use crate::logit::Logit;
+use cluster_topk_abi::params::{DrawRule, Mass, Race};
+use core::array::from_fn;
+
+/// The candidates that are computed at once.
+const LANES: usize = 8;
+
+/// Scratch memory for the weights of the candidates.
+pub(crate) type Weights = Vec<[f32; LANES]>;
+
+/// The candidates of a row, the largest first. The first is possible.
+#[derive(Clone, Copy)]
+pub(crate) struct Sorted<'a, K> {
+    pub(crate) logits: &'a [K],
+    pub(crate) tokens: &'a [i32],
+}
+
+impl<K: Logit> Sorted<'_, K> {
+    /// The rank of the winner, the number of survivors, and their units. Top-p is a share of the units of the
+    /// `vocabulary`, if they are given.
+    pub(crate) fn draw(
+        self,
+        (rule, vocabulary): (DrawRule, Option<Mass>),
+        race: Race,
+        weights: &mut Weights,
+    ) -> Result<(usize, usize, Mass), Error> {
+        let admits = |&logit: &K| rule.admits(logit.into());
+        let admitted = match self.logits.last() {
+            Some(last) if admits(last) => self.logits.len(),
+            _ => self.logits.partition_point(admits),
+        };
+        weights.clear();
+        reserve(weights, admitted.div_ceil(LANES))?;
+        let admitted = Self { logits: &self.logits[..admitted], tokens: &self.tokens[..admitted] };
+        Ok(dispatch(Draw { admitted, rule, vocabulary, race, weights }))
+    }
+}
+
+struct Draw<'a, K> {
+    admitted: Sorted<'a, K>,
+    rule: DrawRule,
+    vocabulary: Option<Mass>,
+    race: Race,
+    weights: &'a mut Weights,
+}
+
+impl<K: Logit> Vectorized for Draw<'_, K> {
+    type Output = (usize, usize, Mass);
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> Self::Output {
+        let Self { admitted: Sorted { logits, tokens }, rule, vocabulary, race, weights } = self;
+        for logits in logits.chunks(LANES) {
+            let logits = padded(logits, Into::into);
+            let mut own = [0.0; LANES];
+            for lane in 0..LANES {
+                own[lane] = rule.weight(logits[lane]);
+            }
+            weights.push(own);
+        }
+        let (count, total) = nucleus(rule, &weights.as_flattened()[..logits.len()], vocabulary);
+
+        let (mut rank, mut least) = (0, Race::NO_ENTRY);
+        for (nth, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
+            let (all, mut scores) = (padded(tokens, i32::cast_unsigned), [0.0; LANES]);
+            for lane in 0..LANES {
+                scores[lane] = race.score(weights[lane], all[lane]);
+            }
+            for lane in 0..tokens.len() {
+                let entry = Race::entry(scores[lane], all[lane]);
+                (rank, least) = if entry < least { (nth * LANES + lane, entry) } else { (rank, least) };
+            }
+        }
+        (rank, count, total)
+    }
+}
+
+/// What `convert` makes of up to [`LANES`] items, of which the last repeats.
+#[inline(always)]
+fn padded<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LANES] {
+    match items.as_array::<LANES>() {
+        Some(all) => from_fn(|lane| convert(all[lane])),
+        None => from_fn(|lane| convert(items[lane.min(items.len() - 1)])),
+    }
+}
+
+/// How many of the tokens with these `weights` top-p leaves, and their units.
+#[inline(always)]
+fn nucleus(rule: DrawRule, weights: &[f32], vocabulary: Option<Mass>) -> (usize, Mass) {
+    let with = |units: Mass, &weight: &f32| units.and(Mass::of(DrawRule::units_of(weight)));
+    let all = weights.iter().fold(Mass::default(), with);
+    let limit = rule.nucleus(vocabulary.unwrap_or(all));
+    if !all.exceeds(limit) {
+        return (weights.len(), all);
+    }
+    let (mut count, mut through) = (0, Mass::default());
+    while !through.exceeds(limit) {
+        (count, through) = (count + 1, with(through, &weights[count]));
+    }
+    (count, through)
+}
