@@ -340,6 +340,11 @@ def stack(parts):
     return computed(lambda *parts: np.stack(parts), *parts)
 
 
+def concatenate(parts, axis):
+    assert len(parts) <= 8 or state.steps is None, "CuPy would copy the addresses of so many parts from the host"
+    return computed(lambda *parts: np.concatenate(parts, axis), *parts)
+
+
 def packbits(bits, bitorder):
     assert bits.view_.size < state.wrap, "CuPy counts the elements in an int32"
     return computed(lambda bits: np.packbits(bits, bitorder=bitorder), bits)

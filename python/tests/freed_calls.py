@@ -37,7 +37,7 @@ def calls(device: str) -> list[tuple[Callable[..., Any], dict[str, Any]]]:
     ids, flags, words = x.long(), x > 1, of([255], [255], dtype=torch.int32)
     values, indices = x[:, :2].clone(), ids[:, :2].clone()
     each, floats, offsets = of(1, 2), of(0.5, 0.5), of(0, 3, 8)
-    filters = {"logits": x, "k": 3, "ks": each, "temperature": floats, "top_p": floats, "min_p": floats, "mask": flags}
+    filters = {"logits": x, "ks": each, "temperature": floats, "top_p": floats, "min_p": floats, "mask": flags}
     return [
         (ct.topk, {"x": x, "k": 2, "out": (values, indices)}),
         (ct.topk, {"x": x, "k": 2, "ks": each, "mask": words, "index_offsets": each}),

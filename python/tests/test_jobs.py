@@ -20,14 +20,14 @@ LOGITS = np.log(np.array([[1, 4, 2, 1], [8, 1, 1, 6]], "float32"))
         ({"top_p": 0.8, "top_p_among": "vocabulary"}, [[4, 2, 1], [8, 6, 0]]),
         ({"temperature": np.inf}, [[1, 1, 1], [1, 1, 1]]),
         ({"temperature": np.float32([np.inf, 1])}, [[1, 1, 1], [8, 6, 1]]),
-        ({"ks": np.uint8([2, 1])}, [[4, 2, 0], [1, 0, 0]]),
-        ({"ks": np.int64([-1, 99])}, [[4, 2, 1], [8, 6, 1]]),
+        ({"k": None, "ks": np.uint8([2, 1]), "max_k": 3}, [[4, 2, 0], [1, 0, 0]]),
+        ({"k": None, "ks": np.int64([3, 3]), "max_k": 3}, [[4, 2, 1], [8, 6, 1]]),
     ],
 )
 def test_each_parameter_shapes_the_probabilities(kind, options, expected):
-    options = kind.put_all(options)
+    options = kind.put_all({"k": 3, **options})
     last = kind.put(np.stack([LOGITS[::-1], LOGITS], axis=1))[:, -1, :]
-    tokens, survivors, probabilities = map(kind.get, sample(last, 3, seed=1, position=2, survivors=True, **options))
+    tokens, survivors, probabilities = map(kind.get, sample(last, seed=1, position=2, survivors=True, **options))
     expected = np.array(expected)
     np.testing.assert_allclose(probabilities, expected / expected.sum(1, keepdims=True), rtol=1e-5)
     assert survivors.tolist() == np.where(expected > 0, [[1, 2, 0], [0, 3, 1]], -1).tolist()
@@ -45,7 +45,7 @@ def test_a_token_depends_on_seed_and_position_alone(kind):
 def test_without_k_all_tokens_are_candidates(kind):
     logits = np.random.default_rng(3).normal(size=(4, 4200)).astype("float32")
     draw = {"seed": [1, 2, 3, 4], "position": 0, "top_p": 0.99, "ks": np.array([-1, 1, 5000, 9])}
-    tokens, survivors, _ = sample(logits, 4200, survivors=True, **draw)
+    tokens, survivors, _ = sample(logits, survivors=True, **draw)
     assert kind.get(sample(kind.put(logits), **kind.put_all(draw)).tokens).tolist() == tokens.tolist()
     assert [count > 3500 for count in (survivors >= 0).sum(1)] == [True, False, True, False]
     assert tokens[1] == logits[1].argmax()
@@ -56,12 +56,14 @@ def test_without_k_all_tokens_are_candidates(kind):
 @pytest.mark.parametrize("ks", [None, [20, -1]])
 def test_a_k_above_the_vocabulary_lets_all_tokens_pass(kind, ks):
     logits, draw = kind.put(LOGITS), {"seed": [3, 4], "position": 0, "ks": ks}
-    found = sample(logits, 6, survivors=True, log_probabilities="survivors", **draw)
+    bound = "k" if ks is None else "max_k"
+    found = sample(logits, survivors=True, log_probabilities="survivors", **draw, **{bound: 6})
     assert kind.get(found.survivors).tolist() == [[1, 2, 0, 3, -1, -1], [0, 3, 1, 2, -1, -1]]
     weights = np.array([[8, 4, 2, 2, 0, 0], [8, 6, 1, 1, 0, 0]])
     np.testing.assert_allclose(kind.get(found.probabilities), weights / 16, rtol=1e-5)
     for k in (None, 50, 2**31 - 1):
-        assert kind.lists(sample(logits, k, log_probabilities="survivors", **draw)[:2]) == kind.lists(found[:2])
+        other = sample(logits, log_probabilities="survivors", **draw, **{bound: k})
+        assert kind.lists(other[:2]) == kind.lists(found[:2])
     assert kind.lists(sample(logits[:, :0], 1, survivors=True, **draw)) == [[-1, -1], [[-1], [-1]], [[0], [0]]]
 
 

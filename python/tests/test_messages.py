@@ -44,8 +44,8 @@ def accumulate(x: Any, k: Any, **options: Any) -> Any:
 CALLS: dict[Call, dict[str, Any]] = {
     topk: {"x": X, "k": 2, "lengths": EACH, "ks": EACH, "index_offsets": EACH, "mask": X > 1},
     select: {"x": X, "k": 2, "starts": EACH, "ends": EACH + 2, "page_table": IDS, "page_size": 1},
-    sample: {"logits": X, "k": 2, "seed": EACH, "position": EACH, "top_p": np.float32([0.5, 1]), "ks": EACH},
-    filter_logits: {"logits": X, "k": 2, "temperature": np.float32([1, 2])},
+    sample: {"logits": X, "k": 2, "seed": EACH, "position": EACH, "top_p": np.float32([0.5, 1])},
+    filter_logits: {"logits": X, "k": None, "ks": EACH, "max_k": 2, "temperature": np.float32([1, 2])},
     route: {"logits": X, "k": 2, "activation": "identity", "bias": X[0], "padding": EACH > 1},
     merge: {"values": X, "ids": IDS, "k": 2, "largest": True, "id_offsets": EACH},
     accumulate: {"x": X, "k": 2, "ids": IDS},
@@ -64,6 +64,8 @@ FIRSTS = [each for each in ARRAYS if each.values[1] == next(iter(CALLS[each.valu
 
 
 def called(kind: Kind, function: Call, **changed: Any) -> Any:
+    if function is filter_logits and "k" in changed:
+        changed |= {"ks": None, "max_k": None}
     return function(**{**kind.put_all(CALLS[function]), **changed})
 
 

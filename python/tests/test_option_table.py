@@ -28,6 +28,10 @@ def packed(x, **options):
     return topk_packed(x.reshape((-1,)), 2, offsets=[0, 6, 12], **options)
 
 
+def with_k(options):
+    return options if "ks" in options else {"k": 2, **options}
+
+
 def calls(kind):
     ids = kind.put(np.arange(12).reshape(1, 2, 6))
     return {
@@ -36,8 +40,8 @@ def calls(kind):
         "topk_packed": packed,
         "merge": lambda x, **options: merge([x], ids, 2, **{"largest": True} | options),
         "Accumulator": accumulated,
-        "sample": lambda x, **options: sample(x, 2, seed=0, position=0, survivors=True, **options),
-        "filter_logits": lambda x, **options: [filter_logits(x, 2, **options)],
+        "sample": lambda x, **options: sample(x, seed=0, position=0, survivors=True, **with_k(options)),
+        "filter_logits": lambda x, **options: [filter_logits(x, **with_k(options))],
         "route": lambda x, **options: route(x, 2, activation="identity", **options),
     }
 
@@ -84,12 +88,12 @@ def test_a_function_takes_what_the_table_says(kind, function, row):
 def test_what_a_negative_ks_means(kind):
     x, functions = kind.put(KEYS), calls(kind)
     for name in ("topk", "sparsify", "topk_packed", "sample", "filter_logits"):
-        is_bound = name in ("sample", "filter_logits")
-        if not is_bound:
+        turns_off = name in ("sample", "filter_logits")
+        if not turns_off:
             with pytest.raises(ValueError, match="is -1"):
                 functions[name](x, ks=[-1, 1] if kind.device == "cuda" else kind.put([-1, 1]))
-        if is_bound or kind.device == "cuda":
-            given, meant = kind.put([-1, 1]), kind.put([2 if is_bound else 0, 1])
+        if turns_off or kind.device == "cuda":
+            given, meant = kind.put([-1, 1]), kind.put([6 if turns_off else 0, 1])
             assert described(kind, functions[name](x, ks=given)) == described(kind, functions[name](x, ks=meant))
 
 

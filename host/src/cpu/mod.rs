@@ -33,6 +33,7 @@ pub(crate) use draw::{Search, Sorted, Vocabulary, Weights, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
+pub(crate) use ranks::Order;
 pub(crate) use route::{route, scratch_bytes as routing_scratch_bytes};
 pub(crate) use runtime::scratch::{collected, filled, reserve};
 #[cfg(feature = "forced-level")]

@@ -15,7 +15,7 @@ pub(super) const AHEAD_BYTES: usize = 4096;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Order<R> {
+pub(crate) struct Order<R> {
     /// All ones where the smallest keys are wanted. Applied after −0.0 was folded into +0.0, so that the
     /// fold holds in either direction.
     flip: R,
@@ -29,7 +29,7 @@ impl<R: Ranked> Order<R> {
 
     /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones,
     /// and then their sign bit is flipped here.
-    pub(super) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
+    pub(crate) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let sign = R::narrow_masks(key.masks()).m2 ^ R::narrow_masks(K::TYPE.masks()).m2;
         let reversed = match direction {
             Direction::Largest => R::ZERO,
@@ -52,7 +52,7 @@ impl<R: Ranked> Order<R> {
     /// one of two sums by its sign, four vector instructions with the order of NaNs and the direction.
     /// For a negative float that is one more than `Key::ordered`, so the two must not be compared.
     #[inline(always)]
-    pub(super) fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
+    pub(crate) fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
         if !is_float::<K>() {
             return self.directed(key.ordered());
         }

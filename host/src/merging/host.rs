@@ -2,8 +2,9 @@
 
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
+use super::two_lists::merge_into;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
-use crate::call::{Call, Form, Spec};
+use crate::call::{Call, Spec};
 use crate::cpu::{collected, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
@@ -12,6 +13,7 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::request::select;
+use crate::requirement::Contract;
 use crate::segments::Segments;
 use crate::table::Mask;
 use crate::validate::HostShape;
@@ -49,8 +51,7 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
 }
 
 impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of the selection from the chunk, which `run` leaves out for very short
-    /// rows.
+    /// The [plan](crate::Job::plan) of the selection from the chunk.
     ///
     /// # Errors
     ///
@@ -65,7 +66,7 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         })
     }
 
-    /// Merges the best items of the chunk with those so far, by selections on the engine of `env`.
+    /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
     ///
     /// # Errors
     ///
@@ -75,36 +76,38 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let length = self.checked()?;
         let Self { accumulator, chunk, .. } = self;
         let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
-        let whole = chunk.short_rows(goal, length);
-        let k = if whole.is_some() { length } else { goal.k.min(length) };
-        let (mut selected, mut columns) = (Vec::new(), filled(0, goal.queries * k)?);
-        if whole.is_some() {
-            columns
-                .chunks_mut(k)
-                .for_each(|row| row.iter_mut().zip(0..).for_each(|(to, column)| *to = column));
-        } else {
-            selected = filled(K::zeroed(), goal.queries * k)?;
-            chunk.with_selection(goal, length, &mut selected, &mut columns, |call| {
-                env.engine.run(call, &spec)
-            })?;
+        let k = goal.k.min(length);
+        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
+        chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
+        let best = &mut accumulator.best;
+        let has_two_lists =
+            held > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !goal.by_magnitude;
+        if !(has_two_lists && merge_into(goal, (best.keys, best.ids), (&keys, &chunk.ids_at(&columns, k)?))?)
+        {
+            let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+            join(&env.engine, &spec, goal, best, held, (lists, true))?;
         }
-        let keys = whole.unwrap_or(&selected);
-        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys, &columns);
-        join(&env.engine, &spec, goal, &mut accumulator.best, held, (lists, whole.is_none()))?;
         accumulator.advance(length, chunk.ids.is_some());
         Ok(())
     }
 }
 
-impl<'i, K: Key> Chunk<'i, K, HostMemory> {
-    /// The keys of a checked chunk, if its rows are lists as they lie, and so short that a selection from
-    /// them would cost more than it saves the merge.
-    fn short_rows(self, goal: Goal, length: usize) -> Option<&'i [K]> {
-        const SHORT: usize = 32;
-        let (keys, Form::Rows { pitch, starts: None, .. }, 1) = self.keys.lower() else { return None };
-        let is_dense = pitch.is_none_or(|pitch| pitch == length);
-        let is_plain = is_dense && self.mask.is_none() && self.ids.is_none();
-        keys.get(..goal.queries * length).filter(|_| is_plain && (1..=SHORT).contains(&length))
+impl<K: Key> Chunk<'_, K, HostMemory> {
+    /// The ids of `k` columns for each query. That of the column −1 is negative, and so is one that is too
+    /// large.
+    fn ids_at(self, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
+        let first = i64::try_from(self.first_id).unwrap_or(i64::MIN);
+        let mut ids = collected(
+            columns.iter().map(|&column| if column < 0 { NO_ID } else { first.wrapping_add(column.into()) }),
+        )?;
+        if let Some((table, pitch)) = self.ids {
+            for (query, (ids, columns)) in ids.chunks_mut(k).zip(columns.chunks(k)).enumerate() {
+                for (id, &column) in ids.iter_mut().zip(columns) {
+                    *id = usize::try_from(column).map_or(NO_ID, |column| table[query * pitch + column]);
+                }
+            }
+        }
+        Ok(ids)
     }
 
     /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is

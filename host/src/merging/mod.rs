@@ -42,6 +42,7 @@ mod accumulator;
 mod device;
 mod host;
 mod lists;
+mod two_lists;
 
 pub use accumulator::{Accumulator, Adding};
 pub use lists::{Lists, Merging, merge};

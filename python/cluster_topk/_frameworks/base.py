@@ -64,8 +64,8 @@ class Framework(ABC):
         """Copies the elements of an array of the same shape."""
 
     @abstractmethod
-    def marked(self, to: Any, places: Any) -> Any:
-        """`to`, or a copy, with true in the elements of each row that the same row of `places` names."""
+    def put(self, to: Any, places: Any, value: bool) -> Any:
+        """`to`, or a copy, with `value` in the elements of each row that the same row of `places` names."""
 
     @abstractmethod
     def packed(self, bits: Any) -> Any:

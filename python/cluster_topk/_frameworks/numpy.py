@@ -65,11 +65,11 @@ class NumPy(Framework):
         with self.working(to):
             self.module.copyto(self.plain(to), source)
 
-    def marked(self, to: Any, places: Any) -> Any:
+    def put(self, to: Any, places: Any, value: bool) -> Any:
         # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.
         grid = self.module.indices(places.shape[:-1])
         row_indices = [grid[dim, ..., None] for dim in range(grid.shape[0])]
-        to[(*row_indices, places)] = self.allocate(to, (), "bool", True)
+        to[(*row_indices, places)] = self.allocate(to, (), "bool", value)
         return to
 
     def packed(self, bits: Any) -> Any:

@@ -97,16 +97,9 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
     framework.assume(length >= 0)
-    # To drop the tokens outside the row would wait for the device. So they mark a spare word, which is cut off.
-    word_count = (length + 31) // 32
-    spare_place = 32 * word_count
+    # To drop the tokens outside the row would wait for the device. So they go to a spare place, which is cut off.
     with framework.working(tokens):
         places = framework.converted(tokens, "int64")
-        places = framework.module.where((places < 0) | (places >= length), spare_place, places)
-        marks = framework.allocate(tokens, (*tokens.shape[:-1], spare_place + 32), "bool", False)
-        marks = framework.marked(marks, places)
-        packed = words(framework, marks)[..., :word_count]
-        if not allowed:
-            # Words are far fewer than marks. Behind the row the bits stay 0.
-            packed = packed ^ words(framework, framework.allocate(tokens, (length,), "bool", True))
-        return framework.converted(packed, "int32")
+        places = framework.module.where((places < 0) | (places >= length), length, places)
+        marks = framework.allocate(tokens, (*tokens.shape[:-1], length + 1), "bool", not allowed)
+        return words(framework, framework.put(marks, places, bool(allowed))[..., :length])

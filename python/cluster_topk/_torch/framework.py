@@ -101,8 +101,8 @@ class Torch(Framework):
     def assign(self, to: Tensor, source: Tensor) -> None:
         to.copy_(source)
 
-    def marked(self, to: Tensor, places: Tensor) -> Tensor:
-        return to.scatter(-1, places, True)
+    def put(self, to: Tensor, places: Tensor, value: bool) -> Tensor:
+        return to.scatter(-1, places, value)
 
     def packed(self, bits: Tensor) -> Tensor:
         shifts = torch.arange(32, dtype=torch.int32, device=bits.device)

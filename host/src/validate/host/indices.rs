@@ -30,11 +30,6 @@ pub(super) struct PageRows<'a> {
 }
 
 impl PageRows<'_> {
-    /// The indices that a row of the table translates.
-    fn covered(&self) -> IndexRange {
-        IndexRange::of_pages(self.pitch as u64, self.page_size)
-    }
-
     /// Checks the slots of `keys` keys from the `first` on, all of which the row of the `segment` covers.
     fn check_slots(
         &self,
@@ -83,12 +78,14 @@ impl HostShape<'_> {
         });
         let offsets = Some(map.offset.map_or(Source::Immediate(0), |offset| offset.source));
         // A GPU cannot tell that all rows are empty, so on both engines one offset must suit a first key.
+        // Beside a page table it cuts the rows to that instead.
         if let Some(Source::Immediate(offset)) = map.offset.map(|offset| offset.source)
+            && pages.is_none()
             && self.max_size == 0
             && self.num_segments > 0
             && bound > 0
         {
-            pages.as_ref().map(PageRows::covered).as_ref().unwrap_or(&output).holds_run(0, offset, 1)?;
+            output.holds_run(0, offset, 1)?;
         }
         let skipped = eligible.skipped_bits(K::TYPE);
         self.check_mapping(&Mapping { offsets, pages, output }, &|segment, key| {
@@ -146,7 +143,7 @@ impl HostShape<'_> {
         } else {
             self.num_segments
         };
-        let covered = pages.as_ref().map(PageRows::covered);
+        let covered = pages.as_ref().map(|pages| IndexRange::of_pages(pages.pitch as u64, pages.page_size));
         for segment in 0..segments.min(self.num_segments) {
             let HostSegment { len, k, .. } = self.segment(segment);
             let offset = offsets.and_then(|offsets| offsets.get(segment));

@@ -82,7 +82,7 @@ def _with_arrays(arguments: dict[str, Any], parameters: Iterable[str]) -> dict[s
 
 
 def _bounded_by_k(k: int, ks: Tensor) -> dict[str, Any]:
-    """Programs that commit 9525bc86 has exported may have both. There `k` stands in for each of `ks` outside 1 to `k`."""
+    """Programs that commit 9525bc86 has exported may have both. There `k` stands in for any of `ks` outside it."""
     if not 1 <= k <= MOST_K:
         return {"k": None}
     ks = ks.long()

@@ -79,9 +79,9 @@ fn accumulated_chunks_are_the_best_of_all_keys() {
     }
 }
 
-/// Plain chunks of up to 32 keys are merged without a selection of their own.
+/// Chunks without empty places are merged as sorted lists, once the rows are full.
 #[test]
-fn short_plain_chunks_are_accumulated_like_others() {
+fn plain_chunks_are_accumulated_with_their_ties_in_order() {
     for (length, k) in [1, 5, 32, 33].into_iter().flat_map(|length| [1, 4, 40].map(|k| (length, k))) {
         let key = |query: usize, column: usize| ((query + 1) * column * 7 % 11) as u32;
         let (mut keys, mut ids) = (vec![99; 3 * k], vec![99; 3 * k]);
@@ -98,6 +98,14 @@ fn short_plain_chunks_are_accumulated_like_others() {
             assert_eq!(found, expected[..k], "{k} of chunks of {length}");
         }
     }
+}
+
+#[test]
+fn an_accumulator_resumes_from_rows_in_any_order() {
+    let (mut keys, mut ids) = ([1, 9, 5], [0, 1, 2]);
+    let mut accumulator = Accumulator::new(Largest, [1, 3], &mut keys, &mut ids).resume(3);
+    accumulator.add(Segments::rows(&[7, 0], 1, 2)).run(&Env::cpu()).unwrap();
+    assert_eq!((keys, ids), ([9, 7, 5], [1, 3, 2]));
 }
 
 #[test]
