@@ -240,10 +240,27 @@ def filter_work(call: Call, generator: Any) -> Work:
 
 
 @cache
-def random_number(position: int) -> float:
-    """That of every row with the seed 0 and this position. Equally likely tokens reveal it."""
-    count = 2**18
-    return (int(sample(torch.zeros(count), seed=0, position=position).tokens) + 0.5) / count
+def key_of_race(position: int) -> list[int]:
+    """Philox4x32-10 of this position, under the seed 0."""
+    words = [position, 0, 0, 0]
+    for nth in range(10):
+        first, third = words[0] * 0xD2511F53, words[2] * 0xCD9E8D57
+        high = (third >> 32) ^ words[1] ^ (nth * 0x9E3779B9), (first >> 32) ^ words[3] ^ (nth * 0xBB67AE85)
+        words = [word % 2**32 for word in (high[0], third, high[1], first)]
+    return words
+
+
+def variates(position: int, like: Any) -> Any:
+    """Those of the tokens of a row like this one, by the formulas of `abi/src/params/race.rs`."""
+
+    def mixed(a: int, b: int, c: int, d: int) -> Any:
+        words = (torch.arange(like.shape[-1], device=like.device) * (d | 1) + a) % 2**32
+        words = ((words ^ (words >> 16)) * 0x21F0AAAD + b) % 2**32
+        return ((words ^ (words >> 15)) * 0x735A2D97 + c) % 2**32
+
+    a, b, c, d = key_of_race(position)
+    fractions = ((mixed(b, c, d, a) >> 9).double() + 0.5) / 2**23
+    return -(-((mixed(a, b, c, d) >> 1) + fractions) / 2**31).log1p()
 
 
 def sample_work(call: Call, generator: Any) -> Work:
@@ -260,7 +277,7 @@ def sample_work(call: Call, generator: Any) -> Work:
         return tokens.gather(1, winners(logits))
 
     def is_right(ours: Any, _: Any) -> bool:
-        """The probabilities of the survivors, best first, must pass the random number at the drawn token."""
+        """Of the survivors the drawn token must have the highest score."""
         survivors = x
         if call.case != "plain":
             survivors = filter_logits(x, **filters(call))
@@ -269,12 +286,8 @@ def sample_work(call: Call, generator: Any) -> Work:
         tokens = ours.tokens.long()[:, None]
         if ((tokens < 0) | (tokens >= x.shape[1])).any():
             return False
-        weights, drawn = weights_of(survivors), x.gather(1, tokens)
-        is_earlier = (x > drawn) | ((x == drawn) & (torch.arange(x.shape[1], device=x.device) < tokens))
-        total = weights.sum(1)
-        before, own = (weights * is_earlier).sum(1) / total, weights.gather(1, tokens)[:, 0] / total
-        number = random_number(position)
-        return bool(((own > 0) & (before < number + TOLERANCE) & (before + own > number - TOLERANCE)).all())
+        scores = weights_of(survivors) / variates(position, x)
+        return bool((scores.gather(1, tokens)[:, 0] >= scores.amax(1) * (1 - TOLERANCE)).all())
 
     seeds = torch.zeros(len(x), dtype=torch.int64, device=x.device)
     return Work(partial(sample, x, seed=seeds, position=position, **filters(call)), theirs, is_right)

@@ -1,10 +1,12 @@
 //! The memory of an array, as the library takes it.
 
 use crate::dtype::with_type;
-use cluster_topk::KeyType;
+use crate::error::raised;
 use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::{HostMemory, Input, Memory, Output};
 use cluster_topk::numbers::Integers;
+use cluster_topk::{Error, KeyType};
+use pyo3::PyResult;
 use std::{ptr, slice};
 
 /// The elements from the first of an array to its last. The address is a multiple of their size, and not null
@@ -114,4 +116,12 @@ impl Addressed for DeviceMemory {
         // SAFETY: as above.
         Written(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
     }
+}
+
+/// Room for a copy of elements of any type. `vec!` would end the process if there is none.
+pub(crate) fn zeros(count: usize) -> PyResult<Vec<u64>> {
+    let (mut words, bytes) = (Vec::new(), (count as u64).saturating_mul(8));
+    words.try_reserve_exact(count).map_err(|_| raised(Error::OutOfMemory { bytes }))?;
+    words.resize(count, 0);
+    Ok(words)
 }

@@ -119,7 +119,7 @@ def test_the_operators_as_a_program_of_9525bc86_calls_them(kind):
 @pytest.mark.parametrize("rows", [(), (1,), (3,)])
 @pytest.mark.parametrize("form", ["a number", "a tensor", "one for each row"])
 def test_the_randomness_of_vmap(kind, rows, form):
-    torch, x = kind.xp, kind.xp.zeros(5, *rows, 20_000)
+    torch, x = kind.xp, kind.xp.zeros(5, *rows, 100_000)
     seed = {"a number": 7, "a tensor": torch.tensor(7), "one for each row": torch.arange(x[0, ..., 0].numel())}[form]
     seed = seed.reshape(rows) if form == "one for each row" else seed
 
@@ -128,12 +128,17 @@ def test_the_randomness_of_vmap(kind, rows, form):
 
     different = torch.vmap(draw, randomness="different")(x)
     assert len(different.unique()) == different.numel()
-    assert different[0].equal(draw(x[0]))
     for randomness in ("same", "error"):
         assert torch.vmap(draw, randomness=randomness)(x).tolist() == [draw(x[0]).tolist()] * 5
     # Items with seeds of their own draw by these.
     seeds = torch.tensor([1, 2, 1, 3, 1])
     in_a_loop = torch.stack([draw(x[0], seed) for seed in seeds])
     assert torch.vmap(draw, randomness="different")(x, seeds).equal(in_a_loop)
-    nested = torch.vmap(torch.vmap(draw, randomness="different"), randomness="same")(x.expand(2, *x.shape))
-    assert nested.tolist() == [different.tolist()] * 2
+
+    def nested(outer, inner):
+        return torch.vmap(torch.vmap(draw, randomness=inner), randomness=outer)(x.expand(2, *x.shape))
+
+    assert nested("same", "different").tolist() == [different.tolist()] * 2
+    for found, count in [(nested("different", "same"), 2), (nested("different", "different"), 10)]:
+        assert len(found.unique()) == count * different[0].numel()
+    assert nested("different", "same").diff(dim=1).eq(0).all()

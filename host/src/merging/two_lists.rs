@@ -5,6 +5,7 @@ use super::Goal;
 use crate::cpu::{Order, filled};
 use crate::error::Error;
 use crate::key::Key;
+use bytemuck::{Zeroable, cast, cast_slice, cast_slice_mut};
 use core::hint::select_unpredictable;
 
 /// Merges a sorted list for each query into the full rows of `keys` and `ids`, whose items come first among
@@ -18,15 +19,19 @@ pub(super) fn merge_into<K: Key>(
     (listed, listed_ids): (&[K], &[i64]),
 ) -> Result<bool, Error> {
     let (order, Goal { queries, k, .. }) = (Order::of::<K>(K::TYPE, goal.direction, goal.nans), goal);
-    let (keys, ids, length) = (&mut keys[..queries * k], &mut ids[..queries * k], listed.len() / queries);
+    // A choice between two floats would be a branch.
+    let (keys, listed): (&mut [K::Ordered], &[K::Ordered]) =
+        (cast_slice_mut(&mut keys[..queries * k]), cast_slice(listed));
+    let rank = |bits: K::Ordered| order.rank(cast::<_, K>(bits));
+    let (ids, length) = (&mut ids[..queries * k], listed.len() / queries);
     let has_negative = |ids: &[i64]| ids.iter().fold(0, |all, id| all | id) < 0;
-    let is_sorted = |row: &[K]| {
-        row.array_windows().fold(true, |all, &[one, next]| all & (order.rank(one) >= order.rank(next)))
+    let is_sorted = |row: &[K::Ordered]| {
+        row.array_windows().fold(true, |all, &[one, next]| all & (rank(one) >= rank(next)))
     };
     if has_negative(ids) || has_negative(listed_ids) || k > 1 && !keys.chunks_exact(k).all(is_sorted) {
         return Ok(false);
     }
-    let mut merged = filled((K::zeroed(), 0), k)?;
+    let mut merged = filled((K::Ordered::zeroed(), 0), k)?;
     let rows = keys.chunks_exact_mut(k).zip(ids.chunks_exact_mut(k));
     for ((keys, ids), (listed, listed_ids)) in
         rows.zip(listed.chunks_exact(length).zip(listed_ids.chunks_exact(length)))
@@ -35,8 +40,11 @@ pub(super) fn merge_into<K: Key>(
         for to in &mut merged {
             // Both are read, since a branch on where an item comes from would often be mispredicted.
             let at = taken.min(length - 1);
-            let is_new = (taken < length) & (order.rank(listed[at]) > order.rank(keys[held]));
-            *to = select_unpredictable(is_new, (listed[at], listed_ids[at]), (keys[held], ids[held]));
+            let is_new = (taken < length) & (rank(listed[at]) > rank(keys[held]));
+            *to = (
+                select_unpredictable(is_new, listed[at], keys[held]),
+                select_unpredictable(is_new, listed_ids[at], ids[held]),
+            );
             (held, taken) = (held + usize::from(!is_new), taken + usize::from(is_new));
         }
         for ((key, id), &item) in keys.iter_mut().zip(ids).zip(&merged) {

@@ -88,8 +88,8 @@ def sample(
             do 0, a negative number and one above 2**31 - 1.
         seed: The random number of a token depends only on its id, and on its row's seed and position. With an array of
             seeds a sequence draws the same tokens at any place of a batch. One seed for several rows is the batch's,
-            and makes them independent. The items that `torch.vmap` maps draw as in a loop, but with
-            `randomness="different"` independently of each other.
+            and makes them independent. The items of `torch.vmap` draw as in a loop. With `randomness="different"` those
+            that share their seeds are independent, too, if `vmap` maps `logits` or another argument of the call.
         position: Which token of the sequence is drawn. Advance it with each token. Draws with one seed and position
             share their random numbers, so a draft and its target mostly agree, and speculative decoding can compare
             their tokens. A verification by rejection assumes independent draws, and needs different positions.
@@ -100,9 +100,9 @@ def sample(
         top_p_among: What `top_p` is a share of: the "survivors" of top-k and min-p, or, as in SGLang, the whole
             "vocabulary" after mask and temperature. A token then survives if each filter on its own would keep it.
         ks: In place of `k`, integers of shape `rows`: a `k` for each row. A 0 or -1 turns top-k off for its row.
-        max_k: The largest of `ks`, or more. A GPU chooses its kernels by it, so make it tight. Below the vocabulary it
-            admits no row whose top-k is off. A `ks` that breaks it is a ValueError, except in an array on a GPU, where
-            it counts as `max_k`.
+        max_k: The largest of `ks`, or more. A GPU chooses its kernels by it, so make it tight. If it is below the
+            vocabulary, no row may exceed it or turn top-k off. That is a ValueError, except in an array on a GPU, where
+            such a count means `max_k`.
         mask: As for `topk`.
         survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
             shape `(*rows, k)` or `(*rows, max_k)`, padded with -1 and 0. Without either they have that of the logits,

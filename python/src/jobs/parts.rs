@@ -2,11 +2,10 @@
 
 use crate::argument::Object;
 use crate::array::Array;
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, zeros};
 use crate::dtype;
-use crate::error::raised;
 use crate::framework::Framework;
-use cluster_topk::{Error, KeyType};
+use cluster_topk::KeyType;
 use pyo3::PyResult;
 use std::{ptr, slice};
 
@@ -38,11 +37,7 @@ impl<'py> Parts<'py> {
         let Buffer { len, dtype, .. } = self.0[0].1;
         let of_part = len * dtype::size(dtype);
         let bytes = of_part.saturating_mul(self.count());
-        let mut words = Vec::new();
-        words
-            .try_reserve_exact(bytes.div_ceil(8))
-            .map_err(|_| raised(Error::OutOfMemory { bytes: bytes as u64 }))?;
-        words.resize(bytes.div_ceil(8), 0u64);
+        let mut words = zeros(bytes.div_ceil(8))?;
         let places = bytemuck::cast_slice_mut::<u64, u8>(&mut words)[..bytes].chunks_mut(of_part.max(1));
         for (place, (_, buffer)) in places.zip(&self.0) {
             // SAFETY: the array is alive, has so many bytes, which are not none, and this thread has the GIL.

@@ -6,10 +6,11 @@
 use super::ragged::Ragged;
 use super::rows::Rows;
 use super::selection::Selection;
-use crate::buffer::Buffer;
-use crate::dtype::with_type;
+use crate::buffer::{Buffer, zeros};
+use crate::dtype::{self, with_type};
 use crate::engine::keeping_context;
 use crate::error::raised;
+use bytemuck::{cast_slice, cast_slice_mut};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DriverError, result};
 use pyo3::exceptions::PyRuntimeError;
@@ -55,15 +56,21 @@ impl Selection<'_> {
     /// The buffers lie on the engine's device, and are alive.
     pub(super) unsafe fn groups(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<Vec<Group>> {
         let [begins, ends] = self.ragged.and_then(Ragged::windows).expect("only windows need groups");
-        // SAFETY: the caller's promise.
-        let read = |buffer| unsafe { numbers(gpu, buffer) };
-        let both = py.detach(|| keeping_context(|| Ok(read(begins).and_then(|all| Ok((all, read(ends)?))))));
-        let (begins, ends) = both.map_err(raised)?.map_err(|error| {
-            PyRuntimeError::new_err(format!("the lengths of the rows cannot be read: {error}"))
-        })?;
+        let read = |buffer: Buffer| {
+            let mut words = zeros(buffer.len)?;
+            // SAFETY: the caller's promise.
+            let copied = py.detach(|| keeping_context(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
+            copied.map_err(raised)?.map_err(|error| {
+                PyRuntimeError::new_err(format!("the lengths of the rows cannot be read: {error}"))
+            })?;
+            PyResult::Ok(
+                move |row: usize| with_type!(buffer.dtype, T in [I64 i64, I32 i32, U64 u64] => i128::from(cast_slice::<u64, T>(&words)[row])),
+            )
+        };
+        let (rows, begin, end) = (begins.len.min(ends.len), read(begins)?, read(ends)?);
         // As a kernel clamps them, or more.
         let most = self.most_keys_of_a_row() as i128;
-        let lengths = begins.iter().zip(ends).map(|(begin, end)| (end - begin).clamp(0, most) as usize);
+        let lengths = (0..rows).map(|row| (end(row) - begin(row)).clamp(0, most) as usize);
         Ok(grouped(lengths, self.room()))
     }
 
@@ -93,18 +100,15 @@ fn grouped(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<Group> {
     groups
 }
 
-/// The integers in a buffer, once the engine's stream has written them.
+/// Copies a buffer to the front of `words`, once the engine's stream has written it.
 ///
 /// # Safety
 ///
 /// The buffer lies on the engine's device, and is alive.
-unsafe fn numbers(gpu: &Gpu, buffer: Buffer) -> Result<Vec<i128>, DriverError> {
+unsafe fn download(gpu: &Gpu, buffer: Buffer, words: &mut [u64]) -> Result<(), DriverError> {
     gpu.stream().context().bind_to_thread()?;
-    with_type!(buffer.dtype, T in [I64 i64, I32 i32, U64 u64] => {
-        let mut copy: Vec<T> = vec![0; buffer.len];
-        // SAFETY: the caller's promise, and the copy is not touched before the stream has been waited for.
-        unsafe { result::memcpy_dtoh_async(&mut copy, buffer.address as u64, gpu.stream().cu_stream()) }?;
-        gpu.stream().synchronize()?;
-        Ok(copy.into_iter().map(i128::from).collect())
-    })
+    let copy = &mut cast_slice_mut::<u64, u8>(words)[..buffer.len * dtype::size(buffer.dtype)];
+    // SAFETY: the caller's promise, and the copy is not touched before the stream has been waited for.
+    unsafe { result::memcpy_dtoh_async(copy, buffer.address as u64, gpu.stream().cu_stream()) }?;
+    gpu.stream().synchronize()
 }

@@ -24,8 +24,8 @@ _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 _PARAMETERS = ("seed", "position", *_FLOATS)
 # The place of `seed_array` among the arguments of `sample`.
 _SEEDS = 4
-# From a row's seed in one item of `vmap` to that in the next. No program's own seeds lie so far apart.
-_SEED_STEP = 0x61C8_8646_80B5_83EB
+# Its powers keep apart the seeds that nested calls of `vmap` make from a row's seed and the numbers of their items.
+_SEED_FACTOR = 0x61C8_8646_80B5_83EB
 
 
 def _sample(
@@ -168,13 +168,15 @@ def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, 
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
 
     if seeds is None and not are_independent:
-        batched[_SEEDS] = logits.new_full(logits.shape[:1], options.get("seed", 0), dtype=torch.int64)
+        # Not by `new_full`: an outer `vmap` would take them for seeds that it maps.
+        seed = options.get("seed", 0)
+        batched[_SEEDS] = torch.full(logits.shape[:1], seed, dtype=torch.int64, device=logits.device)
     # The call refuses seeds of any other dtype.
     elif seeds is not None and "int" in str(seeds.dtype):
         batched[_SEEDS] = seeds.to(logits.device, torch.int64)
         if are_independent and seeds.dim() > 1:
-            items = TORCH.counting(logits, info.batch_size).reshape(-1, *[1] * (seeds.dim() - 1))
-            batched[_SEEDS] = batched[_SEEDS] + items * _SEED_STEP
+            items = torch.arange(1, info.batch_size + 1, device=logits.device).reshape(-1, *[1] * (seeds.dim() - 1))
+            batched[_SEEDS] = (batched[_SEEDS] * _SEED_FACTOR + items) * _SEED_FACTOR
     for_all = _for_all_rows(operator, batched)
     if are_independent and (given is None or given.dim() == 0):
         # It is the seed of the whole batch.
