@@ -64,7 +64,8 @@ def test_a_k_above_the_vocabulary_lets_all_tokens_pass(kind, ks):
     for k in (None, 50, 2**31 - 1):
         other = sample(logits, log_probabilities="survivors", **draw, **{bound: k})
         assert kind.lists(other[:2]) == kind.lists(found[:2])
-    assert kind.lists(sample(logits[:, :0], 1, survivors=True, **draw)) == [[-1, -1], [[-1], [-1]], [[0], [0]]]
+    empty = sample(logits[:, :0], survivors=True, **draw, **{bound: 1})
+    assert kind.lists(empty) == [[-1, -1], [[-1], [-1]], [[0], [0]]]
 
 
 @pytest.mark.parametrize("survivors", [False, True])

@@ -470,7 +470,9 @@ def test_arrays_that_differ_within_a_batch(kind):
 def test_vmap_makes_one_call_of_a_batch(kind):
     x = distinct(kind, 4, 3, 8)
     for name in ("sparsify", "sparsify of all", "filter_logits", "route", "tokens", "merge"):
-        graph = make_fx(torch.vmap((WITH_GRADIENT | WITHOUT_GRADIENT)[name][0]))(x).graph
+        # Otherwise the rows of each item would count from 0 under their one seed, which takes a loop.
+        randomness = "different" if name == "tokens" else "error"
+        graph = make_fx(torch.vmap((WITH_GRADIENT | WITHOUT_GRADIENT)[name][0], randomness=randomness))(x).graph
         assert sum(str(node.target).startswith("cluster_topk") for node in graph.nodes) == 1, name
 
 

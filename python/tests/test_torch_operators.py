@@ -104,7 +104,7 @@ def test_a_k_above_the_vocabulary(kind, how):
         sizes = {"x": {1: torch.export.Dim("vocabulary", min=3, max=1000)}}
         heads = torch.export.export(Heads(), (distinct(kind, 2, 9),), dynamic_shapes=sizes).module()
     else:
-        heads = torch.vmap(Heads())
+        heads = torch.vmap(Heads(), randomness="different")
     for vocabulary in (4, 9):
         x = distinct(kind, 2, vocabulary) / 8
         tokens, survivors, probabilities, *filtered = heads(x)

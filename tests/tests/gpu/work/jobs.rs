@@ -35,8 +35,12 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let bytes = sampling.workspace_bytes(&env).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(bytes.max(1)).unwrap();
     let work = counted(stream, &logits, || sampling.workspace(&mut workspace).run(&env).unwrap());
-    assert!(bytes == 0 && work.read <= 3 * 4 * 151_936, "{bytes} bytes, {work:?}");
-    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
+    // Nearly all of these flat logits survive, so the race reads them once more.
+    assert!(bytes == 0 && work.read <= 4 * 4 * 151_936, "{bytes} bytes, {work:?}");
+    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 3, "{work:?}");
+
+    let unfiltered = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
+    assert_eq!(counted(stream, &logits, || unfiltered.run(&env).unwrap()).read, 4 * 151_936);
 }
 
 /// A block draws from 16 rows of 256 logits, or filters them. Neither a distant logit nor ties cost much

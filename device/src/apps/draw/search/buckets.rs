@@ -18,8 +18,8 @@ pub(super) struct Buckets {
 }
 
 impl Buckets {
-    /// They reach down to weights of e^−22, since lighter tokens are seldom drawn. A top-k on its own often
-    /// ends among these if the model is sure of one token, so then they reach at least 64 below the best
+    /// They reach down to weights of e^−22, since top-p seldom ends among lighter tokens. A top-k on its own
+    /// often ends among them if the model is sure of one token, so then they reach at least 64 below the best
     /// logit. But they reach no further than the row's `logits`, or those of a flat row would share a few.
     #[inline(always)]
     pub(super) fn of(logits: Interval, temperature: f32, begins_with_top_k: bool) -> Self {
