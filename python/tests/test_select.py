@@ -52,6 +52,9 @@ def test_options_and_results_combine(kind, data):
     if flag():
         longest = {"offsets": 30, "windows": lengths.max()}.get(form, 40)
         options["mask"], options["mask_rows"] = words(masks[:, :longest]), (mask_rows := rng.integers(-1, 2, 3))
+        if form == "columns":
+            # Words lie along the last dimension only.
+            options["mask"] = (masks[mask_rows] | (options.pop("mask_rows") < 0)[:, None]).T
     offsets = data.draw(st.sampled_from([None, 5, np.array(6), np.array([0, 7, 3], "int32")]))
     pages, page_rows = rng.integers(0, 99, (2, 12)), rng.integers(0, 2, 3) if flag() else None
     if page_rows is not None:

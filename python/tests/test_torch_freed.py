@@ -98,6 +98,8 @@ def test_a_function_mode_does_not_see_the_check(kind):
     x, lengths = torch.ones(2, 4), torch.tensor([1, 2])
     with Seeing():
         merge([topk(x, 1, lengths=lengths)] * 2, 1, largest=True, id_offsets=0)
+        # Parts that are not contiguous are stacked by torch.
+        merge([x[:, :2]] * 2, [lengths.expand(2, 2)] * 2, 1, largest=True, id_offsets=0)
     assert "stack" in seen
     assert not {"untyped_storage", "storage_offset"} & set(seen)
 
