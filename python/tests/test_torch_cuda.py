@@ -1,5 +1,6 @@
 """torch's streams, graphs and allocator, on a GPU."""
 
+import gc
 import io
 import threading
 from contextlib import contextmanager
@@ -194,6 +195,8 @@ def test_the_gpu_of_the_tensor_tells_whether_a_graph_is_captured(kind):
 
 @pytest.mark.skipif(not IS_CUDA_EMULATED, reason="other processes take memory of a real GPU meanwhile")
 def test_memory_is_after_1000_graphs_as_after_10(kind):
+    # The graphs of earlier tests would otherwise give their memory back meanwhile.
+    gc.collect()
     x, lengths, free = distinct(kind, 1, 8), kind.put([5]), []
     out = topk(x, 1, lengths=lengths)
     for _ in range(1000):

@@ -17,7 +17,7 @@ fn the_best_are_found_in_order() {
             };
             let env = Env::cpu().require_contract(contract).expect("it is legal");
             let mut found = vec![0u32; k.min(len)];
-            max_indices(&keys, k, &mut found).run(&env).expect("it is in order");
+            max_indices(&keys, k, &mut found).without_fill().run(&env).expect("it is in order");
 
             let mut expected: Vec<u32> = (0..len as u32).collect();
             let key = |i: u32| keys[i as usize];

@@ -130,7 +130,7 @@ fn the_largest_k(device: &'static Device) {
     let request =
         max_indices(Segments::single(&keys), i32::MAX, &mut out).nan_order(NanOrder::Last).without_fill();
     request.workspace(&mut workspace).run(&env).expect("it is in order");
-    assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, u32::MAX]);
+    assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, UNTOUCHED]);
 }
 
 /// Thirteen buffers that cudarc tracks.

@@ -1,6 +1,6 @@
 //! Draws from a whole row without sorting it. Top-k and top-p are
-//! [a selection each](cluster_topk_abi::params::DrawRule::survivors), by count or by units, and the
-//! [race](super::race) follows. A call without these filters and the log-probability reads the row once.
+//! [a selection each](cluster_topk_abi::params::DrawRule::survivors), by count or by units, and the race
+//! follows. A call without these filters and the log-probability reads the row once.
 
 use super::parameters::Parameters;
 use super::race::{LongRace, Prospect};
