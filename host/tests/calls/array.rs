@@ -7,7 +7,7 @@ use std::assert_matches;
 
 fn smallest<D: Dimension>(array: &ArrayRef<i32, D>) -> Result<Vec<i32>, Error> {
     let mut smallest = vec![0; array.len() / array.shape().last().copied().unwrap_or(1).max(1)];
-    min_keys(Segments::array(array)?, 1, &mut smallest).run(&Env::cpu())?;
+    min_keys(Segments::array(array)?, 1, &mut smallest).without_fill().run(&Env::cpu())?;
     Ok(smallest)
 }
 
