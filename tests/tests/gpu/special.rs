@@ -3,6 +3,7 @@
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
+use cluster_topk::NanOrder;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, rng, specials};
 use cluster_topk_tests::key::TestKey;
@@ -202,7 +203,8 @@ fn negative_nans(device: &'static Device) {
             bits[place] = special;
         }
         let keys: Vec<f32> = bits.into_iter().map(f32::from_bits).collect();
-        let request = Request { requirement: SERVED, ..Request::single(16) };
+        let options = Options { nans: NanOrder::BySignAndPayload, ..Options::NONE };
+        let request = Request { requirement: SERVED, options, ..Request::single(16) };
         let mut given = device.run(&request, &keys).selected.remove(0);
         // The five that differ are always there; the rest tie.
         given.sort_unstable();

@@ -79,7 +79,9 @@ pub(super) fn top_k_and_top_p_share_a_search() {
         let sampling = sample(&logits, k, Draw { seed: 1, position: 0 }, &mut token);
         counted(stream, &logits, || sampling.top_p(0.95).top_p_among(Among::Vocabulary).run(&env).unwrap())
     });
-    assert!(joint.steps == ["draw_cluster_32_unsorted"] && joint.read <= 3 * 4 * 151_936, "{joint:?}");
+    // Three passes, and the few logits that the race reads again to score them exactly.
+    let most_read = 4 * (3 * 151_936 + 1024);
+    assert!(joint.steps == ["draw_cluster_32_unsorted"] && joint.read <= most_read, "{joint:?}");
     assert!(joint.busiest <= 1.1 * alone.busiest, "{joint:?} against {alone:?}");
 }
 
