@@ -147,6 +147,13 @@ impl DrawRule {
         (descending(logit) as u64) << 32 | token as u64
     }
 
+    /// The logit of the token at a [place](Self::place).
+    #[must_use]
+    #[inline(always)]
+    pub const fn logit_at(place: u64) -> f32 {
+        number_of((place >> 32) as u32)
+    }
+
     /// Whether a token has a [place](Self::place) up to the `last`.
     #[must_use]
     #[inline(always)]
@@ -168,7 +175,7 @@ impl DrawRule {
         mut selections: impl Selections,
     ) -> (u64, Mass) {
         let through = |(place, before): (u64, Mass)| {
-            (place, before.and(Mass::of(self.admitted_units(number_of((place >> 32) as u32)))))
+            (place, before.and(Mass::of(self.admitted_units(Self::logit_at(place)))))
         };
         let kth = selections.find(Limit::of_tokens(k.saturating_sub(1)), k < all.tokens);
         let (last, total) = kth.map_or((u64::MAX, all.units), through);

@@ -1,5 +1,4 @@
 use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Selections, Sums, Vocabulary};
-use crate::logits::number_of;
 
 /// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +72,7 @@ impl FilterRule {
     #[must_use]
     #[inline(always)]
     pub const fn units_at(self, place: u64) -> u64 {
-        self.draw.admitted_units(number_of((place >> 32) as u32))
+        self.draw.admitted_units(DrawRule::logit_at(place))
     }
 
     /// Whether a token survives if the last place is `last`.

@@ -10,7 +10,7 @@
 //! | contender | a token whose ceiling is not below the bar. No other can win |
 
 use super::DrawRule;
-use crate::logits::{is_possible, ln_of_one_plus, number_of};
+use crate::logits::{is_possible, ln_of_one_plus};
 
 /// The key from which the variates of a row's tokens are computed.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +91,7 @@ impl DrawRule {
         let distance = self.least_winning_exponent() * self.temperature * (1.0 + MARGIN);
         // Infinities of both signs give a NaN, which is lost.
         let of_weight = larger(f32::MIN, (self.best + distance).next_down());
-        if last == u64::MAX { of_weight } else { larger(of_weight, number_of((last >> 32) as u32)) }
+        if last == u64::MAX { of_weight } else { larger(of_weight, Self::logit_at(last)) }
     }
 
     #[inline(always)]

@@ -54,7 +54,9 @@ impl<K: Logit> Vocabulary<'_, K> {
 
     /// The first token that has the best logit, unless none is possible.
     pub(crate) fn best(self) -> Option<usize> {
-        dispatch(Largest(self)).1
+        let (best, first) = dispatch(Largest(self));
+        let (first, mut room) = (first?, [0.0; BLOCK]);
+        self.block(first, &mut room).iter().position(|&logit| logit == best).map(|nth| first + nth)
     }
 
     /// The units of all tokens, whatever min-p makes of them.
@@ -76,7 +78,7 @@ impl<K: Logit> Vocabulary<'_, K> {
     }
 }
 
-/// Finds the best logit, or −∞, and its first token.
+/// Finds the best logit, or −∞, and where the first block begins that has it.
 struct Largest<'a, K>(Vocabulary<'a, K>);
 
 impl<K: Logit> Vectorized for Largest<'_, K> {
@@ -89,8 +91,7 @@ impl<K: Logit> Vectorized for Largest<'_, K> {
             let own = largest(self.0.block(first, &mut room));
             (best, its_block) = if own > best { (own, Some(first)) } else { (best, its_block) };
         }
-        let Some(first) = its_block else { return (best, None) };
-        (best, self.0.block(first, &mut room).iter().position(|&logit| logit == best).map(|nth| first + nth))
+        (best, its_block)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::cpu::runtime::scratch::{filled, reserve};
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::logits::{descending, is_possible, number_of};
+use cluster_topk_abi::logits::{descending, is_possible};
 use cluster_topk_abi::params::{DrawRule, FilterRule, Limit, Mass, Sums};
 
 /// The bits of a float's fraction. Its significand has one more.
@@ -254,7 +254,7 @@ impl<K: Logit> Vectorized for List<'_, '_, K> {
         }
         // In a loop of their own the units are computed in vectors.
         for (place, units) in &mut *members {
-            *units = tokens.rule.admitted_units(number_of((*place >> 32) as u32));
+            *units = tokens.rule.admitted_units(DrawRule::logit_at(*place));
         }
         if tokens.need_units {
             members.retain(|&(_, units)| units > 0);

@@ -40,7 +40,6 @@ use super::vocabulary::{Extremes, Logits};
 use super::walk::{Tiles, aligned};
 use crate::arch::Scalar;
 use buckets::Buckets;
-use cluster_topk_abi::logits::number_of;
 use cluster_topk_abi::params::{Limit, Mass};
 use core::mem::replace;
 use finalists::Finalists;
@@ -206,10 +205,4 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
     pub(super) unsafe fn ties_behind(&mut self, place: u64) -> u32 {
         ties::behind(&self.row, place, self.memory.for_passes.again())
     }
-}
-
-/// The logit of the token at a place.
-#[inline(always)]
-pub(super) const fn logit_at(place: u64) -> f32 {
-    number_of((place >> 32) as u32)
 }

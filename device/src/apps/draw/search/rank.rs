@@ -3,7 +3,6 @@
 use super::finalists::Finalists;
 use super::histogram::{Histogram, TAIL};
 use super::list::List;
-use super::logit_at;
 use super::row::Row;
 use super::span::Span;
 use super::target::Target;
@@ -42,7 +41,7 @@ pub(super) unsafe fn rank<K: Scalar>(
             list.visit(within, |place| span.include(place));
             span = span.of_block(slot.again());
         }
-        list.visit(within, |place| row.add(fine, span.part_of(place), logit_at(place)));
+        list.visit(within, |place| row.add(fine, span.part_of(place), DrawRule::logit_at(place)));
         fine.finish(Span::PARTS);
         let part = fine.narrow(target);
         (within, left) = (span.part(part.number, within), part.tokens);
@@ -50,8 +49,8 @@ pub(super) unsafe fn rank<K: Scalar>(
         is_first = opaque(0) != 0;
     }
     list.visit(within, |place| {
-        let weight = row.admitted_weight(logit_at(place));
-        if row.counts(logit_at(place), weight) {
+        let weight = row.admitted_weight(DrawRule::logit_at(place));
+        if row.counts(DrawRule::logit_at(place), weight) {
             finalists.push(place, DrawRule::units_of(weight));
         }
     });

@@ -1,7 +1,6 @@
 //! Tokens with one logit. They have the same units and are ordered by their indices, so it is enough to count
 //! them.
 
-use super::logit_at;
 use super::row::Row;
 use super::target::Target;
 use super::totals::is_accountant;
@@ -84,7 +83,7 @@ pub(super) unsafe fn behind<K: Scalar>(row: &Row<'_, '_, K>, place: u64, slot: G
     let mut own = 0;
     row.logits.visit(
         row.tiles,
-        |logit| logit == logit_at(place),
+        |logit| logit == DrawRule::logit_at(place),
         |_, token| own += u32::from(token > place as u32),
     );
     slot.sum(own)

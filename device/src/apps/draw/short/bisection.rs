@@ -8,7 +8,6 @@
 use super::row::{Marks, Row};
 use super::team::any_team;
 use crate::apps::draw::interval::Interval;
-use crate::apps::draw::search::logit_at;
 use crate::arch::warp::{self, ALL};
 use cluster_topk_abi::params::{DrawRule, Limit, Mass, Selections, Sums, Teams};
 
@@ -194,7 +193,7 @@ pub(super) unsafe fn ties_behind(row: &Row<'_>, place: Option<u64>) -> u32 {
     if !any_team(place.is_some()) {
         return 0;
     }
-    let (logit, token) = place.map_or((f32::NAN, 0), |place| (logit_at(place), place as u32));
+    let (logit, token) = place.map_or((f32::NAN, 0), |place| (DrawRule::logit_at(place), place as u32));
     let ties = row.ties(logit);
     row.team.sum(ties.count_ones()) - row.marked_before(ties, token + 1)
 }
