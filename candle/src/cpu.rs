@@ -4,7 +4,7 @@ use crate::rows::Call;
 use crate::sample::Batch;
 use crate::{Error, for_each_type};
 use candle_core::{CpuStorage, Device, Tensor, WithDType};
-use cluster_topk::{Env, Key, Logit, Plan};
+use cluster_topk::{Env, Key, Logit, Plan, filled};
 
 pub(crate) fn select(call: &Call, keys: &CpuStorage) -> Result<(Tensor, Tensor), Error> {
     for_each_type!(call, keys, CpuStorage, keys => run(call, keys))
@@ -28,7 +28,7 @@ fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), 
 }
 
 pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor, Error> {
-    let mut tokens = zeros(batch.shape.elem_count())?;
+    let mut tokens = filled(0, batch.shape.elem_count())?;
     let mask = batch.mask.map(|mask| mask.mask());
     let rows = batch.call.segments(&logits[batch.call.start..]);
     batch
@@ -41,16 +41,8 @@ pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor
     )?)
 }
 
-/// Buffers for the results.
+/// Buffers for the results. Those of broadcast rows can be far larger than their tensor.
 fn results<K: Key>(call: &Call) -> Result<(Vec<K>, Vec<u32>), Error> {
-    Ok((zeros(call.shape.elem_count())?, zeros(call.shape.elem_count())?))
-}
-
-/// `vec!` would end the process if there is no memory. The results of broadcast rows can be far larger than
-/// their tensor.
-fn zeros<T: Key>(count: usize) -> Result<Vec<T>, Error> {
-    let (mut zeros, bytes) = (Vec::new(), count.saturating_mul(size_of::<T>()) as u64);
-    zeros.try_reserve_exact(count).or(Err(cluster_topk::Error::OutOfMemory { bytes }))?;
-    zeros.resize(count, T::zeroed());
-    Ok(zeros)
+    let count = call.shape.elem_count();
+    Ok((filled(K::zeroed(), count)?, filled(0, count)?))
 }

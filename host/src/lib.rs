@@ -93,6 +93,8 @@ mod validate;
 #[cfg(feature = "forced-level")]
 #[doc(hidden)]
 pub use cpu::FORCED_LEVEL;
+#[doc(hidden)]
+pub use cpu::filled;
 #[cfg(feature = "gpu")]
 pub use cudarc;
 pub use entry::{

@@ -1,12 +1,10 @@
 //! The memory of an array, as the library takes it.
 
 use crate::dtype::with_type;
-use crate::error::raised;
+use cluster_topk::KeyType;
 use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::{HostMemory, Input, Memory, Output};
 use cluster_topk::numbers::Integers;
-use cluster_topk::{Error, KeyType};
-use pyo3::PyResult;
 use std::{ptr, slice};
 
 /// The elements from the first of an array to its last. The address is a multiple of their size, and not null
@@ -19,11 +17,6 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Host memory of this module's own, whose elements are of that type.
-    pub(crate) fn of_slice<T>(elements: &[T], dtype: KeyType) -> Self {
-        Self { address: elements.as_ptr().expose_provenance(), len: elements.len(), dtype }
-    }
-
     /// One of the same type that is long enough for any call. Only for calls that load kernels, and access
     /// nothing.
     pub(crate) const fn endless(self) -> Self {
@@ -116,12 +109,4 @@ impl Addressed for DeviceMemory {
         // SAFETY: as above.
         Written(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
     }
-}
-
-/// Room for a copy of elements of any type. `vec!` would end the process if there is none.
-pub(crate) fn zeros(count: usize) -> PyResult<Vec<u64>> {
-    let (mut words, bytes) = (Vec::new(), (count as u64).saturating_mul(8));
-    words.try_reserve_exact(count).map_err(|_| raised(Error::OutOfMemory { bytes }))?;
-    words.resize(count, 0);
-    Ok(words)
 }

@@ -178,3 +178,54 @@ def test_short_rows_of_more_keys_than_a_row_may_have(kind):
     # Memory that is not written takes none.
     x = np.zeros((2**16, 2**15 + 1), "int8")
     assert topk(x, 1, axis=None, offsets=[0, 8, 2**20]).indices.tolist() == [[0], [0]]
+
+
+WITH_LITTLE_FREE = """
+import os, resource, numpy as np
+from cluster_topk import *
+rng = np.random.default_rng(0)
+def normal(*shape):
+    return rng.standard_normal(shape, "float32")
+tall, low, long = normal(50_000, 64), normal(12_000, 64), normal(2**20)
+logits, experts = normal(8, 150_000), normal(999, 512)
+rising, flags, cuts = np.arange(2.0**20), long > 0, np.arange(0, 2**20, 64)
+parts, ids, draw = list(normal(100_000, 1, 2)), list(np.zeros((100_000, 1, 2), "int64")), dict(seed=0, position=0)
+calls = [
+    lambda: topk(tall, 100, 0),
+    lambda: topk(low, 100, 0),
+    lambda: topk(low, 3000, 0),
+    lambda: topk(tall, 3, 1),
+    lambda: topk(long, 20_000),
+    lambda: topk(rising, 1000),
+    lambda: topk(long[:16_000], 8000),
+    lambda: topk(long, 1000, mask=flags),
+    lambda: select(long, 20_000, order="sorted_by_index", by_magnitude=True, tie_counts=True),
+    lambda: topk_packed(long, 3, offsets=cuts),
+    lambda: sparsify(logits, 70_000),
+    lambda: sparsify(logits, 700),
+    lambda: sample(logits, top_p=0.9, **draw),
+    lambda: sample(logits, 4000, survivors=True, **draw),
+    lambda: filter_logits(logits, 20_000, top_p=0.9),
+    lambda: route(experts, 8, activation="softmax", groups=8, best_groups=4),
+    lambda: merge(parts, ids, 10, largest=True),
+    lambda: Accumulator(5000).add(logits),
+]
+for number, call in enumerate(calls):
+    for free in [*range(0, 2**21, 2**18), *range(2**21, 2**25, 2**22)]:
+        if os.fork() == 0:
+            now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+            resource.setrlimit(resource.RLIMIT_AS, (now + free, resource.RLIM_INFINITY))
+            try:
+                call()
+            except MemoryError:
+                pass
+            os._exit(0)
+        if status := os.wait()[1]:
+            print(f"call {number} with {free} bytes free ended with {status}")
+"""
+
+
+@pytest.mark.only("numpy")
+def test_a_call_with_little_memory_free_has_results_or_a_memory_error(kind):
+    # Otherwise the heap would keep what the inputs were made with.
+    assert not run(WITH_LITTLE_FREE, MALLOC_MMAP_THRESHOLD_="65536", RUST_BACKTRACE="0", RAYON_NUM_THREADS="1")

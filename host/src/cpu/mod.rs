@@ -35,7 +35,8 @@ pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
 pub(crate) use ranks::Order;
 pub(crate) use route::{route, scratch_bytes as routing_scratch_bytes};
-pub(crate) use runtime::scratch::{collected, filled, reserve};
+pub use runtime::scratch::filled;
+pub(crate) use runtime::scratch::{collected, reserve};
 #[cfg(feature = "forced-level")]
 pub use runtime::simd::FORCED_LEVEL;
 pub(crate) use runtime::strided::read_strided;

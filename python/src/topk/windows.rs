@@ -6,13 +6,13 @@
 use super::ragged::Ragged;
 use super::rows::Rows;
 use super::selection::Selection;
-use crate::buffer::{Buffer, zeros};
+use crate::buffer::Buffer;
 use crate::dtype::{self, with_type};
 use crate::engine::keeping_context;
 use crate::error::raised;
 use bytemuck::{cast_slice, cast_slice_mut};
-use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DriverError, result};
+use cluster_topk::{Gpu, filled};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ops::Range;
@@ -57,7 +57,7 @@ impl Selection<'_> {
     pub(super) unsafe fn groups(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<Vec<Group>> {
         let [begins, ends] = self.ragged.and_then(Ragged::windows).expect("only windows need groups");
         let read = |buffer: Buffer| {
-            let mut words = zeros(buffer.len)?;
+            let mut words = filled(0u64, buffer.len).map_err(raised)?;
             // SAFETY: the caller's promise.
             let copied = py.detach(|| keeping_context(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
             copied.map_err(raised)?.map_err(|error| {

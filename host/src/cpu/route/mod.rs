@@ -11,6 +11,7 @@ mod weights;
 
 use crate::call::RouteCall;
 use crate::cpu::engine::Cpu;
+use crate::cpu::runtime::scratch::expect_free;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::error::Error;
@@ -40,8 +41,13 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) -> Result<()
 
 /// The bytes of a worker's tiles.
 pub(crate) const fn scratch_bytes(shape: RouterShape) -> u64 {
+    scratch_bytes_for(shape, tokens_of_a_tile(shape))
+}
+
+/// The same for tiles of so many `tokens`.
+const fn scratch_bytes_for(shape: RouterShape, tokens: usize) -> u64 {
     let floats = 3 * shape.experts + 5 * shape.k + 4 * shape.groups;
-    (size_of::<f32>() * tokens_of_a_tile(shape)) as u64 * floats as u64
+    (size_of::<f32>() * tokens) as u64 * floats as u64
 }
 
 const fn tokens_of_a_tile(shape: RouterShape) -> usize {
@@ -59,6 +65,10 @@ fn route_by(selector: Selector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) 
     let routed = count.map_or(tokens, |count| count.clamp(0, tokens as i128) as usize);
     // A single token may have any pitch.
     let pitch = if tokens == 1 { k } else { call.pitch };
+    let tiles = routed.div_ceil(tokens_of_a_tile(shape));
+    let of_thread = scratch_bytes_for(shape, routed.min(tokens_of_a_tile(shape)));
+    let of_bias = size_of::<f32>() * row * (1 + 2 * LANES.min(tokens));
+    expect_free(of_thread * cpu.threads().min(tiles) as u64 + of_bias as u64)?;
     let bias = call.bias.map_or_else(|| vec![0.0; row], |bias| bias[..row].to_vec());
     let has_bias = bias.iter().any(|&bias| bias != 0.0);
     let mut bias = bias.repeat(LANES.min(tokens));

@@ -4,7 +4,7 @@ use super::path::Path;
 use crate::cpu::batch::{Method, tournament};
 use crate::cpu::io::eligible::Eligibility;
 use crate::cpu::io::output::Pitches;
-use crate::cpu::runtime::scratch::{Indexed, KEPT_BYTES};
+use crate::cpu::runtime::scratch::{Indexed, expect_free};
 use crate::cpu::segment::{candidate, delegates, sample, select, sort, streamed};
 use crate::error::Error;
 use crate::key::{Key, Ranked};
@@ -66,9 +66,6 @@ impl Needs {
 
 /// Refuses a call whose scratch memory cannot be allocated. `axis` are the rows of an axis, and how many a
 /// thread holds.
-///
-/// The vectors of a selection grow while rows are written, so a failure there could not leave the outputs as
-/// they were. Instead their upper bound is allocated here, and freed untouched.
 pub(super) fn check<K: Key>(
     shape: &HostShape<'_>,
     (path, eligibility): (Path, &Eligibility<'_>),
@@ -80,7 +77,7 @@ pub(super) fn check<K: Key>(
         of_place.saturating_mul(rows.keys.max(rows.payload) as u64)
     });
     // The estimate would take longer than a selection from a few keys.
-    if shape.max_size.max(rows) < 1 << 14 {
+    if shape.total_keys.max(rows.into()) < 1 << 10 {
         return Ok(());
     }
     let Needs { filled, growing, .. } = Needs::of::<K>(shape, path, eligibility);
@@ -88,14 +85,5 @@ pub(super) fn check<K: Key>(
     // A vector may have twice the capacity that it fills, and the threads that share a segment have such
     // vectors of their own.
     let of_thread = (filled + 2 * growing + positions).saturating_add(rows);
-    let bytes = of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.alignment())) as u64);
-    let mut memory = Vec::<u8>::new();
-    if of_thread > KEPT_BYTES as u64
-        && memory.try_reserve_exact(bytes.try_into().unwrap_or(usize::MAX)).is_err()
-    {
-        return Err(Error::OutOfMemory { bytes });
-    }
-    // The compiler may leave out an allocation that nothing uses.
-    core::hint::black_box(memory);
-    Ok(())
+    expect_free(of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.alignment())) as u64))
 }

@@ -65,6 +65,8 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
 pub(crate) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
     let spare = LINE / size_of::<T>();
     if memory.len() < len + spare {
+        // The estimate of a call has no room for both the old memory and the new.
+        *memory = Vec::new();
         *memory = vec![T::zeroed(); len + spare];
     }
     let start = memory.as_ptr().align_offset(LINE).min(spare);
@@ -107,8 +109,33 @@ macro_rules! pooled {
 }
 pooled!(u8 u16 u32 u64);
 
+/// Refuses a call unless so many `bytes` can be allocated.
+///
+/// It is for vectors that grow while rows are written, so that a failure there could not leave the outputs as
+/// they were. Instead their upper bound is allocated here, and freed untouched.
+#[inline]
+pub(crate) fn expect_free(bytes: u64) -> Result<(), Error> {
+    /// No program goes on without so little.
+    const TAKEN_FOR_GRANTED: u64 = 16 << 10;
+    /// An allocator may need more for several pieces than for one: glibc extends its heap by 128 KiB more
+    /// than it is asked for.
+    const SLACK: u64 = 192 << 10;
+    if bytes <= TAKEN_FOR_GRANTED {
+        return Ok(());
+    }
+    let mut memory = Vec::<u8>::new();
+    reserve(&mut memory, bytes.saturating_add(SLACK).try_into().unwrap_or(usize::MAX))?;
+    // The compiler may leave out an allocation that nothing uses.
+    core::hint::black_box(memory);
+    Ok(())
+}
+
 /// Scratch memory on the host. `vec!` would end the process if there is none.
-pub(crate) fn filled<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
+///
+/// # Errors
+///
+/// [`Error::OutOfMemory`].
+pub fn filled<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
     let mut scratch = Vec::new();
     reserve(&mut scratch, len)?;
     scratch.resize(len, value);
