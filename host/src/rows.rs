@@ -16,7 +16,8 @@ use crate::validate::{
 pub(crate) fn dimensions<K: Key, M: Memory>(
     segments: Segments<'_, K, M, WholeBuffer>,
 ) -> Result<[usize; 2], Error> {
-    let (keys, Form::Rows { count, size, pitch, rule: SizeRule::PLAIN, .. }, stride) = segments.lower()
+    let (keys, form, stride) = segments.lower();
+    let Form::Rows { count, size, pitch, rule: SizeRule { are_ends: false, next_n: 1, .. }, .. } = form
     else {
         return Err(Error::NotRows);
     };

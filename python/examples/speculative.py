@@ -1,8 +1,8 @@
 """Speculative decoding by comparison: distilgpt2 drafts tokens, and gpt2 accepts those that it would have drawn itself.
 
 Both draw with the same seed and position, and so with the same random number for each token, which makes them agree
-often. The text is that of gpt2 alone, whatever the drafts were. Needs torch and transformers, and downloads the models
-from Hugging Face.
+often. That takes an array of seeds. The text is that of gpt2 alone, whatever the drafts were. Needs torch and
+transformers, and downloads the models from Hugging Face.
 """
 
 from collections.abc import Callable
@@ -52,6 +52,8 @@ def generate(
     texts = torch.nn.utils.rnn.pad_sequence(prompts, batch_first=True)
     texts = torch.nn.functional.pad(texts, (0, count + drafted + 1))
     starts = torch.tensor([len(prompt) for prompt in prompts], device=texts.device)
+    # One seed would be the batch's, and give each row other numbers: a draft would not share those of its target.
+    rule = {**rule, "seed": torch.as_tensor(rule["seed"], device=texts.device).expand(len(prompts))}
     lengths, passes = starts, 0
     while (lengths < starts + count).any():
         # A request that has ended stays in the batch, and writes behind its text.

@@ -217,6 +217,13 @@ impl<'py> Framework<'py> {
         self.call(intern!(self.py(), "rows_in_pages"), (&self.first, options, rows, slots))?.extract()
     }
 
+    /// What `row_starts` of `_arguments/rows.py` returns.
+    pub(crate) fn row_starts(&self, dimensions: &[(usize, usize)], dtype: KeyType) -> PyResult<Array<'py>> {
+        let starts =
+            self.call(intern!(self.py(), "row_starts"), (&self.first, dimensions, dtype::name(dtype)))?;
+        self.import(NEW, starts, &[dtype])
+    }
+
     /// An array of the numbers in a list.
     pub(crate) fn listed(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
         self.call(intern!(self.py(), "listed"), (&self.first, list.name, &list.value, dtype::name(dtype)))

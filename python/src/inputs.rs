@@ -2,15 +2,15 @@
 //! has been made.
 
 use crate::argument::{Argument, Object};
-use crate::array::{Array, Dims};
+use crate::array::{Array, Device, Dims};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{self, with_type};
 use crate::framework::{Framework, Held};
 use cluster_topk::args::{Argument as _, DeferredSequence, LIMIT, Lowered};
-use cluster_topk::{KeyType, Mask, PageTable};
+use cluster_topk::{KeyType, Mask, PageTable, filled};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList, PyTuple};
+use pyo3::types::{PyDict, PyInt, PyList, PyTuple};
 
 /// The elements of an argument.
 #[derive(Clone, Copy)]
@@ -188,6 +188,19 @@ fn is_list(object: &Object<'_>) -> bool {
     object.is_instance_of::<PyList>() || object.is_instance_of::<PyTuple>()
 }
 
+/// The numbers of a list or a tuple of so many `int`. A framework takes longer to make an array of a few than
+/// the CPU takes for a small call.
+fn plain_integers(given: &Object<'_>, count: usize) -> Option<Vec<i64>> {
+    if !is_list(given) || given.len().ok()? != count {
+        return None;
+    }
+    let mut numbers = filled(0, count).ok()?;
+    for (nth, number) in numbers.iter_mut().enumerate() {
+        *number = given.get_item(nth).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
+    }
+    Some(numbers)
+}
+
 /// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a
 /// copy from its device.
 pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
@@ -201,11 +214,13 @@ pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
 pub(crate) struct Inputs<'f, 'py> {
     pub(crate) framework: &'f Framework<'py>,
     kept: Vec<Array<'py>>,
+    /// The numbers of lists for which the framework has made no array.
+    listed: Vec<Vec<i64>>,
 }
 
 impl<'f, 'py> Inputs<'f, 'py> {
     pub(crate) const fn new(framework: &'f Framework<'py>) -> Self {
-        Self { framework, kept: Vec::new() }
+        Self { framework, kept: Vec::new(), listed: Vec::new() }
     }
 
     pub(crate) fn keep(&mut self, array: Array<'py>) {
@@ -244,6 +259,13 @@ impl<'f, 'py> Inputs<'f, 'py> {
         shape: &[usize],
         elements: Elements,
     ) -> PyResult<Buffer> {
+        if let (Device::Cpu, KeyType::I64, &[count]) = (self.framework.device, elements.to, shape)
+            && let Some(numbers) = plain_integers(&argument.value, count)
+        {
+            let address = numbers.as_ptr().expose_provenance();
+            self.listed.push(numbers);
+            return Ok(Buffer { address, len: count, dtype: KeyType::I64 });
+        }
         let array = self.given(&argument, elements)?;
         array.expect_shape(shape)?;
         self.readable(array, elements)

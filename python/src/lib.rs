@@ -67,13 +67,13 @@ mod _native {
     use crate::graph::keep_with_graph;
     #[pymodule_export]
     use crate::jobs::{
-        filter::filter_logits, merge::accumulate, merge::merge, merge::merge_alike, route::route,
+        filter::filter_logits, merge::accumulate, merge::merge, parts::stack_alike, route::route,
         sample::sample,
     };
     #[pymodule_export]
     use crate::jobs::{pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]
-    use crate::masks::{pack_mask, pack_mask_on_gpu, token_mask};
+    use crate::masks::{bytes_of_words, pack_mask, pack_mask_on_gpu, token_mask};
     #[pymodule_export]
     use crate::numbers::check_numbers;
     #[pymodule_export]

@@ -1,4 +1,4 @@
-//! Masks from booleans, and on the CPU from ids. A framework's own functions take many times as long.
+//! Masks from booleans, and on the CPU from ids and from lists of words. A framework's own functions take many times as long.
 //! `_functions/masks.py` has checked the arguments.
 
 use crate::argument::Object;
@@ -8,13 +8,16 @@ use crate::dtype::{self, with_type};
 use crate::engine::{Engine, keeping_context};
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
-use crate::inputs::with_last;
+use crate::inputs::{element_count, with_last};
 use cluster_topk::gpu::{BooleanRows, DeviceMemory};
 use cluster_topk::memory::{HostMemory, Input, Output};
 use cluster_topk::{Error, KeyType};
 use fearless_simd::{Level, Simd, SimdBase, SimdMask, dispatch, u8x32};
 use pyo3::exceptions::PyException;
+use pyo3::ffi;
 use pyo3::prelude::*;
+use pyo3::types::{PyByteArray, PyInt, PyList, PySequence};
+use std::ptr;
 
 /// The words for booleans, which are given as `bytes`.
 #[pyfunction]
@@ -131,6 +134,44 @@ pub(crate) fn token_mask<'py>(
             });
         }
     })
+}
+
+/// The int32 in nested lists of this `shape`, which has a dimension. None if they have another, or hold
+/// anything else.
+#[pyfunction]
+pub(crate) fn bytes_of_words<'py>(
+    words: &Object<'py>,
+    shape: Vec<usize>,
+) -> PyResult<Option<Bound<'py, PyByteArray>>> {
+    let bytes = element_count(&shape).saturating_mul(size_of::<i32>());
+    let mut is_whole = false;
+    let elements = PyByteArray::new_with(words.py(), bytes.min(isize::MAX as usize), |bytes| {
+        is_whole = copy_words(words, &shape, bytes.as_chunks_mut().0).is_some();
+        Ok(())
+    })?;
+    Ok(is_whole.then_some(elements))
+}
+
+fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Option<()> {
+    let (&count, inner) = shape.split_first()?;
+    if !inner.is_empty() {
+        let mut outs = out.chunks_mut(element_count(inner).max(1));
+        let parts = words.cast::<PySequence>().ok().filter(|parts| parts.len().ok() == Some(count))?;
+        return (0..count).try_for_each(|nth| copy_words(&parts.get_item(nth).ok()?, inner, outs.next()?));
+    }
+    let row = words.cast::<PyList>().ok().filter(|row| row.len() == count)?;
+    // Nearly all words of a row are one object, which is read once.
+    let mut before = (ptr::null_mut(), [0; 4]);
+    for (nth, to) in out.iter_mut().enumerate() {
+        // SAFETY: it is a list. Unlike an iterator, this counts no reference, which would take most of the time.
+        let word = unsafe { ffi::PyList_GetItem(row.as_ptr(), nth as ffi::Py_ssize_t) };
+        if word != before.0 {
+            let number: i32 = row.get_item(nth).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
+            before = (word, number.to_ne_bytes());
+        }
+        *to = before.1;
+    }
+    Some(())
 }
 
 /// A mask with a row for each of an array's, and a bit for each of its elements or for `keys` keys. Unless it

@@ -315,8 +315,8 @@ def where(*operands):
     return computed(np.where, *operands)
 
 
-def arange(count, dtype):
-    return computed(lambda: np.arange(count, dtype=dtype))
+def arange(*bounds, dtype):
+    return computed(lambda: np.arange(*bounds, dtype=dtype))
 
 
 def take(x, places):

@@ -126,8 +126,14 @@ def test_the_randomness_of_vmap(kind, rows, form):
     def draw(x, seed=seed):
         return sample(x, seed=seed, position=0).tokens
 
+    torch.manual_seed(0)
     different = torch.vmap(draw, randomness="different")(x)
-    assert len(different.unique()) == different.numel()
+    in_chunks = torch.vmap(draw, randomness="different", chunk_size=1)(x)
+    assert len(different.unique()) == len(in_chunks.unique()) == different.numel()
+    torch.manual_seed(0)
+    assert torch.vmap(draw, randomness="different")(x).equal(different)
+    torch.manual_seed(0)
+    assert (torch.vmap(lambda x: draw(x, seed + 9), randomness="different")(x) != different).all()
     for randomness in ("same", "error"):
         assert torch.vmap(draw, randomness=randomness)(x).tolist() == [draw(x[0]).tolist()] * 5
     # Items with seeds of their own draw by these.
@@ -136,9 +142,13 @@ def test_the_randomness_of_vmap(kind, rows, form):
     assert torch.vmap(draw, randomness="different")(x, seeds).equal(in_a_loop)
 
     def nested(outer, inner):
+        torch.manual_seed(0)
         return torch.vmap(torch.vmap(draw, randomness=inner), randomness=outer)(x.expand(2, *x.shape))
 
     assert nested("same", "different").tolist() == [different.tolist()] * 2
     for found, count in [(nested("different", "same"), 2), (nested("different", "different"), 10)]:
         assert len(found.unique()) == count * different[0].numel()
     assert nested("different", "same").diff(dim=1).eq(0).all()
+    compiled = torch.compile(torch.vmap(draw, randomness="different"), fullgraph=True, backend="aot_eager")
+    assert len(compiled(x).unique()) == different.numel()
+    torch.compiler.reset()

@@ -68,3 +68,34 @@ def test_words_lie_along_the_last_dimension_at_any_size(kind, rows):
         topk(x, 1, -2, mask=of_columns, mask_rows=list(range(16)))
     first_rows = [column if column < rows else -1 for column in range(16)]
     assert kind.get(topk(x, 1, 0, mask=kind.put(allowed)).indices).tolist() == [first_rows]
+
+
+@pytest.mark.parametrize("allowed", [True, False])
+@pytest.mark.parametrize("length", [31, 64, 100])
+def test_the_words_of_a_list_are_those_of_its_booleans(kind, allowed, length):
+    rows = [[0, 2, 31, 63, 99, 100, -1], [], [30, 30, 32]]
+    expected = np.array([[(token in row) == allowed for token in range(length)] for row in rows])
+    mask = token_mask(rows, length, allowed=allowed)
+    assert mask == pack_mask(expected).tolist()
+    x = kind.put(np.ones((3, length)), "float32")
+    assert (kind.get(sparsify(x, length, mask=mask)) == expected).all()
+    # The call reads the list as it is now.
+    mask[1][0], expected[1, :32] = 5, [token in (0, 2) for token in range(min(length, 32))]
+    assert (kind.get(sparsify(x, length, mask=mask)) == expected).all()
+
+
+@pytest.mark.only("torch")
+@pytest.mark.parametrize("count", [5, 32, 40])
+def test_a_compiled_mask_whose_length_depends_on_data(kind, count):
+    torch = kind.xp
+    if torch.__version__ < "2.10":
+        pytest.skip("its compiler cannot compare such a length")
+
+    def masks(flags, tokens):
+        places = flags.nonzero()
+        return token_mask(tokens, places.shape[0], allowed=False), pack_mask(places[:, 0] % 3 == 0)
+
+    flags, tokens = torch.arange(50) < count, torch.tensor([[1, 35], [4, -1]])
+    with torch._dynamo.config.patch(capture_dynamic_output_shape_ops=True):
+        found = torch.compile(masks, fullgraph=True, backend="aot_eager")(flags, tokens)
+    assert kind.lists(found) == kind.lists(masks(flags, tokens))

@@ -287,3 +287,27 @@ def test_a_chunk_that_differs_is_named(kind):
     if kind.name != "numpy":
         with pytest.raises(TypeError, match=r"^x is of <class 'numpy\.ndarray'>"):
             accumulator.add(np.float32([[1, 2]]))
+
+
+@pytest.mark.parametrize("dim", [0, 1, -2, 2, -1])
+@pytest.mark.parametrize("lengths", [(6, 6, 6), (2, 9, 5)])
+def test_results_along_any_dimension(kind, dim, lengths):
+    whole = np.moveaxis(keys((3, 4, sum(lengths)), "int16").astype("float32"), -1, dim)
+    firsts = np.cumsum([0, *lengths[:-1]]).tolist()
+    results = [topk(kind.put(part), min(4, part.shape[dim]), dim) for part in np.split(whole, firsts[1:], dim)]
+    indices = np.argsort(-whole, dim, kind="stable").take(range(4), dim)
+    wanted = np.take_along_axis(whole, indices, dim), indices
+    assert_same(kind, merge(results, 4, largest=True, dim=dim, id_offsets=firsts), wanted)
+    if len(set(lengths)) == 1:
+        values, ids = (np.stack(kind.lists(each)) for each in zip(*results, strict=True))
+        for given in (kind.put(ids), ids.tolist()):
+            found = merge(kind.put(values, "float32"), given, 4, largest=True, dim=dim, id_offsets=firsts)
+            assert_same(kind, found, wanted)
+    with pytest.raises(IndexError, match="dim is 3: it must be from -3 to 2"):
+        merge(results, 4, largest=True, dim=3, id_offsets=firsts)
+
+
+@pytest.mark.parametrize("ids", [(0, 5), (5,)])
+def test_a_chunk_without_rows(kind, ids):
+    found = Accumulator(3).add(kind.put(np.zeros((0, 5), "float32")), ids=kind.put(np.zeros(ids, "int64")))
+    assert [kind.get(each).shape for each in found] == [(0, 3)] * 2

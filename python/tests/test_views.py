@@ -1,12 +1,13 @@
 """Views whose rows have no common pitch are read in place, unless they are small."""
 
 import io
+import tracemalloc
 
 import numpy as np
 import pytest
 from oracle import assert_same
 
-from cluster_topk import plan, select, topk
+from cluster_topk import Accumulator, filter_logits, plan, sample, select, sparsify, topk
 
 # For each the shape of the whole array, how the view is made, and the words of its plan on a GPU. With 8
 # bytes for a key they have just enough not to be copied.
@@ -107,3 +108,65 @@ def test_it_keeps_the_fast_path(kind, rows):
         # The second is the planner's choice. It is said only of a call that the fast path can serve.
         assert any(f"path      {words}" in planned(view, 50) for words in ("fast:", "another kernel is expected"))
         assert "x is read in place" in planned(view, 50)
+
+
+LOGITS = {
+    "cropped": ((3, 12, 8200), lambda xp, x: x[:, 1:]),
+    "permuted": ((3, 11, 8200), lambda xp, x: xp.moveaxis(x, 0, 1)),
+    "broadcast": ((3, 1, 8200), lambda xp, x: xp.broadcast_to(x, (3, 11, 8200))),
+    "short rows": ((3, 1500, 64), lambda xp, x: x[:, 1:]),
+    "logits with gaps": ((3, 12, 16_400), lambda xp, x: x[:, 1:, ::2]),
+}
+
+
+def jobs(kind, rows, length):
+    rng = np.random.default_rng(0)
+    seeds = kind.put(rng.integers(0, 99, rows))
+    each = kind.put_all({"top_p": rng.random(rows, "float32"), "mask": rng.random((*rows, length)) < 0.9})
+    return [
+        lambda x: sample(x, seed=7, position=0)[:1],
+        lambda x: sample(x, 50, seed=7, position=0, survivors=True, log_probabilities="vocabulary", **each),
+        lambda x: sample(x, seed=seeds, position=0, **each)[:1],
+        lambda x: [filter_logits(x, 40, keep_ties=True, **each)],
+        lambda x: [sparsify(x, 5)],
+        lambda x: Accumulator(5).add(x),
+    ]
+
+
+@pytest.mark.only("numpy", "torch")
+@pytest.mark.parametrize("name", LOGITS)
+def test_a_job_gives_the_results_of_a_copy(kind, name):
+    shape, view = LOGITS[name]
+    host = whole(shape, "float32") / 8000
+    x, copy = view(kind.xp, kind.put(host)), view(np, host)
+    for job in jobs(kind, copy.shape[:-1], copy.shape[-1]):
+        assert_same(kind, job(x), [kind.get(each) for each in job(kind.put(copy))])
+
+
+@pytest.mark.only("numpy")
+@pytest.mark.parametrize("name", LOGITS)
+def test_a_job_makes_no_copy(kind, name):
+    def peak(call):
+        tracemalloc.start()
+        try:
+            call()
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    shape, view = LOGITS[name]
+    x = view(np, whole(shape, "float32"))
+    out = np.empty(x.shape, "float32")
+    assert peak(lambda: sample(x, seed=7, position=0)) < x.nbytes / 4
+    assert peak(lambda: filter_logits(x, 5, out=out)) < x.nbytes / 4
+
+
+@pytest.mark.only("emulated", "torch-cuda", "cupy")
+@pytest.mark.parametrize("k", [None, 20])
+def test_a_gpu_draws_from_a_large_view(kind, k):
+    host = whole((2, 3, 420_000), "float32") / 8000
+    x, draw = kind.put(host)[:, 1:], {"seed": 7, "position": 0}
+    if kind.name == "emulated":
+        kind.xp.state.allocations.clear()
+    assert kind.get(sample(x, k, **draw).tokens).tolist() == sample(host[:, 1:].copy(), k, **draw).tokens.tolist()
+    assert kind.name != "emulated" or sum(kind.xp.state.allocations) < host.nbytes / 4

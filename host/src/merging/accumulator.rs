@@ -178,7 +178,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         mask_covers(self.chunk.mask, rows, Stated::Each(length))?;
         match &self.chunk.ids {
             Some((ids, pitch)) => {
-                let reached = row_elements(rows.max(1) as u64, *pitch as u64, length as u64, 1);
+                let reached = row_elements(rows as u64, *pitch as u64, length as u64, 1);
                 long_enough(BufferName::Ids, reached, M::view_len::<i64>(ids))?;
             }
             None => drop(checked_id(i128::from(self.chunk.first_id) + length.saturating_sub(1) as i128)?),

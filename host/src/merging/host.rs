@@ -82,9 +82,10 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let best = &mut accumulator.best;
         let has_two_lists =
             held > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !goal.by_magnitude;
-        if !(has_two_lists && merge_into(goal, (best.keys, best.ids), (&keys, &chunk.ids_at(&columns, k)?))?)
-        {
-            let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        let is_merged = has_two_lists
+            && merge_into(goal, (best.keys, best.ids), (&keys, &ids_of_columns(&lists.map, &columns, k)?))?;
+        if !is_merged {
             join(&env.engine, &spec, goal, best, held, (lists, true))?;
         }
         accumulator.advance(length, chunk.ids.is_some());
@@ -92,24 +93,18 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     }
 }
 
-impl<K: Key> Chunk<'_, K, HostMemory> {
-    /// The ids of `k` columns for each query. That of the column −1 is negative, and so is one that is too
-    /// large.
-    fn ids_at(self, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
-        let first = i64::try_from(self.first_id).unwrap_or(i64::MIN);
-        let mut ids = collected(
-            columns.iter().map(|&column| if column < 0 { NO_ID } else { first.wrapping_add(column.into()) }),
-        )?;
-        if let Some((table, pitch)) = self.ids {
-            for (query, (ids, columns)) in ids.chunks_mut(k).zip(columns.chunks(k)).enumerate() {
-                for (id, &column) in ids.iter_mut().zip(columns) {
-                    *id = usize::try_from(column).map_or(NO_ID, |column| table[query * pitch + column]);
-                }
-            }
+/// The ids of `k` columns for each query. That of the column −1 is negative, and so is one that is too large.
+fn ids_of_columns(map: &IdMap<'_, HostMemory>, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
+    let (mut ids, offset) = (filled(NO_ID, columns.len())?, map.offset(0));
+    for (query, (ids, columns)) in ids.chunks_mut(k).zip(columns.chunks(k)).enumerate() {
+        for (id, &column) in ids.iter_mut().zip(columns).filter(|&(_, &column)| column >= 0) {
+            *id = map.id(offset, query, column.into()).try_into().unwrap_or(NO_ID);
         }
-        Ok(ids)
     }
+    Ok(ids)
+}
 
+impl<K: Key> Chunk<'_, K, HostMemory> {
     /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is
     /// checked, and has rows of `length` keys.
     fn with_selection<T>(
@@ -180,13 +175,7 @@ fn join<K: Key>(
     let [parts, queries, length] = lists.shape;
     // Parts without places may be billions.
     let (parts, places) = (if length > 0 { parts } else { 0 }, held + parts * length);
-    let offset = |part| {
-        if let IdMap::Offsets(offsets) = &lists.map { offsets.source.get(part).unwrap_or(0) } else { 0 }
-    };
-    let id = |offset: i128, query: usize, listed: i128| match lists.map {
-        IdMap::Offsets(_) => listed + offset,
-        IdMap::Table(table, pitch) => table[query * pitch + listed.max(0) as usize].into(),
-    };
+    let map = &lists.map;
     let held_ids = collected(best.ids[..queries * held].iter().copied())?;
     let (words, mut has_gaps) = (places.div_ceil(32), false);
     let mut items = filled(u32::MAX, queries * words)?;
@@ -200,9 +189,9 @@ fn join<K: Key>(
             .for_each(|at| leave_out(at / held, at % held));
     }
     for part in 0..parts {
-        let (first, offset) = (part * queries * length, offset(part));
+        let (first, offset) = (part * queries * length, map.offset(part));
         let most = lists.ids.union(first..first + queries * length);
-        let is_plain = matches!(lists.map, IdMap::Offsets(_)) && most >= 0 && most != lists.no_id;
+        let is_plain = matches!(map, IdMap::Offsets(_)) && most >= 0 && most != lists.no_id;
         if is_plain && offset >= 0 && checked_id(most + offset).is_ok() {
             continue;
         }
@@ -212,7 +201,7 @@ fn join<K: Key>(
                     leave_out(query, held + part * length + at - first);
                     return Ok(());
                 }
-                checked_id(id(offset, query, listed)).map(drop)
+                checked_id(map.id(offset, query, listed)).map(drop)
             })?;
         }
     }
@@ -220,14 +209,14 @@ fn join<K: Key>(
         best.keys[..queries * places].copy_from_slice(&lists.keys[..queries * places]);
         for (query, row) in best.ids.chunks_mut(places).take(queries).enumerate() {
             let listed = |at| lists.ids.get(query * places + at).unwrap_or(0);
-            (0..).zip(row).for_each(|(at, to)| *to = id(offset(0), query, listed(at)) as i64);
+            (0..).zip(row).for_each(|(at, to)| *to = map.id(map.offset(0), query, listed(at)) as i64);
         }
         return Ok(());
     }
     // For each place of the lists, where the first query has its id, and the offset of that.
     let (mut keys, mut origins) = (filled(K::zeroed(), queries * places)?, filled((0, 0), places - held)?);
     for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
-        let offset = offset(part) as i64;
+        let offset = map.offset(part) as i64;
         (part * queries * length..).zip(origins).for_each(|(at, origin)| *origin = (at, offset));
     }
     copy_to_rows(best.keys, lists.keys, [parts, queries, length], (&mut keys, held));
@@ -238,7 +227,7 @@ fn join<K: Key>(
             // Both are read, since a branch on where an item comes from would often be mispredicted.
             let at = *place as usize;
             let listed = origins.get(at.saturating_sub(held)).map_or(0, |&(first, offset)| {
-                id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
+                map.id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
             });
             let own = held_ids.get(at.min(held.wrapping_sub(1))).copied().unwrap_or(0);
             *place = select_unpredictable(at < held, own, listed);

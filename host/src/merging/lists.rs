@@ -4,7 +4,7 @@ use super::{Best, Goal, checked_id};
 use crate::args::{IntView, Integer, Lowered, OffsetArg, Source};
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
-use crate::memory::{Input, Memory, Output};
+use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::validate::long_enough;
 
 /// The items that each of several parts has found for each query.
@@ -25,6 +25,22 @@ pub(super) enum IdMap<'i, M: Memory> {
     Offsets(Lowered<'i, M>),
     /// They are looked up in rows of this pitch, one for each query.
     Table(M::View<'i, i64>, usize),
+}
+
+impl IdMap<'_, HostMemory> {
+    /// What is added to the ids of a part.
+    pub(super) fn offset(&self, part: usize) -> i128 {
+        if let Self::Offsets(offsets) = self { offsets.source.get(part).unwrap_or(0) } else { 0 }
+    }
+
+    /// The id of an item that a query has `listed` in a part with this [`offset`](Self::offset).
+    #[inline(always)]
+    pub(super) fn id(&self, offset: i128, query: usize, listed: i128) -> i128 {
+        match *self {
+            Self::Offsets(_) => listed + offset,
+            Self::Table(table, pitch) => table[query * pitch + listed.max(0) as usize].into(),
+        }
+    }
 }
 
 impl<'i, K: Key, M: Memory> Lists<'i, K, M> {

@@ -28,7 +28,8 @@
 //!    always survives. Top-p is a share of what is left, or [of the vocabulary](Sampling::top_p_among).
 //! 5. One survivor is drawn, by its probability. It is a *race*: each token has a random number, which is
 //!    distributed exponentially, and the survivor whose probability divided by that number is largest wins.
-//!    One that is less than 2^−61 times as likely as the first never does.
+//!    One that is less than 2^−61 times as likely as the first never does. No two tokens of a row get the
+//!    same random word, which raises the share of the light ones by about `length` / 2^33.
 //!
 //! A token's number depends only on its index and the row's [`Draw`]. So a filter that keeps the winner does
 //! not change the token, and logits that are rounded differently, as those of another batch size are, seldom
@@ -103,9 +104,10 @@ pub struct Draw<S, P> {
     /// The position of the token in its sequence, or any other number that differs from one draw to the
     /// next.
     ///
-    /// Two models that draw with the same seed and position mostly agree, so speculative decoding can accept
-    /// a draft if it equals the target's token. A verification by rejection assumes independent draws
-    /// instead, and needs different positions for them.
+    /// Two models that draw with the same sequence of seeds and the same positions mostly agree, so
+    /// speculative decoding can accept a draft if it equals the target's token. One seed for the batch will not
+    /// do, since it also counts the rows. A verification by rejection accepts somewhat more drafts. It assumes
+    /// independent draws, and needs different positions for them.
     pub position: P,
 }
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from .._torch.probes import is_symbol, is_traced_numpy_number
+from .. import _native
+from .._torch.probes import is_compiling, is_symbol, is_traced_numpy_number
 from .scalars import expect_readable, has_bools, is_bool, wrong_class, wrong_dtype
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ class Words(list[Any]):
     """What `token_mask` makes of a list: nested lists of int32. Any other list is a mask only if it has booleans."""
 
     def __getitem__(self, place: Any) -> Any:
-        part = list.__getitem__(self, place)
+        part = super().__getitem__(place)
         return Words(part) if isinstance(place, slice) else part
 
 
@@ -95,7 +96,7 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
     if are_words(numbers):
-        return _converted(framework, like, name, _plain(numbers), "int32")
+        return _listed_words(framework, like, name, numbers)
     leaves = leaves_of(numbers)
     if dtype == "bool" and any(isinstance(leaf, framework.array) for leaf in leaves):
         return _stacked_flags(framework, like, name, numbers)
@@ -106,6 +107,15 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     if dtype == "int64":
         numbers = _signed(numbers, name in _BIT_PATTERNS)
     return _converted(framework, like, name, numbers, dtype)
+
+
+def _listed_words(framework: Framework, like: Any, name: str, words: Sequence[Any]) -> Any:
+    """A framework would take longer to read the words of a vocabulary than a call takes to select from it."""
+    if not is_compiling() and framework.way(like, None) != "operator":
+        shape = shape_of(words)
+        if elements := _native.bytes_of_words(words, shape):
+            return framework.moved(framework.of_bytes(elements, "int32").reshape(shape), like)
+    return _converted(framework, like, name, _plain(words), "int32")
 
 
 def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import _native
+from .._torch.probes import holds
 from .lists import are_words, shape_of
 from .scalars import expect_readable, is_integer, plain_integer, wrong_class, wrong_dtype
 from .shapes import broadcasts
@@ -30,7 +31,9 @@ def words(framework: Framework, allowed: Any) -> Any:
     *rows, length = allowed.shape
     count = (length + 31) // 32
     with framework.working(allowed):
-        if length % 32:
+        # A trace cannot tell either of a length that depends on data.
+        if not holds(length % 32 == 0):
+            framework.assume(32 * count - length >= 0)
             allowed = framework.padded(allowed, 32 * count, False)
         return framework.packed(allowed.reshape((*rows, count, 32)))
 

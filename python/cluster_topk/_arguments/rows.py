@@ -64,3 +64,16 @@ def rows_in_pages(
         offsets = integers(framework, x, "index_offsets", options["index_offsets"])
         lengths = lengths.clip(None, framework.module.where(offsets < 0, 0, slots - offsets.clip(0, None)))
         return begins, lengths if begins is None else begins + lengths
+
+
+def row_starts(framework: Framework, like: Any, dimensions: Sequence[tuple[int, int]], dtype: str) -> Any:
+    """The key with which each row of a view begins. `dimensions` has the count and the pitch of those that number its
+    rows, the innermost first."""
+    shape = tuple(count for count, _ in reversed(dimensions))
+    terms = [
+        framework.counting(like, count, pitch, dtype).reshape((count, *[1] * place))
+        for place, (count, pitch) in enumerate(dimensions)
+        if pitch > 0
+    ]
+    with framework.working(like):
+        return framework.module.broadcast_to(sum(terms[1:], terms[0]), shape)

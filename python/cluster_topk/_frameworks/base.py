@@ -28,6 +28,7 @@ class Framework(ABC):
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
     rows_in_pages = rows.rows_in_pages
+    row_starts = rows.row_starts
 
     def signed_ids(self, ids: Any) -> Any:
         """Ids of uint32 as int64, with -1 for their empty places."""
@@ -44,8 +45,8 @@ class Framework(ABC):
         """A contiguous array on the device of `like`, full of `value` if there is one."""
 
     @abstractmethod
-    def counting(self, like: Any, count: int) -> Any:
-        """So many int64 from 0 on, on the device of `like`."""
+    def counting(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
+        """So many integers from 0 on, on the device of `like`. The `step` is above 0."""
 
     @abstractmethod
     def converted(self, x: Any, dtype: str) -> Any:
@@ -54,6 +55,10 @@ class Framework(ABC):
     @abstractmethod
     def on_host(self, numbers: Any, dtype: str) -> Any:
         """An array in host memory."""
+
+    @abstractmethod
+    def of_bytes(self, elements: bytearray, dtype: str) -> Any:
+        """One of one dimension in that memory, which is not empty."""
 
     @abstractmethod
     def moved(self, host: Any, like: Any) -> Any:
@@ -112,7 +117,7 @@ class Framework(ABC):
 
     def moved_last(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the last dimension."""
-        return self.module.moveaxis(self.plain(x), dim, -1)
+        return self.moved_dim(self.plain(x), dim, -1)
 
     def flattened(self, name: str, x: Any) -> Any:
         """An argument in one dimension, which may be a copy."""
@@ -120,9 +125,9 @@ class Framework(ABC):
         with self.working(x):
             return self.plain(x).reshape((-1,))
 
-    def moved_first(self, x: Any, dim: int) -> Any:
-        """A view in which `dim` is the first dimension."""
-        return self.module.moveaxis(x, dim, 0)
+    def moved_dim(self, x: Any, dim: int, place: int) -> Any:
+        """A view in which `dim` has that place among the dimensions."""
+        return self.module.moveaxis(x, dim, place)
 
     def strided(self, x: Any, shape: tuple[int, ...], strides: tuple[int, ...]) -> Any:
         """A view of a new array, with strides that count elements."""

@@ -47,15 +47,18 @@ class NumPy(Framework):
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         return self.module.empty(shape, dtype) if value is None else self.module.full(shape, value, dtype)
 
-    def counting(self, like: Any, count: int) -> Any:
+    def counting(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
         with self.working(like):
-            return self.module.arange(count, dtype="int64")
+            return self.module.arange(0, count * step, step, dtype=dtype)
 
     def converted(self, x: Any, dtype: str) -> Any:
         return self.plain(x).astype(dtype, order="C")
 
     def on_host(self, numbers: Any, dtype: str) -> Any:
         return sys.modules["numpy"].array(numbers, dtype)
+
+    def of_bytes(self, elements: bytearray, dtype: str) -> Any:
+        return sys.modules["numpy"].frombuffer(elements, dtype)
 
     def moved(self, host: Any, like: Any) -> Any:
         with self.working(like):

@@ -44,15 +44,19 @@ def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> 
         raise ValueError(_UNEVEN)
     if len(shape) > 1:
         return Words([_listed_words(row, shape[1:], length, allowed) for row in tokens])
-    others = 0 if allowed else 2**32 - 1
-    row = [others] * (length // 32) + ([others >> (32 - length % 32)] if length % 32 else [])
+    others = 0 if allowed else -1
+    row = [others] * (length // 32)
+    if length % 32:
+        row.append(others & ((1 << length % 32) - 1))
     for token in tokens:
         if not converts_to("int64", token):
             raise wrong_leaf("tokens", "int64", type(token))
         if 0 <= int(token) < length:
             word, bit = divmod(int(token), 32)
-            row[word] = row[word] | 1 << bit if allowed else row[word] & ~(1 << bit)
-    return Words([word - 2**32 if word >= 2**31 else word for word in row])
+            # The highest bit of an int32 is its sign.
+            value = 1 << bit if bit < 31 else -(1 << 31)
+            row[word] = row[word] | value if allowed else row[word] & ~value
+    return Words(row)
 
 
 def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:

@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, overload
 
-from .. import _native
-from .._arguments.scalars import expect_one_k, expect_within_limit, is_integer, plain_integer
+from .._arguments.scalars import any_integer, expect_one_k, expect_within_limit, is_integer, plain_integer
 from .._frameworks import framework_of
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
@@ -12,7 +11,7 @@ from .._options import REQUIRED, Nans
 from .._sparse import Packed
 from .._torch.probes import holds
 from .dispatch import run
-from .parts import joined
+from .parts import is_list_of_arrays, joined
 
 
 @overload
@@ -22,6 +21,7 @@ def merge(
     k: int,
     *,
     largest: bool,
+    dim: int = -1,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
@@ -33,6 +33,7 @@ def merge(
     /,
     *,
     largest: bool,
+    dim: int = -1,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
@@ -43,6 +44,7 @@ def merge(
     *,
     k: int,
     largest: bool,
+    dim: int = -1,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
@@ -54,11 +56,12 @@ def merge(
     k: int = REQUIRED,
     *,
     largest: bool,
+    dim: int = -1,
     id_offsets: Any = None,
     nans: Nans = "largest",
     by_magnitude: bool = False,
 ) -> Merged:
-    """The `k` best items of each row among the results of several parts, which it joins along their last dimension.
+    """The `k` best items of each row among the results of several parts, which it joins along `dim`.
 
     Of equal values those of the earlier part win, and within a part the earlier ones; ids decide nothing. That equals
     one `topk` over all keys if the parts are consecutive ranges of them, in order, and each has the results of a `topk`
@@ -66,8 +69,8 @@ def merge(
     other ids.
 
     Call it as `merge(values, ids, k, largest=…)`, or as `merge(results, k, largest=…, id_offsets=…)` with a list of
-    what `topk` has returned for each part. Pass the `largest`, `nans` and `by_magnitude` that the parts were selected
-    with: their arrays do not tell.
+    what `topk` has returned for each part. Pass the `largest`, `dim`, `nans` and `by_magnitude` that the parts were
+    selected with: their arrays do not tell.
     Results of `topk_packed` with several rows are refused, since their rows cannot be told apart.
 
     Ids are returned as int64. A row with fewer than `k` items is padded with the dtype's worst number and the id -1.
@@ -86,6 +89,8 @@ def merge(
             GPU; a trace, `vmap` or a CUDA graph cannot, and ignores them.
         k: The length of the results.
         largest: As for `topk`, but it has no default.
+        dim: The dimension of a part along which its items lie, and that of the results. The shapes above are those
+            for the last one.
         id_offsets: Integers of shape `(parts,)`, added to the ids of each part, or 0 if the ids are global. A list of
             several results needs it.
         nans: As for `topk`.
@@ -120,14 +125,39 @@ def merge(
             raise ValueError(f"id_offsets is {id_offsets}: it must have a number for each part, or be 0 for global ids")
         id_offsets = None
     arguments = {"k": k, "id_offsets": id_offsets, "largest": largest, "nans": nans, "by_magnitude": by_magnitude}
-    if isinstance(values, (list, tuple)) and isinstance(ids, (list, tuple)):
-        framework = framework_of("values[0]", values[0])
-        if framework.are_plain_on_cpu([*values, *ids]):
-            merged = _native.merge_alike(framework, values, ids, arguments)
-            if merged is not None:
-                return Merged(*merged)
-    values, arguments["ids"], arguments["id_offsets"] = joined(values, ids, id_offsets)
+    if type(dim) is int and dim == -1:
+        return _along_the_last(values, ids, arguments)
+    return _along(dim, values, ids, arguments)
+
+
+def _along_the_last(values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
+    values, arguments["ids"], arguments["id_offsets"] = joined(values, ids, arguments["id_offsets"])
     return Merged(*run("merge", "values", values, arguments))
+
+
+def _along(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
+    is_list = isinstance(values, (list, tuple))
+    first = values[0] if is_list else values
+    framework = framework_of("values[0]" if is_list else "values", first)
+    dim, dimensions = any_integer("dim", dim), max(len(first.shape) - (0 if is_list else 1), 1)
+    if not -dimensions <= dim < dimensions:
+        raise IndexError(f"dim is {dim}: it must be from {-dimensions} to {dimensions - 1}")
+    # Counted from the end, it is the same in a part and in a stack of them.
+    dim = dim % dimensions - dimensions
+    if dim == -1:
+        return _along_the_last(values, ids, arguments)
+
+    def moved(name: str, x: Any) -> Any:
+        # The later steps say what is wrong with anything else.
+        has_dim = issubclass(type(x), framework.array) and len(x.shape) >= -dim
+        return framework.moved_last(framework.readable(name, x), dim) if has_dim else x
+
+    if isinstance(ids, (list, tuple)) and not is_list_of_arrays(ids):
+        ids = framework.listed(first, "ids", ids, "int64")
+    values = [moved("a part of values", part) for part in values] if is_list else moved("values", values)
+    ids = [moved("a part of ids", part) for part in ids] if is_list_of_arrays(ids) else moved("ids", ids)
+    views = [framework.moved_dim(result, -1, dim) for result in _along_the_last(values, ids, arguments)]
+    return Merged(*[framework.converted(view, framework.dtype_name(view.dtype)) for view in views])
 
 
 def _expect_parts(values: Sequence[Any]) -> None:

@@ -4,6 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
+from .. import _native
 from .._arguments.scalars import expect_length, expect_within_limit
 from .._frameworks import Framework, framework_of
 from .._torch.probes import is_compiling
@@ -14,7 +15,7 @@ _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
 def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     """The three arguments, with one array in place of each list of parts."""
     if not isinstance(values, (list, tuple)):
-        if _is_list_of_arrays(ids):
+        if is_list_of_arrays(ids):
             framework = framework_of("values", values)
             ids, lengths = _checked(framework, "ids", ids)
             _expect_limits(ids[0], lengths)
@@ -22,9 +23,11 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
         return values, ids, id_offsets
 
     framework = framework_of("values[0]", values[0])
+    if isinstance(ids, (list, tuple)) and (stacks := _stacked_if_alike(framework, values, ids)):
+        return *stacks, id_offsets
     values, lengths = _checked(framework, "values", values)
     _expect_limits(values[0], lengths)
-    if _is_list_of_arrays(ids):
+    if is_list_of_arrays(ids):
         return _joined_lists(framework, values, lengths, ids, id_offsets)
 
     # One array has the ids of all parts. If the parts differ in length, the shorter ones have surplus ids.
@@ -44,13 +47,27 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     return _stacked(framework, values, lengths), ids, id_offsets
 
 
+def _stacked_if_alike(framework: Framework, values: Sequence[Any], ids: Sequence[Any]) -> tuple[Any, Any] | None:
+    """For the usual lists on the CPU, whose checks in Python would take longer than a merge of short parts."""
+    parts = [*values, *ids]
+    if len(values) != len(ids) or not framework.are_plain_on_cpu(parts):
+        return None
+    shape = values[0].shape
+    if not shape or any(part.shape != shape for part in parts):
+        return None
+    _expect_limits(values[0], [len(values) * shape[-1]])
+    of_values = _native.stack_alike(framework, list(values))
+    of_ids = None if of_values is None else _native.stack_alike(framework, list(ids))
+    return None if of_ids is None else (of_values, of_ids)
+
+
 def _expect_limits(first: Any, lengths: list[int]) -> None:
     """Refuses too many rows, or too long ones, before the parts are copied."""
     expect_length(sum(lengths))
     expect_within_limit("the number of rows", math.prod(first.shape[:-1]))
 
 
-def _is_list_of_arrays(ids: Any) -> bool:
+def is_list_of_arrays(ids: Any) -> bool:
     """Ids may also be a list of numbers, or of lists."""
     if not isinstance(ids, (list, tuple)) or not ids:
         return False
@@ -167,7 +184,7 @@ def _in_pieces(framework: Framework, parts: Sequence[Any], length: int) -> Any:
             in_full_pieces = full_pieces * length
             if full_pieces > 0:
                 pieces = part[..., :in_full_pieces].reshape((*part.shape[:-1], full_pieces, length))
-                piles.append(framework.moved_first(pieces, -2))
+                piles.append(framework.moved_dim(pieces, -2, 0))
             if in_full_pieces < part.shape[-1]:
                 piles.append(part[None, ..., in_full_pieces:])
         return _piled(framework, piles, length)

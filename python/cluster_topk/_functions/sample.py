@@ -88,11 +88,13 @@ def sample(
             do 0, a negative number and one above 2**31 - 1.
         seed: The random number of a token depends only on its id, and on its row's seed and position. With an array of
             seeds a sequence draws the same tokens at any place of a batch. One seed for several rows is the batch's,
-            and makes them independent. The items of `torch.vmap` draw as in a loop. With `randomness="different"` those
-            that share their seeds are independent, too, if `vmap` maps `logits` or another argument of the call.
-        position: Which token of the sequence is drawn. Advance it with each token. Draws with one seed and position
-            share their random numbers, so a draft and its target mostly agree, and speculative decoding can compare
-            their tokens. A verification by rejection assumes independent draws, and needs different positions.
+            and makes them independent. Under `torch.vmap` each item draws what a call of its own would. The exception
+            is `randomness="different"` with a seed that is not mapped: torch's generator then gives each item another
+            one. That needs some mapped argument, such as `logits`; without any the call draws once for all items.
+        position: Which token of the sequence is drawn. Advance it with each token. Rows with equal positions and equal
+            entries in an array of seeds share their random numbers. So a draft and its target mostly agree, and
+            speculative decoding can compare their tokens. A verification by rejection assumes independent draws, and
+            needs different positions.
         temperature: What the logits are divided by, from 0 to inf. With 0 a row gives its best token. With inf all
             candidates are equally likely, unless some have a logit of inf.
         min_p: Removes the candidates that are less than `min_p` times as likely as the best.
@@ -100,13 +102,14 @@ def sample(
         top_p_among: What `top_p` is a share of: the "survivors" of top-k and min-p, or, as in SGLang, the whole
             "vocabulary" after mask and temperature. A token then survives if each filter on its own would keep it.
         ks: In place of `k`, integers of shape `rows`: a `k` for each row. A 0 or -1 turns top-k off for its row.
-        max_k: The largest of `ks`, or more. A GPU chooses its kernels by it, so make it tight. If it is below the
-            vocabulary, no row may exceed it or turn top-k off. That is a ValueError, except in an array on a GPU, where
-            such a count means `max_k`.
+        max_k: A bound of `ks`, for a call in which no row turns top-k off. A GPU chooses its kernels by it, so make it
+            tight. If it is below the vocabulary, a count above it or below 1 is a ValueError, except in an array on a
+            GPU, where such a count means `max_k`.
         mask: As for `topk`.
         survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
             shape `(*rows, k)` or `(*rows, max_k)`, padded with -1 and 0. Without either they have that of the logits,
-            and take long: all candidates are sorted.
+            and take long: all candidates are sorted. A trainer must keep them, since filtering its own logits, which
+            are rounded differently, can remove the drawn token.
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """

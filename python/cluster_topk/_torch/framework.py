@@ -85,14 +85,17 @@ class Torch(Framework):
             return _empty_on_gpu(shape, strides, getattr(torch, dtype))
         return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
-    def counting(self, like: Tensor, count: int) -> Tensor:
-        return torch.arange(count, device=like.device)
+    def counting(self, like: Tensor, count: int, step: int = 1, dtype: str = "int64") -> Tensor:
+        return torch.arange(0, count * step, step, dtype=getattr(torch, dtype), device=like.device)
 
     def converted(self, x: Tensor, dtype: str) -> Tensor:
         return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
 
     def on_host(self, numbers: Any, dtype: str) -> Tensor:
         return torch.tensor(numbers, dtype=getattr(torch, dtype), device="cpu")
+
+    def of_bytes(self, elements: bytearray, dtype: str) -> Tensor:
+        return torch.frombuffer(elements, dtype=getattr(torch, dtype))
 
     def moved(self, host: Tensor, like: Tensor) -> Tensor:
         # The driver has read memory that is not pinned when this returns.
@@ -123,9 +126,9 @@ class Torch(Framework):
         with torch.cuda.device(like.device):
             return bool(torch.cuda.is_current_stream_capturing())
 
-    def moved_first(self, x: Tensor, dim: int) -> Tensor:
+    def moved_dim(self, x: Tensor, dim: int, place: int) -> Tensor:
         # `vmap` has no rule for `moveaxis`.
-        return x.movedim(dim, 0)
+        return x.movedim(dim, place)
 
     def strided(self, x: Tensor, shape: tuple[int, ...], strides: tuple[int, ...]) -> Tensor:
         return x.as_strided(shape, strides)

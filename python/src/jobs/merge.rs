@@ -1,9 +1,7 @@
 //! `merge`, and the step of an `Accumulator`.
 
-use super::parts::Parts;
 use super::{MaskedRows, split};
 use crate::argument::{Arguments, Object};
-use crate::array::Device;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::{raised, without_panic};
@@ -17,7 +15,7 @@ use cluster_topk::numbers::within_limits;
 use cluster_topk::{Direction, Key, KeyType, NanOrder};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyInt, PyList};
+use pyo3::types::PyDict;
 
 /// What is selected, and where it is written.
 #[derive(Clone, Copy)]
@@ -74,60 +72,13 @@ pub(crate) fn merge<'py>(
         let results = results(&framework, &with_last(rows, k), values.dtype)?;
         let shape = [parts, element_count(rows), length];
         let call = Merge { goal: Goal::new(k, arguments, &results)?, values, ids, offsets, shape };
-        // SAFETY: the arrays live until this function returns, and the results are new.
-        unsafe { call.run(&framework) }?;
+        with_type!(values.dtype, K => {
+            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
+            // results are new.
+            run!(&[], &framework, M => unsafe { call.merging::<K, M>() }, with_workspace)
+        })?;
         Ok(results.map(|held| held.array.object))
     })
-}
-
-/// [`merge`] of a list of values and one of ids, if all are contiguous arrays on the CPU with one shape, and
-/// the offsets are plain integers. It stacks them in far less time than a framework's functions take to
-/// start. For any other call it returns None: `_functions/parts.py` then joins the parts, or refuses them.
-#[pyfunction]
-pub(crate) fn merge_alike<'py>(
-    adapter: &Object<'py>,
-    values: Vec<Object<'py>>,
-    ids: Vec<Object<'py>>,
-    arguments: Bound<'py, PyDict>,
-) -> PyResult<Option<[Object<'py>; 2]>> {
-    without_panic(|| {
-        let (arguments, parts) = (&Arguments(arguments), values.len());
-        let first = values.first().map(|first| Framework::of(adapter, "values", first, &KeyType::ALL));
-        let Some(Ok((framework, first))) = first else { return Ok(None) };
-        let (Device::Cpu, &[ref rows @ .., length]) = (first.device, &first.shape[..]) else {
-            return Ok(None);
-        };
-        let (Some(values), Some(ids), Ok(offsets)) = (
-            Parts::of(&framework, values, &first.shape, first.dtype),
-            Parts::of(&framework, ids, &first.shape, KeyType::I64).filter(|ids| ids.count() == parts),
-            arguments.optional("id_offsets", |each| plain_offsets(&each.value, parts)),
-        ) else {
-            return Ok(None);
-        };
-        let k = k_of(arguments)?;
-        within_limits(element_count(rows), parts.saturating_mul(length)).map_err(raised)?;
-        let (values, ids) = (values.stacked()?, ids.stacked()?);
-        let results = results(&framework, &with_last(rows, k), first.dtype)?;
-        let call = Merge {
-            goal: Goal::new(k, arguments, &results)?,
-            values: values.buffer(),
-            ids: ids.buffer(),
-            offsets: offsets.as_deref().map(|each| Buffer::of_slice(each, KeyType::I64)),
-            shape: [parts, element_count(rows), length],
-        };
-        // SAFETY: the copies and the offsets live until this function returns, and the results are new.
-        unsafe { call.run(&framework) }?;
-        Ok(Some(results.map(|held| held.array.object)))
-    })
-}
-
-/// A list of so many integers. A bool is none.
-fn plain_offsets(given: &Object<'_>, parts: usize) -> PyResult<Vec<i64>> {
-    let numbers = given.cast::<PyList>()?.iter().map(|number| number.cast_exact::<PyInt>()?.extract());
-    let offsets: Vec<i64> = numbers.collect::<PyResult<_>>()?;
-    (offsets.len() == parts)
-        .ok_or_else(|| PyValueError::new_err("id_offsets must have a number for each part"))?;
-    Ok(offsets)
 }
 
 struct Merge {
@@ -139,17 +90,6 @@ struct Merge {
 }
 
 impl Merge {
-    /// # Safety
-    ///
-    /// The buffers lie in the memory of the framework's engine, and are as [`Addressed`] requires for inputs
-    /// and outputs.
-    unsafe fn run(&self, framework: &Framework<'_>) -> PyResult<()> {
-        with_type!(self.values.dtype, K => {
-            // SAFETY: the caller's promise; the buffer has chosen the type.
-            run!(&[], framework, M => unsafe { self.merging::<K, M>() }, with_workspace)
-        })
-    }
-
     /// # Safety
     ///
     /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The values are `K`s.

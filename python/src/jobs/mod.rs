@@ -70,7 +70,7 @@ pub(crate) mod filter;
 pub(crate) mod merge;
 pub(crate) mod pack;
 mod parameters;
-mod parts;
+pub(crate) mod parts;
 pub(crate) mod route;
 pub(crate) mod sample;
 pub(crate) mod sparsify;
@@ -78,12 +78,14 @@ pub(crate) mod sparsify;
 pub(crate) use parameters::least_k;
 
 use crate::argument::{Argument, Arguments};
-use crate::array::{Array, Dims};
+use crate::array::{Array, Device, Dims, View};
 use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
 use crate::error::raised;
 use crate::inputs::{Inputs, Masked, Table, element_count};
 use crate::topk::options::nan_order;
 use crate::topk::rows::{Reading, Rows};
+use crate::topk::uneven::by_starts;
 use cluster_topk::numbers::within_limits;
 use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Direction, Key, KeyType, Mask, NanOrder, Segments};
@@ -147,6 +149,8 @@ struct MaskedRows {
     length: usize,
     pitch: usize,
     stride: usize,
+    /// The key with which each row begins, if they have no common pitch.
+    starts: Option<Buffer>,
     mask: Option<Table>,
 }
 
@@ -156,10 +160,33 @@ impl MaskedRows {
         let last = x.shape.len() - 1;
         let keys = Masked { shape: &x.shape, dim: last, options: None };
         let mask = mask.map(|mask| inputs.mask((mask, None), &x.shape[..last], keys)).transpose()?;
-        let (rows, keys, copy) = Rows::of(inputs.framework, &x, last, Reading::Rows)?;
+        let (rows, keys, starts) = match Self::started(inputs, &x)? {
+            Some((rows, keys, starts)) => {
+                inputs.keep(x);
+                (rows, keys, Some(starts))
+            }
+            None => {
+                let (rows, keys, copy) = Rows::of(inputs.framework, &x, last, Reading::Rows)?;
+                inputs.keep(copy.unwrap_or(x));
+                (rows, keys, None)
+            }
+        };
         let Rows::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
-        inputs.keep(copy.unwrap_or(x));
-        Ok(Self { keys, count, length, pitch, stride, mask })
+        Ok(Self { keys, count, length, pitch, stride, starts, mask })
+    }
+
+    /// The rows of a view, its memory and their starts, if it takes these to read it in place.
+    fn started<'py>(
+        inputs: &mut Inputs<'_, 'py>,
+        x: &Array<'py>,
+    ) -> PyResult<Option<(Rows, Buffer, Buffer)>> {
+        let is_uneven = |&view: &View<'_>| Rows::in_place(view, x.shape.len() - 1, Reading::Rows).is_none();
+        let Some(view) = x.view().filter(is_uneven) else { return Ok(None) };
+        let Some((rows, dimensions)) = by_starts(view, x.device != Device::Cpu) else { return Ok(None) };
+        // The fast path of a GPU takes only starts of 32 bits.
+        let dtype = if i32::try_from(view.buffer.len).is_ok() { KeyType::I32 } else { KeyType::I64 };
+        let starts = inputs.contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
+        Ok(Some((rows, view.buffer, starts)))
     }
 
     /// # Safety
@@ -170,6 +197,13 @@ impl MaskedRows {
         let keys = unsafe { M::read::<K>(self.keys) };
         // SAFETY: as above.
         let mask = self.mask.map(|mask| unsafe { mask.mask() });
-        (Segments::rows(keys, self.count, self.length).pitch(self.pitch).element_stride(self.stride), mask)
+        let rows =
+            Segments::rows(keys, self.count, self.length).pitch(self.pitch).element_stride(self.stride);
+        let Some(starts) = self.starts else { return (rows, mask) };
+        let rows = with_type!(starts.dtype, T in [I32 i32, I64 i64] => {
+            // SAFETY: as above; the buffer has chosen the type.
+            rows.starts(unsafe { M::read::<T>(starts) })
+        });
+        (rows.starts_within(self.keys.len.div_ceil(self.stride)), mask)
     }
 }

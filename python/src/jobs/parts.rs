@@ -1,63 +1,50 @@
-//! Arrays on the CPU that are alike, and their copy as one array.
+//! Arrays on the CPU that are alike, as one array.
 
 use crate::argument::Object;
-use crate::array::Array;
-use crate::buffer::{Buffer, zeros};
+use crate::array::Device;
+use crate::buffer::{Addressed, Buffer};
 use crate::dtype;
+use crate::error::without_panic;
 use crate::framework::Framework;
 use cluster_topk::KeyType;
-use pyo3::PyResult;
-use std::{ptr, slice};
+use cluster_topk::memory::{HostMemory, Input, Output};
+use pyo3::prelude::*;
+use pyo3::types::PyList;
 
-/// At least one contiguous array in host memory. All have one shape and dtype.
-pub(super) struct Parts<'py>(Vec<(Array<'py>, Buffer)>);
-
-impl<'py> Parts<'py> {
-    /// None unless each of the objects is such an array. The framework's device is the CPU.
-    pub(super) fn of(
-        framework: &Framework<'py>,
-        objects: Vec<Object<'py>>,
-        shape: &[usize],
-        dtype: KeyType,
-    ) -> Option<Self> {
-        let imported = |object| {
-            let array = framework.import("a part", object, &[dtype]).ok()?;
-            let buffer = array.contiguous.filter(|_| *array.shape == *shape)?;
-            Some((array, buffer))
+/// The `stack` of the parts, which with its checks takes far less time than a framework's functions take to
+/// start. It is None unless all are contiguous arrays on the CPU, with one dtype and one shape of at least one
+/// dimension: `_functions/parts.py` then joins them, or says what is wrong.
+#[pyfunction]
+pub(crate) fn stack_alike<'py>(
+    adapter: &Object<'py>,
+    parts: Bound<'py, PyList>,
+) -> PyResult<Option<Object<'py>>> {
+    without_panic(|| {
+        let Ok((framework, first)) = Framework::of(adapter, "a part", &parts.get_item(0)?, &KeyType::ALL)
+        else {
+            return Ok(None);
         };
-        objects.into_iter().map(imported).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Self)
-    }
-
-    pub(super) const fn count(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Their elements, part after part.
-    pub(super) fn stacked(&self) -> PyResult<Stacked> {
-        let Buffer { len, dtype, .. } = self.0[0].1;
-        let of_part = len * dtype::size(dtype);
-        let bytes = of_part.saturating_mul(self.count());
-        let mut words = zeros(bytes.div_ceil(8))?;
-        let places = bytemuck::cast_slice_mut::<u64, u8>(&mut words)[..bytes].chunks_mut(of_part.max(1));
-        for (place, (_, buffer)) in places.zip(&self.0) {
-            // SAFETY: the array is alive, has so many bytes, which are not none, and this thread has the GIL.
-            let part =
-                unsafe { slice::from_raw_parts(ptr::with_exposed_provenance(buffer.address), of_part) };
-            place.copy_from_slice(part);
+        if first.device != Device::Cpu || first.shape.is_empty() || first.contiguous.is_none() {
+            return Ok(None);
         }
-        Ok(Stacked { words, len: len * self.count(), dtype })
-    }
+        let count = parts.len();
+        let stack = framework.allocate(&[&[count], &first.shape[..]].concat(), first.dtype, None)?;
+        // SAFETY: a new array on the CPU.
+        let mut rest = unsafe { HostMemory::written::<u8>(bytes_of(stack.buffer)) }.into_view_mut();
+        // One at a time, since the descriptions of many parts would take memory that may be missing.
+        for nth in 0..count {
+            let Ok(part) = framework.import("a part", parts.get_item(nth)?, &[first.dtype]) else {
+                return Ok(None);
+            };
+            let Some(buffer) = part.contiguous.filter(|_| part.shape == first.shape) else { return Ok(None) };
+            // SAFETY: the array is on the CPU and alive, and this thread has the GIL.
+            let bytes = unsafe { HostMemory::read::<u8>(bytes_of(buffer)) }.into_view();
+            rest.split_off_mut(..bytes.len()).expect("each part has its place").copy_from_slice(bytes);
+        }
+        Ok(Some(stack.array.object))
+    })
 }
 
-/// So many elements, in memory that is aligned for any type of key.
-pub(super) struct Stacked {
-    words: Vec<u64>,
-    len: usize,
-    dtype: KeyType,
-}
-
-impl Stacked {
-    pub(super) fn buffer(&self) -> Buffer {
-        Buffer { len: self.len, ..Buffer::of_slice(&self.words, self.dtype) }
-    }
+const fn bytes_of(buffer: Buffer) -> Buffer {
+    Buffer { len: buffer.len * dtype::size(buffer.dtype), dtype: KeyType::U8, ..buffer }
 }

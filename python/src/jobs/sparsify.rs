@@ -83,7 +83,8 @@ pub(crate) fn sparsify<'py>(
             return Ok(out.object.clone());
         }
         let keys = if is_whole {
-            MaskedRows { keys: inputs.contiguous(x)?, count: 1, length, pitch: length, stride: 1, mask: None }
+            let keys = inputs.contiguous(x)?;
+            MaskedRows { keys, count: 1, length, pitch: length, stride: 1, starts: None, mask: None }
         } else {
             MaskedRows::of(inputs, if is_moved { framework.moved_last(&x, dim)? } else { x }, None)?
         };

@@ -10,6 +10,10 @@ const MIB: usize = 1 << 20;
 /// Fewer bytes of keys are copied. The copy stays in a cache, and takes one launch on a GPU.
 const FEWEST_BYTES: usize = MIB;
 
+/// What the launch of a copy, or of a small kernel, adds to a call on a GPU. That is counted in bytes of keys
+/// that the GPU reads meanwhile, and is an estimate.
+const LAUNCH: usize = 8 * MIB;
+
 pub(crate) enum Uneven {
     /// On the CPU: one call, with the count and the pitch of each dimension of the rows, the innermost first.
     Grid(Dims<[usize; 2]>),
@@ -102,6 +106,23 @@ impl Uneven {
     }
 }
 
+/// For a job, whose rows have further arguments: one call in which each row has a start. It takes a view that
+/// [`Rows::in_place`] has refused along the last dimension, and gives its rows, and the count and the pitch
+/// in keys of each dimension that numbers them, the innermost first.
+///
+/// None if a start would lie between two keys, or if a copy is faster.
+#[cold]
+pub(crate) fn by_starts(x: View<'_>, is_on_gpu: bool) -> Option<(Rows, Vec<(usize, usize)>)> {
+    let all = Levels::of(x, x.shape.len() - 1).filter(|all| all.bytes() >= FEWEST_BYTES)?;
+    // The framework counts along each dimension, and adds up.
+    let is_slower = is_on_gpu && 2 * all.levels.len() * LAUNCH > all.cost_of_copy();
+    if is_slower || all.levels.iter().any(|level| level.pitch % all.stride != 0) {
+        return None;
+    }
+    let dimensions = all.levels.iter().map(|level| (level.count, level.pitch / all.stride)).collect();
+    Some((all.rows(all.count, 0), dimensions))
+}
+
 impl Levels {
     /// None if it has no rows to step through, or each repeats one key.
     fn of(x: View<'_>, dim: usize) -> Option<Self> {
@@ -127,15 +148,17 @@ impl Levels {
         self.count.saturating_mul(self.row_bytes)
     }
 
+    /// It reads and writes the keys. That counts twice, since it also takes their memory.
+    const fn cost_of_copy(&self) -> usize {
+        self.bytes().saturating_mul(2).saturating_add(LAUNCH).saturating_mul(2)
+    }
+
     fn rows(&self, count: usize, pitch: usize) -> Rows {
         Rows::Pitched { count, length: self.length, pitch, stride: self.stride }
     }
 
-    /// The way that adds the least to the time of a dense call. That is counted in bytes of keys that the GPU
-    /// reads meanwhile. The constants are estimates.
+    /// The way that adds the least to the time of a dense call. It is counted as [`LAUNCH`] is.
     fn for_gpu(&self, x: View<'_>, demand: Demand) -> Option<(Rows, Uneven)> {
-        /// The launch of a copy.
-        const COPY: usize = 8 * MIB;
         /// A selection also leaves a part of the GPU idle at its start and its end.
         const CALL: usize = 20 * MIB;
         const ITEM_BYTES: usize = 12;
@@ -152,10 +175,9 @@ impl Levels {
 
         let surplus = rows.saturating_sub(self.count).saturating_mul(self.row_bytes);
         let results = rows.saturating_mul(demand.k).saturating_mul(ITEM_BYTES);
-        let by_cover = surplus.saturating_add(results.saturating_mul(2)).saturating_add(2 * COPY);
+        let by_cover = surplus.saturating_add(results.saturating_mul(2)).saturating_add(2 * LAUNCH);
         let by_runs = (self.count / self.levels[longest].count - 1).saturating_mul(CALL);
-        // It reads and writes the keys. That counts twice, since it also takes their memory.
-        let by_copy = self.bytes().saturating_mul(2).saturating_add(COPY).saturating_mul(2);
+        let by_copy = self.cost_of_copy();
         if by_cover <= by_runs.min(by_copy) && i32::try_from(rows).is_ok() {
             let step = |other| {
                 let is_of_rows = other != demand.dim && x.shape[other] > 1;

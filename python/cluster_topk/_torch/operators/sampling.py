@@ -17,6 +17,7 @@ from ..probes import holds, is_traced_numpy_number
 from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .lean import register_lean
+from .seeds import seeds_of_items
 
 # With the largest value of each that compiled code passes as an array.
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
@@ -24,8 +25,6 @@ _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 _PARAMETERS = ("seed", "position", *_FLOATS)
 # The place of `seed_array` among the arguments of `sample`.
 _SEEDS = 4
-# Its powers keep apart the seeds that nested calls of `vmap` make from a row's seed and the numbers of their items.
-_SEED_FACTOR = 0x61C8_8646_80B5_83EB
 
 
 def _sample(
@@ -158,30 +157,14 @@ def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, 
     """The items draw as in a loop, unless they share their seeds and are to have different randomness."""
     # torch leaves out trailing arguments that have their default.
     missing = [None] * (_SEEDS + 1 - len(arguments))
-    given, seed_dim = [*arguments, *missing][_SEEDS], [*in_dims, *missing][_SEEDS]
     batched = batch_first(info.batch_size, in_dims, arguments) + missing
-    logits, seeds = batched[0], batched[_SEEDS]
-    are_independent = info.randomness == "different" and seed_dim is None
+    are_independent = info.randomness == "different" and [*in_dims, *missing][_SEEDS] is None
+    logits = batched[0]
+    batched[_SEEDS] = seeds = seeds_of_items(logits, batched[_SEEDS], options.get("seed", 0), are_independent)
     # The rows of an item that has one seed count from 0, and those of a call can do so only once.
-    counts_rows = (seeds is None or seeds.dim() == 1) and logits.dim() > 2 and info.batch_size > 0
-    if logits.dim() < 2 or (counts_rows and not are_independent):
+    if logits.dim() < 2 or (seeds.dim() == 1 and logits.dim() > 2 and info.batch_size > 0):
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
-
-    if seeds is None and not are_independent:
-        # Not by `new_full`: an outer `vmap` would take them for seeds that it maps.
-        seed = options.get("seed", 0)
-        batched[_SEEDS] = torch.full(logits.shape[:1], seed, dtype=torch.int64, device=logits.device)
-    # The call refuses seeds of any other dtype.
-    elif seeds is not None and "int" in str(seeds.dtype):
-        batched[_SEEDS] = seeds.to(logits.device, torch.int64)
-        if are_independent and seeds.dim() > 1:
-            items = torch.arange(1, info.batch_size + 1, device=logits.device).reshape(-1, *[1] * (seeds.dim() - 1))
-            batched[_SEEDS] = (batched[_SEEDS] * _SEED_FACTOR + items) * _SEED_FACTOR
-    for_all = _for_all_rows(operator, batched)
-    if are_independent and (given is None or given.dim() == 0):
-        # It is the seed of the whole batch.
-        for_all[_SEEDS] = given
-    return operator(*for_all, **options), 0
+    return operator(*_for_all_rows(operator, batched), **options), 0
 
 
 define(
