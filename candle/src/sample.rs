@@ -18,7 +18,8 @@ pub struct Sampler {
     pub temperature: f32,
     /// The least probability that survives, relative to the largest.
     pub min_p: f32,
-    /// The share of the remaining probability that survives. A 0 turns top-p off, as in candle's own sampler.
+    /// The share of the remaining probability that survives; candle's own sampler takes that of the whole
+    /// vocabulary. As there, a 0 turns top-p off.
     pub top_p: f32,
     /// The seed of the row's sequence. That of a single sampler for several rows is [the batch's](Draw).
     pub seed: u64,
