@@ -2,10 +2,12 @@
 # portable.sh [CHECKOUT]: clones the last commit as Git does on Windows, without symbolic links and with CRLF. From that clone the library must
 # compile for Windows, with all its device code. Nothing is linked or run.
 # The standard library for Windows comes from rustup's target, or else from conda-forge, which lags behind Rust's releases. If neither has it,
-# the clone is compiled for this machine, which still shows that the device code survives such a checkout.
+# the clone is compiled for this machine, which still shows that the device code survives such a checkout. The script then ends as a skipped step.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
-checkout=$(realpath "${1:-$root}") work=$root/target/portable target=x86_64-pc-windows-msvc
+source "$root/ci/step.sh"
+checkout=$(realpath "${1:-$root}") work=$root/target/portable windows=x86_64-pc-windows-msvc
+target=$windows
 export RUSTUP_TOOLCHAIN=stable CARGO_TARGET_DIR=$work CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 RUSTFLAGS="--deny warnings"
 
 fail() {
@@ -24,7 +26,6 @@ if [[ ! -d $(rustc --print sysroot)/lib/rustlib/$target ]]; then
         micromamba create --yes --quiet --prefix "$work/$version" --channel conda-forge "rust-std-$target=$version"; then
         RUSTFLAGS+=" --sysroot $work/$version"
     else
-        echo "NOT COMPILED FOR WINDOWS, which needs: rustup target add --toolchain stable $target"
         target=$(rustc --print host-tuple)
     fi
 fi
@@ -45,3 +46,7 @@ for file in {abi,candle,cubins/sm_{80,90},host,python}/LICENSE-{APACHE,MIT}; do
     cmp "${file##*/}" "$file"
 done
 echo "without symbolic links the library compiles for $target, with $embedded device modules"
+if [[ $target != "$windows" ]]; then
+    echo "not compiled for Windows, which needs: rustup target add --toolchain stable $windows"
+    exit "$SKIPPED"
+fi

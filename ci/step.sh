@@ -5,6 +5,9 @@
 # A folder's `results` lists the steps that have ended in it, and its `failures` has the failing tests and the last lines of those
 # that have failed.
 
+# A step that could not do all of its work ends with this status, and with the reason as its last line.
+SKIPPED=77
+
 open_logs() { # open_logs FOLDER: unless this script is a step of another
     [[ -z ${CI_LOGS-} ]] || return 0
     export CI_LOGS=$1
@@ -37,7 +40,7 @@ failing_tests() { # failing_tests LOG
 
 # Never call it in a condition, or before `||` or `&&`: there bash ignores `set -e`, and only the last command of a function would count.
 step() { # step NAME COMMAND...
-    local folder status verdict=passed seconds user system
+    local folder status verdict=passed reason='' seconds user system
     folder=$(folder_of_step "$1")
     mkdir "$folder"
     touch "$folder"/{results,failures}
@@ -51,7 +54,9 @@ step() { # step NAME COMMAND...
     status=$(<"$folder/status")
     read -r seconds user system < <(tail -n 1 "$folder/time")
 
-    if ((status != 0)); then
+    if ((status == SKIPPED)); then
+        verdict=skipped reason=": $(tail -n 1 "$folder/log")"
+    elif ((status != 0)); then
         {
             printf '\n=== FAILED with status %s: %s\n' "$status" "$1"
             failing_tests "$folder/log"
@@ -62,7 +67,7 @@ step() { # step NAME COMMAND...
     [[ ! -s $folder/failures ]] || verdict=FAILED
     cat "$folder/failures" >>"$CI_LOGS/failures"
     # One write, so that a step of another lane does not come between this one and its parts.
-    printf '%s\n' "$(result_line "$verdict" "$seconds" "$((user + system))" "$1" && sed 's/^.\{23\}/&    /' "$folder/results")" >>"$CI_LOGS/results"
+    printf '%s\n' "$(result_line "$verdict" "$seconds" "$((user + system))" "$1$reason" && sed 's/^.\{23\}/&    /' "$folder/results")" >>"$CI_LOGS/results"
     printf '\n=== %s\n%s\n--- %s: %s after %s s, %s CPU-seconds\n' "$1" "$(<"$folder/log")" "$1" "$verdict" "$seconds" "$((user + system))"
 }
 
