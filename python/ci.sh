@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # ci.sh [OPTION...]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
-# Needs stable Rust, python3, a C compiler, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
+# Needs stable Rust, python3, a C compiler, and the network for crates and PyPI. The options from --oldest to --all need micromamba and conda-forge.
 #   --torch          adds torch's tests, which fetch gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch, NumPy and JAX, without torch's slow tests
 #   --oldest-patched also tests the patch of `torch.topk` with the oldest torch that has its interface, on the CPU
@@ -12,13 +12,16 @@
 #   --server         also tests a whole SGLang server
 #   --integrations   the last two, in place of the first tests
 #   --all            the first tests, --oldest, --oldest-patched, --as-on-gpu, --newest, --xla, --adapters and --server, with one build
+#   --only PATTERN   of the steps that the other options give, runs those whose names match that regular expression, and what they need
+#   --list           prints the names of these steps, and runs none
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built. If another process is still building it,
 # EMULATED_DRIVER_AFTER names a file that appears once that has ended.
 set -euo pipefail
 arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_oldest_patched='' as_on_gpu='' with_newest='' with_xla='' with_server='' adapters=()
 all_adapters=(transformers sglang vllm tuned_servers)
-for option; do
-    case $option in
+pattern='' lists=''
+while (($#)); do
+    case $1 in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
     --oldest-patched) with_oldest_patched=1 ;;
@@ -29,13 +32,15 @@ for option; do
     --server) with_server=1 ;;
     --integrations) arrays='' with_server=1 adapters=("${all_adapters[@]}") ;;
     --all) with_oldest=1 with_oldest_patched=1 as_on_gpu=1 with_newest=1 with_xla=1 with_server=1 adapters=("${all_adapters[@]}") ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--as-on-gpu] [--newest] [--xla] [--adapters] [--server] [--integrations] [--all]" >&2; exit 2 ;;
+    --only) pattern=${2:?--only needs a pattern}; shift ;;
+    --list) lists=1 ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--oldest-patched] [--as-on-gpu] [--newest] [--xla] [--adapters] [--server] [--integrations] [--all] [--only PATTERN] [--list]" >&2; exit 2 ;;
     esac
+    shift
 done
 cd "$(dirname "$0")"
 package=$PWD work=$(mktemp -d)
 source ../ci/step.sh
-open_logs "${package%/*}/target/ci-python"
 trap 'wait; rm -rf "$work"' EXIT
 # A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
 unset RUSTUP_TOOLCHAIN CARGO CARGO_TARGET_DIR PYTHONPATH
@@ -61,28 +66,8 @@ driver() {
     cp "$EMULATED_DRIVER" "$work/driver/libcuda.so"
 }
 
-# What the wheel does not need is made beside it, since much of its build uses one core.
-beside() {
-    step "the tools" install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*' 'pdoc==16.0.*' 'typing_extensions==4.*'
-    step "cargo fmt" cargo fmt --check
-    step "ruff check" ruff check --no-cache
-    step "ruff format" ruff format --no-cache --check
-    step "mypy" mypy --cache-dir /dev/null
-}
-
 environment() { # environment NAME PACKAGE...
     micromamba create --yes --quiet --no-pyc --prefix "$work/$1" --channel conda-forge "${@:2}" hypothesis pytest pytest-timeout
-}
-
-environments() {
-    # The versions of `_helpers/versions.py` and `pyproject.toml`.
-    [[ -z $with_oldest ]] || step "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
-    # The version of `integrations/torch.py`.
-    [[ -z $with_oldest_patched ]] || step "the environment of the patch's oldest torch" environment patched python=3.10 'pytorch=2.10.*=cpu_generic*' numpy
-    [[ -z $as_on_gpu ]] || step "the environment of the GPU machines" gpu_machines
-    # The newest JAX needs this Python.
-    [[ -z $with_xla ]] || step "the environment of XLA for CUDA" environment xla python=3.12
-    [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || step "the environment of the newest torch" projects
 }
 
 # The versions that `xtask/src/gather/readme.md` names. This build of torch is for CUDA 13.0.
@@ -93,7 +78,7 @@ gpu_machines() {
 
 # torch's CUDA build, and no more of the servers' requirements than their modules import. They pin older versions: SGLang 2.15.0, vLLM 2.14.0.
 projects() {
-    local wanted=('torch==2.16.0' numpy expecttest) needs_servers=$with_server${adapters[*]}
+    local wanted=('torch==2.16.0' numpy expecttest) needs_servers=${needed[servers]-}
     [[ -z $needs_servers ]] || wanted+=('transformers==5.27.*' torchvision --requirement tests/servers.txt)
     environment projects python=3.12
     install projects "${wanted[@]}"
@@ -180,53 +165,123 @@ examples_with_models() {
     in_projects python3 examples/speculative.py
 }
 
+# The steps. The functions that hold them are called twice: first only to learn which steps are chosen, and what these need.
+
+declare -A needed=()
+chosen=() is_choosing=1
+
+# A step that needs what the `setup` steps of these names make.
+part() { # part NEEDS NAME COMMAND...
+    local need
+    [[ $2 =~ $pattern ]] || return 0
+    if [[ -n $is_choosing ]]; then
+        chosen+=("$2")
+        for need in $1; do needed[$need]=1; done
+    else
+        step "${@:2}"
+    fi
+}
+
+# A step that runs if a chosen one needs it, or if it is chosen itself.
+setup() { # setup NEED NAME COMMAND...
+    if [[ -n $is_choosing ]]; then
+        part "$@"
+    elif [[ -v needed[$1] ]]; then
+        step "${@:2}"
+    fi
+}
+
+# Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
+wheel_step() { setup wheel "the wheel" maturin build --quiet --profile dev --out "$work/wheel"; }
+driver_step() { setup driver "the emulated driver" driver; }
+clippy_step() { part "" "clippy" cargo clippy --quiet --locked --all-targets -- --deny warnings; }
+reference_step() { part "wheel tools" "the reference" "$package/reference.sh" "$work/reference"; }
+
+lint_steps() {
+    setup tools "the tools" install env "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*' 'pdoc==16.0.*' 'typing_extensions==4.*'
+    part "" "cargo fmt" cargo fmt --check
+    part tools "ruff check" ruff check --no-cache
+    part tools "ruff format" ruff format --no-cache --check
+    part tools "mypy" mypy --cache-dir /dev/null
+}
+
+environment_steps() {
+    # The versions of `_helpers/versions.py` and `pyproject.toml`.
+    [[ -z $with_oldest ]] || setup oldest "the environment of the oldest torch" environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    # The version of `integrations/torch.py`.
+    [[ -z $with_oldest_patched ]] || setup patched "the environment of the patch's oldest torch" environment patched python=3.10 'pytorch=2.10.*=cpu_generic*' numpy
+    [[ -z $as_on_gpu ]] || setup machines "the environment of the GPU machines" gpu_machines
+    # The newest JAX needs this Python.
+    [[ -z $with_xla ]] || setup xla "the environment of XLA for CUDA" environment xla python=3.12
+    [[ -z $with_newest$with_server && ${#adapters[@]} == 0 ]] || setup projects "the environment of the newest torch" projects
+}
+
+steps_without_driver() {
+    [[ -z $with_newest ]] || part "wheel projects" "the newest torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
+    [[ -z $with_newest ]] || part "wheel projects" "the newest torch on the CPU: all modes" newest_on_cpu "$compiling"
+    [[ -z $with_oldest ]] || part "wheel oldest" "the oldest torch" oldest
+    [[ -z $with_oldest_patched ]] || part "wheel patched" "the patch's oldest torch" oldest_patched
+}
+
+steps_behind_driver() {
+    local project servers="wheel projects servers"
+    if [[ -n $arrays ]]; then
+        part "wheel driver tools" "the arrays $arrays" env LD_LIBRARY_PATH="$work/driver" EMULATED_DEVICES=2 \
+            pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
+        if [[ -n $with_newest ]]; then
+            part "wheel driver projects" "JAX" with_jax projects jax
+        else
+            part "wheel driver tools" "JAX" with_jax env jax
+        fi
+    fi
+    [[ -z $as_on_gpu ]] || part "wheel driver machines" "the torch of the GPU machines" on_gpu_machines
+    [[ -z $with_xla ]] || part "wheel xla" "XLA for CUDA" compiled_for_cuda
+    # The version of `_helpers/versions.py`.
+    [[ -z $with_oldest ]] || part "wheel driver oldest" "the oldest JAX" with_jax oldest 'jax==0.6.2'
+    for project in "${adapters[@]}"; do part "$servers driver" "the adapter $project" adapter "$project" 'not a_whole_server'; done
+    ((${#adapters[@]} == 0)) || part "$servers" "the examples with models" examples_with_models
+    ((${#adapters[@]} == 0)) || part "$servers" "the oldest transformers" oldest_transformers
+    [[ -z $with_server ]] || part "$servers driver" "a whole SGLang server" adapter sglang a_whole_server
+    [[ -z $with_newest ]] || part "wheel driver projects" "the newest torch on the emulated driver" newest
+}
+
 test_wheel() {
-    local on_torch project for_jax=env
-    [[ -z $with_newest ]] || for_jax=projects
+    local on_torch
     install env --no-index "$work"/wheel/*.whl
     install env --no-index --target "$work/site" "$work"/wheel/*.whl
     cp -R "$package"/{tests,benches,examples} "$work"
     cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,docs/patch.md,host/src/manual/options.md} "$work/tests"
     cd "$work"
-    step "the reference" "$package/reference.sh" "$work/reference"
+    reference_step
     # Side by side, since each keeps one core busy.
-    {
-        [[ -z $with_newest ]] || step "the newest torch on the CPU: most tests" newest_on_cpu "not ($compiling)"
-        [[ -z $with_newest ]] || step "the newest torch on the CPU: all modes" newest_on_cpu "$compiling"
-        [[ -z $with_oldest ]] || step "the oldest torch" oldest
-        [[ -z $with_oldest_patched ]] || step "the patch's oldest torch" oldest_patched
-    } &
+    steps_without_driver &
     on_torch=$!
     wait "$on_driver"
-    if [[ -n $arrays ]]; then
-        step "the arrays $arrays" env LD_LIBRARY_PATH="$work/driver" EMULATED_DEVICES=2 \
-            pytest --quiet --tb=short --durations 5 --timeout 300 --arrays "$arrays" tests
-        step "JAX" with_jax "$for_jax" jax
-    fi
-    [[ -z $as_on_gpu ]] || step "the torch of the GPU machines" on_gpu_machines
-    [[ -z $with_xla ]] || step "XLA for CUDA" compiled_for_cuda
-    # The version of `_helpers/versions.py`.
-    [[ -z $with_oldest ]] || step "the oldest JAX" with_jax oldest 'jax==0.6.2'
-    for project in "${adapters[@]}"; do step "the adapter $project" adapter "$project" 'not a_whole_server'; done
-    ((${#adapters[@]} == 0)) || step "the examples with models" examples_with_models
-    ((${#adapters[@]} == 0)) || step "the oldest transformers" oldest_transformers
-    [[ -z $with_server ]] || step "a whole SGLang server" adapter sglang a_whole_server
-    [[ -z $with_newest ]] || step "the newest torch on the emulated driver" newest
+    steps_behind_driver
     wait "$on_torch"
 }
 
+for steps in lint_steps driver_step environment_steps wheel_step clippy_step reference_step steps_without_driver steps_behind_driver; do "$steps"; done
+is_choosing=''
+if [[ -n $lists ]]; then
+    for name in "${chosen[@]}"; do echo "$name"; done
+    exit
+fi
+((${#chosen[@]} > 0)) || { echo "no step matches \`$pattern\`"; exit 2; }
+
+open_logs "${package%/*}/target/ci-python"
 python3 -m venv "$work/env"
 pip install --quiet --disable-pip-version-check --no-compile maturin 'uv==0.14.*'
-beside &
+# What the wheel does not need is made beside it, since much of its build uses one core.
+lint_steps &
 others=$!
-step "the emulated driver" driver &
+driver_step &
 on_driver=$!
-environments &
+environment_steps &
 environments=$!
-# Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
-step "the wheel" maturin build --quiet --profile dev --out "$work/wheel"
+wheel_step
 # After the build, whose macros and build scripts it uses.
-step "clippy" cargo clippy --quiet --locked --all-targets -- --deny warnings &
+clippy_step &
 wait "$others"
 wait "$environments"
 
