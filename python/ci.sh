@@ -131,7 +131,7 @@ oldest_patched() {
 on_gpu_machines() {
     local -x PATH=$work/machines/bin:$PATH PYTHONPATH=$work/site OMP_NUM_THREADS=1
     local quick="not (inductor or compile or samples or $slow)"
-    "${tested[@]}" --arrays torch -k "$quick" tests/test_torch{,_patch,_routing}.py
+    "${tested[@]}" --arrays torch -k "$quick" tests/test_torch{,_patch,_routing}.py tests/test_draws.py
     tests/emulated_cuda/run.sh "$work/driver/libcuda.so" "${tested[@]}" --arrays torch-cuda -k "$quick" tests/test_torch_{cuda,freed,patch_repeats}.py
 }
 
