@@ -36,11 +36,22 @@ struct Message {
     filenames: Option<Vec<String>>,
 }
 
+/// The folder in which cargo has built this program. The environment does not tell: `--target-dir` leaves no
+/// trace there, and a relative path counts from where cargo was started.
+fn target_directory() -> Option<PathBuf> {
+    let program = env::current_exe().ok()?;
+    let of_profile = program.ancestors().find(|folder| folder.join(".cargo-build-lock").exists())?;
+    of_profile.parent().map(Path::to_owned)
+}
+
 /// Where cargo keeps the files of a dependency is its own affair, and only its report tells.
 fn build() -> io::Result<PathBuf> {
     let profile = if cfg!(debug_assertions) { "test" } else { "release" };
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
+    cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    if let Some(folder) = target_directory() {
+        cargo.env("CARGO_TARGET_DIR", &folder).env("CARGO_BUILD_BUILD_DIR", &folder);
+    }
     // With the whole workspace and a test, cargo chooses the features that it has for `cargo test
     // --workspace`, and so finds the library built. This test needs nothing else.
     cargo.args(["build", "--quiet", "--locked", "--workspace", "--test", "library", "--profile", profile]);
