@@ -16,7 +16,9 @@ use std::thread::ThreadId;
 pub(crate) type Refused<T = ()> = Result<T, CUresult>;
 
 /// Memory that the device claims to have, in bytes.
-pub(crate) const TOTAL_BYTES: usize = 1 << 30;
+pub(crate) fn total_bytes() -> usize {
+    (setting("EMULATED_GIB", 1) as usize) << 30
+}
 
 /// The number in an environment variable, or a default.
 pub(crate) fn setting(name: &str, usual: u32) -> u32 {
@@ -113,7 +115,7 @@ impl Driver {
         if len == 0 {
             return Err(CUresult::CUDA_ERROR_INVALID_VALUE);
         }
-        if len > TOTAL_BYTES - self.used_bytes() {
+        if len > total_bytes() - self.used_bytes() {
             return Err(CUresult::CUDA_ERROR_OUT_OF_MEMORY);
         }
         // Large buffers are left to the operating system, which provides their pages when they are used.

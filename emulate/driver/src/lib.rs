@@ -14,6 +14,7 @@
 //! | `EMULATED_CAPABILITY` | 90 | their compute capability, from which their shared memory follows |
 //! | `EMULATED_MULTIPROCESSORS` | 8 | their multiprocessors |
 //! | `EMULATED_CLUSTER_WIDTH` | 16 | the most blocks of a cluster |
+//! | `EMULATED_GIB` | 1 | their memory, in GiB |
 //! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
 //! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
 //! | `EMULATED_CALLS_BACK_IN_PLACE` | 0 | with 1 the destructor of a user object runs on the thread that releases it |

@@ -2,7 +2,7 @@
 
 use super::{answer, give};
 use crate::device::Device;
-use crate::driver::{CONTEXT, Driver, TOTAL_BYTES, setting};
+use crate::driver::{CONTEXT, Driver, setting, total_bytes};
 use crate::stream::Stream;
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::{CUcontext, CUdevice, CUdevice_attribute as Attribute, CUresult};
@@ -74,7 +74,7 @@ pub unsafe extern "C" fn cuDeviceGetAttribute(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceTotalMem_v2(bytes: *mut usize, _device: CUdevice) -> CUresult {
     // SAFETY: the driver's own rule.
-    unsafe { give(bytes, TOTAL_BYTES) };
+    unsafe { give(bytes, total_bytes()) };
     CUresult::CUDA_SUCCESS
 }
 
@@ -82,9 +82,9 @@ pub unsafe extern "C" fn cuDeviceTotalMem_v2(bytes: *mut usize, _device: CUdevic
 pub unsafe extern "C" fn cuMemGetInfo_v2(free: *mut usize, total: *mut usize) -> CUresult {
     answer(|driver| {
         // SAFETY: the driver's own rule.
-        unsafe { give(free, TOTAL_BYTES - driver.used_bytes()) };
+        unsafe { give(free, total_bytes() - driver.used_bytes()) };
         // SAFETY: as above.
-        unsafe { give(total, TOTAL_BYTES) };
+        unsafe { give(total, total_bytes()) };
         Ok(())
     })
 }
