@@ -7,6 +7,7 @@
 //! the [`oracle`], and nothing of the library.
 
 mod ambiguous;
+pub mod cases;
 pub mod check;
 pub mod cover;
 mod defaults;

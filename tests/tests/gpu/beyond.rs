@@ -2,6 +2,7 @@
 
 use super::clusters::CHUNK;
 use super::device::Device;
+use super::emulated::is_answered;
 use super::harness::{Outcome, Tests};
 use super::limits::{Planted, STREAMED, filled, has_room};
 use super::long::{Long, LongKey, assert_streaming};
@@ -19,50 +20,62 @@ use cluster_topk_tests::request::{Direction, Order, Requirement, Tie};
 const LIMIT: usize = i32::MAX as usize;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("limits::sz5_two_to_the_31_minus_one_keys", longest);
+    tests.add_skippable("limits::sz5_two_to_the_31_minus_one_keys", |device| longest(device, LIMIT));
     tests.add_skippable("limits::sz6_more_than_two_to_the_32_keys", |device| {
         // 4,587,520,000 keys, and 4,400,000,000 bytes.
         many::<u8>(device, 70_000, 65_536, [0, 1])?;
         many::<f32>(device, 2200, 500_000, [0.0, 1.0])
     });
-    tests.add_skippable("limits::more_than_two_to_the_24_clusters", many_clusters);
+    tests.add_skippable("limits::more_than_two_to_the_24_clusters", |device| {
+        many_clusters(device, (1 << 24) + 64)
+    });
     tests.add_skippable("limits::sizes_beyond", sizes);
     tests.add_skippable("limits::numbers_beyond", numbers);
+    // The same at sizes at which their answers are checked without a GPU, too.
+    tests.add_skippable("limits::sz5_with_few_keys", |device| longest(device, (1 << 20) - 1));
+    tests.add_skippable("limits::sz6_with_few_keys", |device| {
+        many::<u8>(device, 10, 1000, [0, 1])?;
+        many::<f32>(device, 4, 5000, [0.0, 1.0])
+    });
+    tests.add_skippable("limits::few_clusters", |device| many_clusters(device, 4));
 }
 
-/// As many keys as a segment may have: what stands out, and then all tied.
-fn longest(device: &'static Device) -> Outcome {
+/// Up to as many keys as a segment may have: what stands out, and then all tied.
+fn longest(device: &'static Device, len: usize) -> Outcome {
     device.has_clusters()?;
-    has_room(device, LIMIT)?;
+    has_room(device, len)?;
     let stream = device.stream();
     for start in [0, 1] {
-        let mut buffer = stream.alloc_zeros::<u8>(LIMIT + start).expect("the GPU has room");
-        let expected = Planted { better: 200, tied: 100 }.plant(stream, &mut buffer, start, LIMIT, 0);
+        let mut buffer = filled(stream, &vec![0u8; 1 << 20], len + start);
+        let expected = Planted { better: 200, tied: 100 }.plant(stream, &mut buffer, start, len, 0);
         // From the first key as the plan decides, from the second through the stages.
         let caps = if start == 0 { ClusterCaps::NONE } else { STREAMED };
         let runner = device.runner.on_clusters(caps);
         let segment = Long { gpu: runner.gpu(), keys: &buffer.slice(start..), stride: 1 };
-        let plan = segment.check("2^31 - 1", &PAIRS, Direction::Largest, &expected);
+        let plan = segment.check("planted", &PAIRS, Direction::Largest, &expected);
         assert_streaming(&plan, caps.streaming);
 
-        // Smallest first, two thousand million zeros tie.
+        // Smallest first, all the zeros tie.
         let mut planted: Vec<u32> = expected.better.iter().chain(&expected.tied).map(|item| item.0).collect();
         planted.sort_unstable();
         let zero = |index: &u32| planted.binary_search(index).is_err();
         for pair in PAIRS {
             let selected = segment.select(pair, Direction::Smallest, 3000);
+            if !segment.is_answered() {
+                continue;
+            }
             let mut indices = selected.indices;
             indices.sort_unstable();
             assert!(selected.keys.iter().all(|&key| key == 0), "{pair:?}");
             match Requirement::of(pair, Order::Unsorted).tie() {
                 Some(Tie::Smaller) => assert!(indices.iter().copied().eq((0..).filter(zero).take(3000))),
                 Some(Tie::Larger) => {
-                    let last = (0..LIMIT as u32).rev().filter(zero).take(3000);
+                    let last = (0..len as u32).rev().filter(zero).take(3000);
                     assert!(indices.iter().rev().copied().eq(last));
                 }
                 None => {
                     assert!(indices.array_windows().all(|[a, b]| a < b), "{pair:?}");
-                    assert!(indices.iter().all(|index| zero(index) && (*index as usize) < LIMIT), "{pair:?}");
+                    assert!(indices.iter().all(|index| zero(index) && (*index as usize) < len), "{pair:?}");
                 }
             }
         }
@@ -75,7 +88,7 @@ fn longest(device: &'static Device) -> Outcome {
 fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, planted]: [K; 2]) -> Outcome {
     has_room(device, rows * len * size_of::<K>())?;
     // A pattern of a prime number of rows: 2^32 elements or bytes are never a multiple of it.
-    let tile = (64 << 20) / (len * size_of::<K>());
+    let tile = rows.min((64 << 20) / (len * size_of::<K>()));
     let tile = (1..=tile).rev().find(|&n| (2..n).all(|d| n % d != 0)).expect("2 is one");
     let place = |row: usize| (row % tile) * 7919 % len;
     let mut pattern = vec![usual; tile * len];
@@ -85,6 +98,9 @@ fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, pl
     let mut out = stream.alloc_zeros::<u32>(rows).expect("the GPU has room");
     let env = Env::gpu(device.runner.gpu().clone()).require((GpuToGpu, PreferLargerIndex, Unsorted));
     let check = |out: &mut CudaSlice<u32>, first: usize, name: &str| {
+        if !is_answered(rows * len) {
+            return;
+        }
         let indices = stream.clone_dtoh(out).expect("the GPU failed");
         stream.memset_zeros(out).expect("the GPU failed");
         let wrong =
@@ -103,27 +119,29 @@ fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, pl
     Ok(())
 }
 
-/// More blocks than an `f32` counts exactly, in the kernels that find their row by their cluster. One key
+/// Up to more blocks than an `f32` counts exactly, in the kernels that find their row by their cluster. One key
 /// stands out in each row, and the outputs have room for a further row, which nothing may write.
-fn many_clusters(device: &'static Device) -> Outcome {
-    const ROWS: usize = (1 << 24) + 64;
+fn many_clusters(device: &'static Device, count: usize) -> Outcome {
     const LEN: usize = 3;
     const UNWRITTEN: i32 = 77;
-    has_room(device, 8 * (ROWS + 1) * (LEN + 1))?;
+    has_room(device, 8 * (count + 1) * (LEN + 1))?;
     let (stream, gpu) = (device.stream(), device.runner.gpu());
     let logits =
-        Vec::from_iter((0..ROWS * LEN).map(|at| if at % LEN == at / LEN % LEN { 0.0f32 } else { -99.0 }));
+        Vec::from_iter((0..count * LEN).map(|at| if at % LEN == at / LEN % LEN { 0.0f32 } else { -99.0 }));
     let on_device = stream.clone_htod(&logits).expect("the GPU has room");
-    let rows = || Segments::rows(&on_device, ROWS, LEN);
+    let rows = || Segments::rows(&on_device, count, LEN);
     let check = |name: &str, run: &dyn Fn(&mut CudaSlice<i32>) -> Result<(), Error>| {
-        let mut out = stream.clone_htod(&vec![UNWRITTEN; ROWS + 1]).expect("the GPU has room");
+        let mut out = stream.clone_htod(&vec![UNWRITTEN; count + 1]).expect("the GPU has room");
         run(&mut out).expect("it is served");
+        if !is_answered(logits.len()) {
+            return;
+        }
         let found = stream.clone_dtoh(&out).expect("the GPU failed");
-        let wrong = (0..ROWS).find(|&row| found[row] as usize != row % LEN);
-        assert_eq!((wrong, found[ROWS]), (None, UNWRITTEN), "{name}");
+        let wrong = (0..count).find(|&row| found[row] as usize != row % LEN);
+        assert_eq!((wrong, found[count]), (None, UNWRITTEN), "{name}");
     };
     let env = Env::gpu(gpu.clone());
-    let seeds = stream.alloc_zeros::<u64>(ROWS).expect("the GPU has room");
+    let seeds = stream.alloc_zeros::<u64>(count).expect("the GPU has room");
     let draw = || Draw { seed: DeferredSequence::new(&seeds), position: 0 };
     check("the draw of teams", &|out| sample_all(rows(), draw(), out).top_p(0.5).run(&env));
     if device.has_clusters().is_ok() {
@@ -134,9 +152,9 @@ fn many_clusters(device: &'static Device) -> Outcome {
         // short one.
         check("the draw of clusters", &|out| {
             const LONG: usize = 8200;
-            let periodic = Vec::from_iter((0..2 * ROWS + LONG).map(|at| f32::from(at % LEN == 0)));
+            let periodic = Vec::from_iter((0..2 * count + LONG).map(|at| f32::from(at % LEN == 0)));
             let periodic = stream.clone_htod(&periodic).expect("the GPU has room");
-            sample_all(Segments::rows(&periodic, ROWS, LONG).pitch(2), Draw { seed: 1, position: 0 }, out)
+            sample_all(Segments::rows(&periodic, count, LONG).pitch(2), Draw { seed: 1, position: 0 }, out)
                 .temperature(0.0)
                 .run(&env)
         });
@@ -145,8 +163,11 @@ fn many_clusters(device: &'static Device) -> Outcome {
     // Teams filter these rows. The filter of clusters has no test with so many: no switch gives it short
     // rows, and outputs cannot overlap, so rows that are too long for teams would take 275 GB even as
     // `f16`.
-    let mut filtered = stream.clone_htod(&vec![1.0f32; (ROWS + 1) * LEN]).expect("the GPU has room");
+    let mut filtered = stream.clone_htod(&vec![1.0f32; (count + 1) * LEN]).expect("the GPU has room");
     filter_logits(rows(), 1, &mut filtered).run(&env).expect("it is served");
+    if !is_answered(logits.len()) {
+        return Ok(());
+    }
     let found = stream.clone_dtoh(&filtered).expect("the GPU failed");
     let expected = logits.iter().map(|&logit| if logit == 0.0 { logit } else { f32::NEG_INFINITY });
     let wrong = expected.chain([1.0; LEN]).zip(found).position(|(expected, found)| expected != found);
@@ -193,8 +214,9 @@ fn numbers(device: &'static Device) -> Outcome {
         Env::gpu(gpu).require((NotGuaranteed, Unspecified, Unsorted)).backend(ForceCluster)
     };
     let mut planned = |caps, count: u32| {
-        // Segments without keys, so that no output is large either.
-        max_keys(Segments::rows(&keys, count, 0), 1, &mut out).plan(&env(caps)).map(|plan| plan.num_segments)
+        // Segments without keys and without a fill, so that no output is large either.
+        let call = max_keys(Segments::rows(&keys, count, 0), 1, &mut out).without_fill();
+        call.plan(&env(caps)).map(|plan| plan.num_segments)
     };
     let too_many = |given: u64, limit, cluster_width| {
         Err(Error::TooManySegments { given: given.into(), limit, cluster_width })

@@ -2,9 +2,10 @@
 //! Longer segments are in `order`.
 
 use super::device::Device;
+use super::emulated::rounds;
 use super::harness::Tests;
-use super::special::DIRECTIONS;
 use cluster_topk_abi::policy::BlockMemory;
+use cluster_topk_tests::cases::DIRECTIONS;
 use cluster_topk_tests::cover::MAX_LENGTH;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -143,13 +144,13 @@ fn many_items(device: &'static Device) {
 }
 
 fn repeated_short_rows(device: &'static Device) {
-    for _ in 0..100 {
+    for _ in 0..rounds(100) {
         rows::<f32>(device, 7, 1000, 100, 100, Distribution::FewDistinct, all());
     }
 }
 
 fn repeated_longer_rows(device: &'static Device) {
-    for round in 0..100 {
+    for round in 0..rounds(100) {
         rows::<f32>(device, 8, 5000, 700, 20, Distribution::Boundary, all());
         if round % 10 == 0 {
             rows::<i64>(device, 9, 16_384, 3000, 3, Distribution::Outliers, all());

@@ -21,7 +21,7 @@ use cluster_topk_tests::generators::{
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Bound, Form, Number, Order, Part, Written};
-use cluster_topk_tests::runner::gpu::GpuRunner;
+use cluster_topk_tests::runner::gpu::{GpuRunner, is_rehearsal};
 use half::{bf16, f16};
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
@@ -369,6 +369,8 @@ impl Recipe {
             .fold(gpu, Gpu::with_variant);
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
+            // The CPU engine does not stand in for these. `fuzz::on_` has them on the emulated driver.
+            (Job::Draw | Job::Route | Job::Merge | Job::Sparse, _) if is_rehearsal() => {}
             (Job::Draw, _) => {
                 // Short rows share warps, so they come in greater numbers.
                 let (most_rows, length) = (if row <= 300 { 150 } else { 9 }, row.clamp(1, 1 << 15));

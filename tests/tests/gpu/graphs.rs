@@ -11,8 +11,10 @@ use cluster_topk::requirement::Requirements;
 use cluster_topk::{Error, Gpu};
 use cluster_topk_tests::check::check;
 use cluster_topk_tests::generators::{normal, rng};
+use cluster_topk_tests::harness::run;
 use cluster_topk_tests::request::{Form, Number, Request, Requirement};
-use cluster_topk_tests::runner::gpu::GpuRunner;
+use cluster_topk_tests::runner::cpu::CpuRunner;
+use cluster_topk_tests::runner::gpu::{GpuRunner, is_rehearsal};
 use cluster_topk_tests::runner::{Outputs, PayloadOut};
 use rand::RngExt;
 use std::sync::Arc;
@@ -172,6 +174,10 @@ impl Batch {
 
     /// Waits for the answer and checks it.
     pub(crate) fn check(&self, stream: &Arc<CudaStream>, Filled { request, keys }: &Filled) {
+        if is_rehearsal() {
+            run(&CpuRunner::default(), request, keys);
+            return;
+        }
         let out = Outputs::of_keys_and_indices(
             stream.clone_dtoh(&self.keys_out).expect("the GPU failed"),
             stream.clone_dtoh(&self.indices_out).expect("the GPU failed"),

@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::emulated;
+use cluster_topk_tests::runner::gpu::is_rehearsal;
 use libtest_mimic::{Completion, Failed, Trial};
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -19,11 +20,13 @@ pub(crate) struct Skip(pub(crate) String);
 pub(crate) struct Tests {
     trials: Vec<Trial>,
     require_gpu: bool,
+    /// Whether the emulated driver runs its lengthy tests.
+    has_time: bool,
 }
 
 impl Tests {
-    pub(crate) const fn new(require_gpu: bool) -> Self {
-        Self { trials: Vec::new(), require_gpu }
+    pub(crate) const fn new(require_gpu: bool, has_time: bool) -> Self {
+        Self { trials: Vec::new(), require_gpu, has_time }
     }
 
     /// Adds a test that takes the device.
@@ -45,11 +48,23 @@ impl Tests {
         test: impl Fn(&'static Device) -> Outcome + Send + Sync + 'static,
     ) {
         let (name, require_gpu) = (name.into(), self.require_gpu);
-        let (own, runs) = (name.clone(), !emulated::is_used() || emulated::runs(&name));
-        let is_long = emulated::is_used() && runs && emulated::is_long(&name);
+        let (own, is_too_large) = (name.clone(), emulated::is_too_large(&name));
+        let is_put_off = emulated::is_lengthy(&name) && !self.has_time && !is_apart();
+        let obstacle = if is_put_off { Some("`--lengthy` runs it") } else { emulated::obstacle(&name) };
+        let obstacle = obstacle.filter(|_| emulated::is_used());
+        let is_long = emulated::is_used() && obstacle.is_none() && (is_too_large || emulated::is_long(&name));
         let trial = Trial::ignorable_test(name, move || match Device::get() {
-            _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
-            _ if runs_tests_apart() => run_apart(&own, &mut emulated::command()?),
+            _ if let Some(reason) = obstacle => Ok(Completion::ignored_with(reason)),
+            _ if runs_tests_apart() => {
+                let mut command = emulated::command()?;
+                if is_too_large {
+                    emulated::rehearse(&mut command);
+                }
+                run_apart(&own, &mut command)
+            }
+            _ if is_rehearsal() && !emulated::is_used() => {
+                Err(Failed::from("a GPU's tests are no rehearsal"))
+            }
             _ if !is_main_thread() => Err(Failed::from("tests that share a process must run in turn")),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
             Err(reason) => Ok(Completion::ignored_with(reason)),
@@ -93,7 +108,7 @@ impl Tests {
     pub(crate) fn into_trials(mut self) -> Vec<Trial> {
         let unknown = emulated::unknown_names(&Vec::from_iter(self.trials.iter().map(Trial::name)));
         self.trials.push(Trial::test("emulated::the_lists_name_tests", move || {
-            if unknown.is_empty() { Ok(()) } else { Err(format!("no test begins with {unknown:?}").into()) }
+            if unknown.is_empty() { Ok(()) } else { Err(format!("no test is named by {unknown:?}").into()) }
         }));
         self.trials
     }

@@ -5,13 +5,14 @@
 
 use super::clusters::CHUNK;
 use super::device::Device;
+use super::emulated;
 use super::harness::{Outcome, Skip, Tests};
 use super::long::{Long, LongKey, assert_streaming};
-use super::special::DIRECTIONS;
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream};
 use cluster_topk::gpu::{ClusterCaps, Forced, Streaming};
 use cluster_topk::plan::WidthReason;
 use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::cases::DIRECTIONS;
 use cluster_topk_tests::cover::{PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -37,13 +38,16 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add_skippable("sanitized::more_chunks_than_stages", |device| overflow(device, Streaming::Never));
     tests.add_skippable("sanitized::chunks_through_stages", |device| overflow(device, Streaming::Always));
-    tests.add_skippable("limits::a_billion_f32", a_billion);
+    tests.add_skippable("limits::a_billion_f32", |device| planted(device, 1 << 30));
+    tests.add_skippable("limits::a_million_planted_f32", |device| planted(device, MI));
 }
 
-/// Skips where the device lacks the room for `bytes` and 1 GiB more.
+/// Skips where the device lacks the room for `bytes`, and on a GPU for 1 GiB more.
 pub(crate) fn has_room(device: &Device, bytes: usize) -> Outcome {
+    // Buffers that were dropped are free once the stream has come that far.
+    device.stream().synchronize().expect("the GPU failed");
     let (free, _) = device.stream().context().mem_get_info().expect("the GPU failed");
-    let wanted = bytes + (1 << 30);
+    let wanted = if emulated::is_used() { bytes } else { bytes + (1 << 30) };
     (free >= wanted).ok_or_else(|| Skip(format!("{wanted} bytes are needed, {free} are free")))
 }
 
@@ -61,6 +65,9 @@ fn on_device<K: LongKey>(stream: &Arc<CudaStream>, keys: &[K]) -> CudaSlice<K> {
 pub(crate) fn filled<K: LongKey>(stream: &Arc<CudaStream>, pattern: &[K], len: usize) -> CudaSlice<K> {
     let tile = on_device(stream, pattern);
     let mut buffer = stream.alloc_zeros::<K>(len).expect("the GPU has room");
+    if !emulated::is_answered(len) {
+        return buffer;
+    }
     for start in (0..len).step_by(pattern.len()) {
         let taken = pattern.len().min(len - start);
         let mut to = buffer.slice_mut(start..start + taken);
@@ -282,9 +289,8 @@ impl<K: LongKey> Planted<K> {
     }
 }
 
-/// 2^30 keys, the answers planted.
-fn a_billion(device: &'static Device) -> Outcome {
-    let len = 1 << 30;
+/// So many keys, the answers planted.
+fn planted(device: &'static Device, len: usize) -> Outcome {
     device.has_clusters()?;
     has_room(device, len * size_of::<f32>())?;
     let stream = device.stream();
@@ -301,9 +307,9 @@ fn a_billion(device: &'static Device) -> Outcome {
     let usual = [(device.runner.gpu(), Streaming::Estimated), (streamed.gpu(), Streaming::Always)];
     for (gpu, streaming) in usual.into_iter().chain(portable) {
         let segment = Long { gpu, keys: &buffer.as_view(), stride: 1 };
-        let plan = segment.check("1 Gi", &PAIRS, Direction::Largest, &largest);
+        let plan = segment.check("planted", &PAIRS, Direction::Largest, &largest);
         assert_streaming(&plan, streaming);
-        segment.check("1 Gi", &PAIRS, Direction::Smallest, &smallest);
+        segment.check("planted", &PAIRS, Direction::Smallest, &smallest);
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Calls over one long segment on the GPU.
 
+use super::emulated;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaView, DeviceRepr, ValidAsZeroBits};
 use cluster_topk::env::ForceCluster;
@@ -10,7 +11,7 @@ use cluster_topk::requirement::Requirements;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pair};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::{is_rehearsal, of_gpu};
 
 /// Keys that cudarc's buffers hold.
 pub(crate) trait LongKey: TestKey + DeviceRepr + ValidAsZeroBits {}
@@ -44,29 +45,33 @@ impl<K: LongKey> Long<'_, K> {
         }
     }
 
+    /// Whether its calls have answers to check.
+    pub(crate) fn is_answered(&self) -> bool {
+        emulated::is_answered(self.keys.len())
+    }
+
     fn under<R: Requirements>(&self, requirement: R, direction: Direction, k: usize) -> Selected<K> {
         let env = Env::gpu(self.gpu.clone()).require(requirement).backend(ForceCluster);
+        let direction = match direction {
+            Direction::Largest => cluster_topk::Direction::Largest,
+            Direction::Smallest => cluster_topk::Direction::Smallest,
+        };
         let stream = self.gpu.stream();
         let mut keys = stream.alloc_zeros::<K>(k).expect("the GPU has room");
         let mut indices = stream.alloc_zeros::<u32>(k).expect("the GPU has room");
-        let segment = || Segments::single(self.keys).element_stride(self.stride);
-        let plan = match direction {
-            Direction::Largest => {
-                let request = max_keys_and_indices(segment(), k, &mut keys, &mut indices);
-                let plan = request.plan(&env).expect("it is planned");
-                request.run(&env).expect("it is served");
-                plan
-            }
-            Direction::Smallest => {
-                let request = min_keys_and_indices(segment(), k, &mut keys, &mut indices);
-                let plan = request.plan(&env).expect("it is planned");
-                request.run(&env).expect("it is served");
-                plan
-            }
-        };
-        let keys = stream.clone_dtoh(&keys).expect("the GPU failed");
-        let indices = stream.clone_dtoh(&indices).expect("the GPU failed");
+        let segment = Segments::single(self.keys).element_stride(self.stride);
+        let request = select(direction, segment, k).keys_and_indices(&mut keys, &mut indices);
+        let plan = request.plan(&env).expect("it is planned");
+        request.run(&env).expect("it is served");
+        let mut keys = stream.clone_dtoh(&keys).expect("the GPU failed");
+        let mut indices = stream.clone_dtoh(&indices).expect("the GPU failed");
         stream.synchronize().expect("the GPU failed");
+        if is_rehearsal() && self.is_answered() {
+            let all = stream.clone_dtoh(self.keys).expect("the GPU failed");
+            let env = Env::cpu().require_contract(plan.contract).expect("the GPU has served it");
+            let call = select(direction, Segments::single(&all).element_stride(self.stride), k);
+            call.keys_and_indices(&mut keys, &mut indices).run(&env).expect("it is served");
+        }
         Selected { plan, keys, indices }
     }
 
@@ -86,8 +91,10 @@ impl<K: LongKey> Long<'_, K> {
             if last.is_none() {
                 println!("# {name}: {}", residency(&plan));
             }
-            let items = indices.into_iter().zip(keys).collect();
-            expected.check(items, pair).unwrap_or_else(|wrong| panic!("{name} {pair:?}: {wrong}"));
+            if self.is_answered() {
+                let items = indices.into_iter().zip(keys).collect();
+                expected.check(items, pair).unwrap_or_else(|wrong| panic!("{name} {pair:?}: {wrong}"));
+            }
             last = Some(plan);
         }
         last.expect("there is a pair")

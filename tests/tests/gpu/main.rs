@@ -1,12 +1,13 @@
-//! The tests of the GPU engine. Where there is no GPU, the small ones run on the emulated driver, and the
-//! others are skipped.
+//! The tests of the GPU engine. Where there is no GPU they run on the emulated driver, which only rehearses
+//! the large ones.
 //!
 //! ```text
 //! gpu                              all tests, one after the other
 //! gpu small::                      those that are made for the emulated driver, and run on a GPU, too
-//! gpu sanitized::                  those for the sanitizers (the aim: two minutes each); most need a GPU
+//! gpu sanitized::                  those for the sanitizers (the aim: two minutes each)
 //! gpu --for-racecheck              the part of these that racecheck does
 //! gpu --ignored                    the long ones of the emulated driver
+//! gpu --lengthy                    only those that take it longer still
 //! gpu --require-gpu                a test that finds no GPU fails
 //! gpu --emulated                   the emulated driver, even if there is a GPU
 //! gpu --sanitizer-canary=oob       launches a faulty kernel that memcheck must report;
@@ -18,6 +19,7 @@
 
 mod ascending;
 mod beyond;
+mod cases;
 mod clusters;
 mod columns;
 mod contracts;
@@ -66,11 +68,9 @@ mod sharded;
 mod skewed;
 mod slow;
 mod sparse;
-mod special;
 mod split_rows;
 mod streamed;
 mod streams;
-mod ties;
 mod tuning;
 mod wide_numbers;
 mod work;
@@ -86,13 +86,8 @@ fn main() -> ExitCode {
     if let Some(name) = arguments.iter().find_map(|argument| argument.strip_prefix("--sanitizer-canary=")) {
         return faults::launch(name);
     }
-    let mut take = |flag| {
-        let before = arguments.len();
-        arguments.retain(|argument| argument != flag);
-        arguments.len() < before
-    };
-    let (require_gpu, forced) = (take("--require-gpu"), take("--emulated"));
-    if take("--for-racecheck") {
+    let (require_gpu, forced) = (take(&mut arguments, "--require-gpu"), take(&mut arguments, "--emulated"));
+    if take(&mut arguments, "--for-racecheck") {
         arguments.push("--exact".into());
         arguments.extend(sanitizers::FOR_RACECHECK.iter().map(|&name| name.into()));
     }
@@ -102,14 +97,14 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         });
     }
-    let mut tests = Tests::new(require_gpu);
+    let lengthy = take(&mut arguments, "--lengthy");
+    let mut tests = Tests::new(require_gpu, lengthy);
     sanitizers::add(&mut tests);
     matrix::add(&mut tests);
     every_kernel::add(&mut tests);
     contracts::add(&mut tests);
-    special::add(&mut tests);
+    cases::add(&mut tests);
     sparse::add(&mut tests);
-    ties::add(&mut tests);
     skewed::add(&mut tests);
     partition::add(&mut tests);
     grid_options::add(&mut tests);
@@ -162,10 +157,19 @@ fn main() -> ExitCode {
         arguments.test_threads = Some(1);
     }
     let mut trials = tests.into_trials();
+    if lengthy {
+        arguments.include_ignored = true;
+        trials.retain(|trial| emulated::is_lengthy(trial.name()));
+    }
     let matches =
         |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };
     trials.retain(|trial| filters.is_empty() || filters.iter().any(|filter| matches(trial.name(), filter)));
     libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Removes a flag from a command line, and tells whether it was there.
+fn take(arguments: &mut Vec<String>, flag: &str) -> bool {
+    arguments.extract_if(.., |argument| argument == flag).count() > 0
 }
 
 /// Removes the names of tests from a command line. libtest-mimic takes only one, Rust's own test programs any

@@ -3,6 +3,7 @@
 
 use super::device::Device;
 use super::eligible::run_anywhere;
+use super::emulated::is_answered;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
 use super::limits::has_room;
@@ -27,7 +28,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::prefill_of_the_longest_row", |device| longest_row(device.runner.gpu()));
     tests.add("small::prefill_cuts_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
     tests.add("small::prefill_in_a_graph", in_a_graph);
-    tests.add_skippable("prefill::starts_above_4_gib", starts_above_4_gib);
+    tests.add_skippable("prefill::starts_above_4_gib", |device| far_starts(device, (1 << 30) + 3));
+    tests.add_skippable("prefill::starts_below_4_gib", |device| far_starts(device, 40_003));
 }
 
 fn forcing(gpu: &Gpu, size: PrefillSize) -> Gpu {
@@ -156,14 +158,13 @@ fn in_a_graph(device: &'static Device) {
     }
 }
 
-/// Rows begin more than 2^32 bytes into the buffer: by their start, by their pitch, and by both.
-fn starts_above_4_gib(device: &'static Device) -> Outcome {
+/// Rows begin at least `far` keys into the buffer: by their start, by their pitch, and by both.
+fn far_starts(device: &'static Device, far: usize) -> Outcome {
     const LEN: usize = 5000;
     const K: usize = 1024;
-    const FAR: usize = (1 << 30) + 3;
-    let starts = [FAR, 7, 0, FAR];
-    let pitch = FAR / 2 + LEN;
-    let elements = 3 * pitch + FAR + LEN;
+    let starts = [far, 7, 0, far];
+    let pitch = far / 2 + LEN;
+    let elements = 3 * pitch + far + LEN;
     has_room(device, 4 * elements)?;
     let stream = device.stream();
     let mut keys = stream.alloc_zeros::<f32>(elements).expect("the GPU has room");
@@ -181,6 +182,9 @@ fn starts_above_4_gib(device: &'static Device) -> Outcome {
             max_indices(Segments::rows(&keys, rows.len(), LEN).pitch(pitch).starts(&starts), K, &mut out);
         assert!(is_prefill(request.plan(&env)));
         request.run(&env).expect("the call is fine");
+        if !is_answered(elements) {
+            continue;
+        }
         for (row, found) in rows.iter().zip(stream.clone_dtoh(&out).unwrap().chunks(K)) {
             assert_eq!(found, best_indices(row, K), "{size:?}");
         }

@@ -4,6 +4,7 @@
 
 use super::clusters::CHUNK;
 use super::device::Device;
+use super::emulated;
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice};
 use cluster_topk::gpu::{ClusterCaps, Streaming};
@@ -14,7 +15,7 @@ use cluster_topk_tests::cover::WIDTH_CAPS;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::oracle::selected;
 use cluster_topk_tests::request::{Direction, Tie};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::{is_rehearsal, of_gpu};
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::mem::DropGuard;
@@ -25,7 +26,9 @@ use std::thread;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("sets::the_same_a_thousand_times_beside_copies", |device| {
         device.has_clusters()?;
-        beside_others(device.stream().context(), || the_same(device, 1000, 200));
+        beside_others(device.stream().context(), || {
+            the_same(device, emulated::rounds(1000) as usize, emulated::rounds(200) as usize)
+        });
         Ok(())
     });
     tests.add_skippable("sanitized::the_same_set_every_time", |device| {
@@ -58,6 +61,10 @@ fn beside_others(context: &Arc<CudaContext>, test: impl FnOnce()) {
                 }
                 stream.synchronize().expect("the GPU failed");
                 rounds += 10;
+                // There the copies would only keep the driver from the test.
+                if is_rehearsal() {
+                    break;
+                }
             }
             println!("# beside {rounds} copies of 128 MiB and kernels that read them");
         });
@@ -100,10 +107,17 @@ impl Case<'_> {
     /// The set that a call selects from each of two segments that hold the same keys, sorted.
     fn set<R: Requirements>(&mut self, env: &Env<Gpu, R>, k: usize) -> Vec<u32> {
         let (stream, len) = (env.engine().stream(), self.keys.len());
-        let rows = Segments::rows(&self.on_device, 2, len);
-        max_indices(rows, k, &mut self.indices).run(env).expect("it is served");
+        let call = max_indices(Segments::rows(&self.on_device, 2, len), k, &mut self.indices);
+        let rehearsed = is_rehearsal().then(|| call.plan(env).expect("it is served").contract);
+        call.run(env).expect("it is served");
         stream.memcpy_dtoh(&self.indices, &mut self.host).expect("the GPU failed");
         stream.synchronize().expect("the GPU failed");
+        if let Some(contract) = rehearsed {
+            let env = Env::cpu().require_contract(contract).expect("the GPU has served it");
+            max_indices(Segments::rows(&self.keys.repeat(2), 2, len), k, &mut self.host)
+                .run(&env)
+                .expect("it is served");
+        }
         let [mut first, mut second] = [&self.host[..k], &self.host[k..2 * k]].map(<[u32]>::to_vec);
         first.sort_unstable();
         second.sort_unstable();

@@ -1,6 +1,7 @@
 //! Keys that mislead a kernel's estimate of the k-th, on every backend.
 
 use super::device::Device;
+use super::emulated;
 use super::harness::Tests;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{log_uniform, rng, skewed, some};
@@ -14,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// From one of the overlapping rows to the next.
 const PITCH: usize = 37;
 /// How often the ties are tried on a GPU.
-const ROUNDS: usize = 20;
+const ROUNDS: u64 = 20;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
@@ -32,8 +33,9 @@ pub(crate) fn add(tests: &mut Tests) {
     // all.
     tests.add("sanitized::all_candidates_are_ties", |device| {
         let round = || all_candidates_are_ties(device);
-        let failed = (0..ROUNDS).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
-        assert_eq!(failed, 0, "of {ROUNDS} rounds");
+        let rounds = emulated::rounds(ROUNDS);
+        let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
+        assert_eq!(failed, 0, "of {rounds} rounds");
     });
     // So can a race, which racecheck and the emulated driver find in one.
     tests.add("sanitized::a_round_of_ties", all_candidates_are_ties);

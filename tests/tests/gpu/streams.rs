@@ -31,6 +31,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("streams::buffers_dropped_after_the_call", dropped);
     tests.add("streams::buffers_of_another_stream", other_stream);
     tests.add_skippable("streams::la1_every_gpu_works_on_its_own_buffers", every_gpu);
+    tests.add_on_emulated("streams::la1_on_two_emulated_gpus", &[("EMULATED_DEVICES", "2")], || {
+        every_gpu(Device::get().unwrap()).unwrap();
+    });
 }
 
 /// Enqueues 50 calls with different data on each stream from a thread of its own, then checks all answers.

@@ -10,7 +10,8 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, Segment};
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Bound, Form, IndexType, Int, Number, Request, Written};
-use cluster_topk_tests::runner::{Inputs, Outputs, Runner, values_for};
+use cluster_topk_tests::runner::gpu::is_rehearsal;
+use cluster_topk_tests::runner::{Inputs, Outputs, values_for};
 
 const ABSURD: [i128; 8] = [
     i64::MIN as i128,
@@ -44,14 +45,19 @@ pub(crate) fn add(tests: &mut Tests) {
         each_key_type!(all);
     });
     tests.add("small::wrong_numbers", small::<f32>);
+    tests.add("small::wrong_numbers_of_each_kind", |device| each_kind(device, &[40]));
     tests.add("sanitized::wrong_numbers", |device| {
         small::<f32>(device);
         small::<u8>(device);
-        sizes(device, &[100, 1500]);
-        offsets(device, &[100, 1500]);
-        begins_and_ends(device, &[100, 1500]);
-        ks(device, &[100, 1500]);
+        each_kind(device, &[100, 1500]);
     });
+}
+
+fn each_kind(device: &Device, lengths: &[usize]) {
+    sizes(device, lengths);
+    offsets(device, lengths);
+    begins_and_ends(device, lengths);
+    ks(device, lengths);
 }
 
 /// A number as the device takes it: within its bounds, nothing for a negative one.
@@ -109,7 +115,12 @@ fn run<K: TestKey>(device: &Device, request: &Request, keys: &[K]) {
     let values = values_for(request, keys.len());
     for (runner, request) in device.runners(request, keys.len()) {
         let mut out = Outputs::canaries(&request, layout.elements + request.seed as usize % 5);
-        runner.run(&request, Inputs { keys, values: &values }, &mut out).expect("the host cannot see it");
+        K::call_gpu(runner, &request, Inputs { keys, values: &values }, &mut out)
+            .expect("the host cannot see it");
+        // The CPU engine would refuse these numbers. `small::wrong_numbers_of_each_kind` has such answers.
+        if is_rehearsal() {
+            continue;
+        }
         if let Err(mismatch) = check_layout(&request, &layout, keys, &out) {
             panic!("{} keys: {mismatch}", K::NAME);
         }

@@ -80,6 +80,19 @@ impl Mask {
         Self { pitch: None, row_map: None, words }
     }
 
+    /// Gives each row at least so many words, and allows no further key.
+    pub fn widen(&mut self, words: usize) {
+        match self.pitch {
+            None => self.words.resize(self.words.len().max(words), 0),
+            Some(pitch) if pitch < words => {
+                let widened = |row: &[u32]| [row, &vec![0; words - row.len()]].concat();
+                self.words = self.words.chunks(pitch).flat_map(widened).collect();
+                self.pitch = Some(words);
+            }
+            Some(_) => {}
+        }
+    }
+
     /// Whether the mask allows key `index` of a segment. It allows none behind the end of its row.
     #[must_use]
     pub fn allows(&self, segment: usize, index: usize) -> bool {

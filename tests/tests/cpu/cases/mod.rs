@@ -1,5 +1,6 @@
 //! Inputs from public bug reports, which broke other implementations. A test's name begins with the id of its
-//! case, here and among the GPU tests: `git grep sf1_ tests` finds those of SF1.
+//! case, here and among the GPU tests: `git grep sf1_ tests` finds those of SF1. Those that both engines have
+//! are written in [`cases`].
 //!
 //! Each asserts the answer that its comment states and, through the matrix, what holds for every request: how
 //! many items are written, canaries, indices distinct and in range, keys bit-equal, values at their index,
@@ -11,9 +12,7 @@
 //!
 //! | id | input | right |
 //! | --- | --- | --- |
-//! | SZ1 | `k` negative, 0 or above the length; empty or no segments | min(`k`, length) items and nothing else; a negative `k` is an error |
 //! | AL4 | an output that overlaps its input | safe code does not compile |
-//! | DT1 | the least and the largest value, −1, 0 and 1 of every key type | the same on every engine |
 //! | VL5 | empty and short segments among long ones, on clusters | no barrier waits for thread blocks without keys; the answers as if each were alone |
 //! | LA1 | buffers on a GPU other than the current one | the work runs where the buffers are |
 //! | LA2 | calls on several streams at once | each call gets the answer that it would get alone |
@@ -28,94 +27,68 @@
 
 mod limits;
 mod shapes;
-mod special;
-mod ties;
 
 use cluster_topk::NanOrder;
-use cluster_topk_tests::generators::{Distribution, keys, normal, rng};
-use cluster_topk_tests::harness::run;
+use cluster_topk_tests::cases::{self, Engine};
+use cluster_topk_tests::each_case;
+use cluster_topk_tests::harness::{Answer, run};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{
-    Direction, Form, IndexType, Int, Options, Order, Pair, Request, Requirement, Written,
-};
+use cluster_topk_tests::request::{Options, Order, Pair, Request, Requirement};
+use cluster_topk_tests::runner::Runner;
 use cluster_topk_tests::runner::cpu::CpuRunner;
 
-const DIRECTIONS: [Direction; 2] = [Direction::Largest, Direction::Smallest];
-const BY_SIGN: NanOrder = NanOrder::BySignAndPayload;
-const LARGEST: Direction = Direction::Largest;
-const SMALLEST: Direction = Direction::Smallest;
-const SMALLER: Requirement = Requirement::DEFAULT;
-const LARGER: Requirement = Requirement::of(Pair::Larger, Order::StableSorted);
-
-/// The selected items of one segment, checked.
-#[track_caller]
-fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, requirement: Requirement) -> Vec<usize> {
-    selected_with(NanOrder::Largest, keys, k, direction, requirement)
-}
-
-/// The same with this order of NaNs.
-#[track_caller]
-fn selected_with<K: TestKey>(
-    nans: NanOrder,
-    keys: &[K],
-    k: usize,
-    direction: Direction,
-    requirement: Requirement,
-) -> Vec<usize> {
-    let request =
-        Request { direction, requirement, options: Options { nans, ..Options::NONE }, ..Request::single(k) };
-    run(&CpuRunner::default(), &request, keys).selected.remove(0)
-}
-
-/// Every requirement and output, alone and in the middle of 200 other segments, twice.
-#[track_caller]
-fn everywhere<K: TestKey>(row: &[K], ks: &[usize]) {
-    let mut batch = keys::<K>(&mut rng(row.len() as u64), Distribution::Boundary, 100 * 7);
-    let others = batch.clone();
-    batch.extend(row);
-    batch.extend(others);
-    let ends = (0..=100).map(|i| 7 * i).chain((0..=100).map(|i| 700 + row.len() + 7 * i));
-    let offsets: Vec<i128> = ends.map(|end| end as i128).collect();
-    let ragged = Form::Ragged { offsets, int: Int::I64, max_length: None };
-    let kinds = [
-        Written::Keys,
-        Written::Pairs(8),
-        Written::Indices(IndexType::U32),
-        Written::KeysAndIndices(IndexType::I64),
-    ];
-    for (seed, requirement) in
-        [1, 2].into_iter().flat_map(|seed| Requirement::spellings().map(move |r| (seed, r)))
-    {
-        if requirement.pair.is_none() || requirement.order.is_none() {
-            continue;
+macro_rules! usual {
+    ($group:ident, $case:ident $(, $attribute:meta)?) => {
+        #[test]
+        $(#[$attribute])?
+        fn $case() {
+            cases::$group::$case(&OnTheCpu(CpuRunner::default()));
         }
-        for direction in DIRECTIONS {
-            for written in kinds {
-                for &k in ks {
-                    let options = Options::with_some_nans(seed);
-                    let alone =
-                        Request { seed, requirement, direction, written, options, ..Request::single(k) };
-                    run(&CpuRunner::default(), &alone, row);
-                    let among =
-                        Request { form: ragged.clone(), output_pitch: Some(k.min(batch.len())), ..alone };
-                    run(&CpuRunner::default(), &among, &batch);
-                }
-            }
+    };
+}
+macro_rules! long {
+    ($group:ident, $case:ident) => {
+        usual!($group, $case, ignore = "long: `cargo test-long` runs it");
+    };
+}
+each_case!(usual, long);
+
+struct OnTheCpu(CpuRunner);
+
+impl OnTheCpu {
+    fn under<K: TestKey>(&self, requirement: Requirement, nans: NanOrder, request: &Request, keys: &[K]) {
+        // No integer is a NaN.
+        if K::FLOAT || nans == NanOrder::Largest {
+            let options = Options { nans, ..Options::NONE };
+            run(&self.0, &Request { requirement, options, ..request.clone() }, keys);
         }
     }
 }
 
-/// Both directions and tie rules, sorted and not; for segments that take the oracle a while.
-#[track_caller]
-fn both_ways<K: TestKey>(row: &[K], ks: &[usize]) {
-    for direction in DIRECTIONS {
-        for &k in ks {
-            for requirement in [SMALLER, LARGER, Requirement::of(Pair::NotGuaranteed, Order::Unsorted)] {
-                selected(row, k, direction, requirement);
-            }
-            if K::FLOAT {
-                selected_with(BY_SIGN, row, k, direction, SMALLER);
-            }
+impl Engine for OnTheCpu {
+    fn runner(&self) -> &impl Runner {
+        &self.0
+    }
+
+    fn on_every_backend<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
+        run(&self.0, request, keys)
+    }
+
+    /// Both tie rules, sorted and not.
+    fn in_some_ways<K: TestKey>(&self, request: &Request, keys: &[K]) {
+        let larger = Requirement::of(Pair::Larger, Order::StableSorted);
+        for requirement in
+            [Requirement::DEFAULT, larger, Requirement::of(Pair::NotGuaranteed, Order::Unsorted)]
+        {
+            self.under(requirement, NanOrder::Largest, request, keys);
+        }
+        self.under(Requirement::DEFAULT, NanOrder::BySignAndPayload, request, keys);
+    }
+
+    fn in_many_ways<K: TestKey>(&self, request: &Request, keys: &[K]) {
+        for requirement in Requirement::meanings() {
+            self.under(requirement, NanOrder::Largest, request, keys);
+            self.under(requirement, NanOrder::BySignAndPayload, request, keys);
         }
     }
 }

@@ -6,6 +6,7 @@ mod requirements;
 
 use super::{Inputs, Outputs, Runner};
 use crate::key::TestKey;
+use crate::layout::Layout;
 use crate::request::{Options, Request};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::{BackendOverride, Env};
@@ -20,6 +21,16 @@ pub(crate) use call::call;
 
 /// What every backend of the GPU engine serves.
 pub type Served = (NotGuaranteed, Unspecified, Unsorted);
+
+/// The environment variable that marks the process of a [rehearsal](is_rehearsal).
+pub const REHEARSAL_VARIABLE: &str = "CLUSTER_TOPK_REHEARSAL";
+
+/// Whether this process rehearses a test that is too large to emulate. The GPU engine then plans and launches
+/// as usual, but the emulated driver runs no kernel, and the CPU engine writes the answers.
+#[must_use]
+pub fn is_rehearsal() -> bool {
+    std::env::var_os(REHEARSAL_VARIABLE).is_some()
+}
 
 /// What the GPU engine has planned.
 ///
@@ -259,6 +270,17 @@ impl Runner for GpuRunner {
         inputs: Inputs<'_, K>,
         out: &mut Outputs<K>,
     ) -> Result<(), Error> {
-        K::call_gpu(self, request, inputs, out)
+        K::call_gpu(self, request, inputs, out)?;
+        if !is_rehearsal() {
+            return Ok(());
+        }
+        // Only a GPU takes a mask that is shorter than a segment.
+        let mut request = request.clone();
+        let longest =
+            Layout::of(&request, inputs.keys.len()).segments.iter().map(|segment| segment.len).max();
+        if let Some(mask) = &mut request.options.mask {
+            mask.widen(longest.unwrap_or(0).div_ceil(32));
+        }
+        K::call_cpu(&Env::cpu(), &request, inputs, out)
     }
 }

@@ -1,0 +1,36 @@
+//! The cases that the CPU engine has, too, on every backend.
+
+use super::device::{Device, SERVED};
+use super::harness::Tests;
+use cluster_topk_tests::cases::{self, Engine};
+use cluster_topk_tests::each_case;
+use cluster_topk_tests::harness::{Answer, run};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Options, Request};
+use cluster_topk_tests::runner::Runner;
+
+pub(crate) fn add(tests: &mut Tests) {
+    macro_rules! add {
+        ($group:ident, $case:ident) => {
+            tests.add(concat!(stringify!($group), "::", stringify!($case)), cases::$group::$case)
+        };
+    }
+    each_case!(add, add);
+}
+
+impl Engine for Device {
+    fn runner(&self) -> &impl Runner {
+        &self.runner
+    }
+
+    fn on_every_backend<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
+        let answer = self.run(&Request { requirement: SERVED, ..request.clone() }, keys);
+        if request.requirement == SERVED { answer } else { run(&self.runner, request, keys) }
+    }
+
+    /// Each backend gets another requirement.
+    fn in_some_ways<K: TestKey>(&self, request: &Request, keys: &[K]) {
+        let options = Options::with_some_nans(request.seed);
+        self.run(&Request { requirement: SERVED, options, ..request.clone() }, keys);
+    }
+}
