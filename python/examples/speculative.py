@@ -53,7 +53,9 @@ def generate(
     texts = torch.nn.functional.pad(texts, (0, count + drafted + 1))
     starts = torch.tensor([len(prompt) for prompt in prompts], device=texts.device)
     # One seed would be the batch's, and give each row other numbers: a draft would not share those of its target.
-    rule = {**rule, "seed": torch.as_tensor(rule["seed"], device=texts.device).expand(len(prompts))}
+    seed = rule["seed"]
+    seeds = seed if isinstance(seed, Tensor) else torch.tensor(seed, dtype=torch.uint64, device=texts.device)
+    rule = {**rule, "seed": seeds.expand(len(prompts))}
     lengths, passes = starts, 0
     while (lengths < starts + count).any():
         # A request that has ended stays in the batch, and writes behind its text.

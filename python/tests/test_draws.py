@@ -145,7 +145,8 @@ def test_the_randomness_of_vmap(kind, rows, form):
         torch.manual_seed(0)
         return torch.vmap(torch.vmap(draw, randomness=inner), randomness=outer)(x.expand(2, *x.shape))
 
-    assert nested("same", "different").tolist() == [different.tolist()] * 2
+    for outer in ("same", "error"):
+        assert nested(outer, "different").tolist() == [different.tolist()] * 2
     for found, count in [(nested("different", "same"), 2), (nested("different", "different"), 10)]:
         assert len(found.unique()) == count * different[0].numel()
     assert nested("different", "same").diff(dim=1).eq(0).all()

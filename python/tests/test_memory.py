@@ -229,3 +229,27 @@ for number, call in enumerate(calls):
 def test_a_call_with_little_memory_free_has_results_or_a_memory_error(kind):
     # Otherwise the heap would keep what the inputs were made with.
     assert not run(WITH_LITTLE_FREE, MALLOC_MMAP_THRESHOLD_="65536", RUST_BACKTRACE="0", RAYON_NUM_THREADS="1")
+
+
+STARTING_THREADS = """
+import os, resource, time, numpy as np, cluster_topk
+keys = np.zeros((50_000, 64), "float32")
+# A thread fails if little more than its stack is free.
+for free in (stacks * 2**21 + more for stacks in (1, 2, 3, 4) for more in range(0, 2**17, 2**12)):
+    if os.fork() == 0:
+        now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+        resource.setrlimit(resource.RLIMIT_AS, (now + free, resource.RLIM_INFINITY))
+        try:
+            cluster_topk.topk(keys, 100, 0)
+        except MemoryError:
+            time.sleep(0.01)
+        os._exit(0)
+    if status := os.wait()[1]:
+        print(f"with {free} bytes free it ended with {status}")
+"""
+
+
+@pytest.mark.only("numpy")
+def test_the_threads_start_with_little_memory_free(kind):
+    # The child of a fork would reuse the stacks of NumPy's threads.
+    assert not run(STARTING_THREADS, RUST_BACKTRACE="0", RAYON_NUM_THREADS="2", OPENBLAS_NUM_THREADS="1")

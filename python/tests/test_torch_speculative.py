@@ -57,9 +57,9 @@ def test_the_text_is_that_of_the_target_whatever_the_drafts_are(kind, generate, 
     assert COUNT / 5 == passes[0] < passes[1] < passes[2] <= COUNT
 
 
-@pytest.mark.parametrize("seed", [7, torch.tensor(7)])
+@pytest.mark.parametrize("seed", [7, torch.tensor(7), 2**64 - 1])
 def test_one_seed_is_that_of_each_request(kind, generate, seed):
     target, prompts = logits(0), [torch.tensor([request]) for request in range(REQUESTS)]
     tokens, passes = generate(target.__getitem__, target.__getitem__, prompts, COUNT, {"seed": seed})
-    assert tokens.tolist() == [text_alone(target, prompt, {"seed": 7}) for prompt in prompts]
+    assert tokens.tolist() == [text_alone(target, prompt, {"seed": int(seed)}) for prompt in prompts]
     assert passes == COUNT / 5

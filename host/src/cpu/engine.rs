@@ -4,7 +4,11 @@ use crate::cpu::runtime::parallel::{Pool, for_each_chunk};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::validate::HostShape;
 #[cfg(feature = "rayon")]
-use {crate::cpu::runtime::lent::Lent, crate::error::Error, crate::error::ThreadPoolError, std::sync::Arc};
+use {
+    crate::cpu::runtime::{lent::Lent, parallel::start_thread},
+    crate::error::{Error, ThreadPoolError},
+    std::sync::Arc,
+};
 
 /// The CPU engine: the whole contract, deterministic at every level.
 ///
@@ -58,8 +62,10 @@ impl Cpu {
         if threads == 1 {
             return Ok(Self { pool: Pool::CallingThread });
         }
-        let built = rayon::ThreadPoolBuilder::new().num_threads(threads).build();
+        let built = rayon::ThreadPoolBuilder::new().num_threads(threads).spawn_handler(start_thread).build();
         let pool = built.map_err(|e| Error::ThreadPool { threads, source: ThreadPoolError(Arc::new(e)) })?;
+        // The threads must have begun before a call takes the memory that was free for them.
+        pool.broadcast(|_| ());
         Ok(Self::with_pool(Arc::new(pool)))
     }
 

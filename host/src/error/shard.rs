@@ -1,6 +1,7 @@
 //! What can go wrong between the ranks of a sharded call.
 
 use super::ArgumentName;
+use super::names::names;
 
 /// Why a [sharded](crate::sharded) call failed where a call on one device would not have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,19 +4,30 @@
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
 use super::lent::Lent;
+use super::scratch::expect_free;
 use rayon::prelude::*;
 use std::error::Error as _;
+use std::io;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// Starts rayon's global pool, unless that has been done. Where its threads cannot be started, every other
 /// use of it panics.
 static HAS_GLOBAL_POOL: LazyLock<bool> =
-    LazyLock::new(|| match rayon::ThreadPoolBuilder::new().build_global() {
+    LazyLock::new(|| match rayon::ThreadPoolBuilder::new().spawn_handler(start_thread).build_global() {
         Ok(()) => true,
         Err(error) if error.source().is_some() => false,
         // Somebody else has tried, and only a panic tells that they failed.
         Err(_) => std::panic::catch_unwind(rayon::current_num_threads).is_ok(),
     });
+
+/// Starts a thread of a pool. One that has memory for its stack, and none to begin its work, would end the
+/// process.
+pub(crate) fn start_thread(thread: rayon::ThreadBuilder) -> io::Result<()> {
+    /// Rust's default stack, and as much again.
+    const BYTES: u64 = 4 << 20;
+    expect_free(BYTES).map_err(|_| io::ErrorKind::OutOfMemory)?;
+    std::thread::Builder::new().spawn(|| thread.run()).map(drop)
+}
 
 /// The threads that share a call.
 #[derive(Clone, Debug, Default)]

@@ -30,8 +30,12 @@ def seeds_of_items(logits: Tensor, seeds: Tensor | None, number: int, are_indepe
         shape = logits.shape[1:-1]
     else:
         return seeds
-    # So only an outer `vmap` sees the generator's call, and not the one whose rule this is.
-    with private.EXCLUDING_KEYS.get()(torch.DispatchKeySet(torch.DispatchKey.FuncTorchVmapMode)):
+    # The `vmap` whose rule this is must not see the generator's call. Outer ones do only if some is to part its items,
+    # since their default refuses the call.
+    unseen = torch.DispatchKeySet(torch.DispatchKey.FuncTorchVmapMode)
+    if not _is_within_different():
+        unseen |= torch.DispatchKeySet(torch.DispatchKey.FuncTorchDynamicLayerFrontMode)
+    with private.EXCLUDING_KEYS.get()(unseen):
         random = torch.randint(2**63 - 1, shape, device=logits.device)
     return for_each_row(seeds, logits, logits.dim() - 1) ^ random
 
