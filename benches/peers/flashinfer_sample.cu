@@ -3,6 +3,8 @@
 //
 // sample        the kernels that `top_k_top_p_sampling_from_logits` chooses; without top-k `softmax` and
 //               `top_p_sampling_from_probs`
+// sample-unfiltered
+//               `sampling_from_logits`, which takes no temperature
 // sample-joint  `softmax` and `top_k_top_p_sampling_from_probs` in the joint order, as SGLang calls it
 // filter        `softmax` and `top_p_renorm_probs`; with a top-k `top_k_mask_logits` before them
 #include <flashinfer/air_top_p.cuh>
@@ -19,7 +21,7 @@ __global__ void ranks_to_tokens(int* drawn, const int* candidates, uint32_t k) {
     drawn[blockIdx.x] = candidates[size_t(blockIdx.x) * k + drawn[blockIdx.x]];
 }
 
-enum class Job { Sample, SampleJoint, Filter };
+enum class Job { Sample, SampleUnfiltered, SampleJoint, Filter };
 
 // The least logit that survives among the k best, if top-p is `share` of the `among` best.
 float least_survivor(std::vector<float> logits, long k, long among, double share) {
@@ -42,6 +44,9 @@ float least_survivor(std::vector<float> logits, long k, long among, double share
 std::string fault_of(Job job, const std::vector<float>& logits, long k, int token,
                      const std::vector<float>& kept) {
     long length = long(logits.size()), among = job == Job::SampleJoint ? length : k;
+    if (job == Job::SampleUnfiltered) {
+        return token >= 0 && token < length ? "" : "no token";
+    }
     float may_survive = least_survivor(logits, k, among, TOP_P + 1e-3);
     if (job != Job::Filter) {
         bool survives = token >= 0 && token < length && logits[token] >= may_survive;
@@ -87,6 +92,10 @@ double run(Job job, const Shape& shape, std::string& fault) {
     bool selects = job == Job::Sample && k <= 256 && k < length && length >= 65536;
     auto call = [&](int rotation, cudaStream_t stream) -> cudaError_t {
         float* logits = buffers.input(rotation);
+        if (job == Job::SampleUnfiltered) {
+            return sampling::SamplingFromLogits<float, int>(logits, drawn, nullptr, rows, length, true, nullptr,
+                                                            1, nullptr, 0, stream);
+        }
         uint32_t width = selects ? k : length;
         if (selects) {
             FLASHINFER_CUDA_CALL((sampling::TopKDispatch<float, int>(logits, buffers.indices, buffers.keys,
@@ -146,6 +155,10 @@ void add(Job job, const std::string& name, const Shape& shape, std::vector<Measu
 int main(int count, char** values) {
     Lists lists = {
         {"sample", [](auto& shape, auto& all) { add(Job::Sample, "flashinfer-sample", shape, all); }},
+        {"sample-unfiltered",
+         [](auto& shape, auto& all) {
+             add(Job::SampleUnfiltered, "flashinfer-sample-unfiltered", shape, all);
+         }},
         {"sample-joint",
          [](auto& shape, auto& all) { add(Job::SampleJoint, "flashinfer-sample-joint", shape, all); }},
         {"filter", [](auto& shape, auto& all) { add(Job::Filter, "flashinfer-filter", shape, all); }},

@@ -79,7 +79,7 @@ impl Row {
     /// Whose time it is and of which job, if it is one that peers have, too: `flashinfer-route`.
     #[must_use]
     pub fn job(&self) -> Option<(&str, &'static str)> {
-        let jobs = ["sample", "sample-joint", "filter", "route", "route-softmax"];
+        let jobs = ["sample", "sample-unfiltered", "sample-joint", "filter", "route", "route-softmax"];
         jobs.into_iter().find_map(|job| Some((self.name.strip_suffix(job)?.strip_suffix('-')?, job)))
     }
 

@@ -22,7 +22,9 @@
 //! segments along an axis.
 
 mod axis;
+mod check;
 mod draw;
+mod draw_launch;
 mod eligible;
 mod fast;
 mod filter;
@@ -49,7 +51,9 @@ mod value;
 mod word_order;
 
 pub use axis::Axis;
-pub use draw::{DrawParams, DrawRule, Limit, Mass, RowParameter, SearchMemory, Selections, Sums, Vocabulary};
+pub use check::{Check, RoughSums, Verdict};
+pub use draw::{DrawRule, Limit, Mass, Selections, Sums};
+pub use draw_launch::{DrawParams, RowParameter, SearchMemory, Vocabulary};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use fast::{FastFlags, FastRows, LongRows};
 pub use filter::{FilterParams, FilterRule};

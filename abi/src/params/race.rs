@@ -12,27 +12,41 @@
 use super::DrawRule;
 use crate::logits::{is_possible, ln_of_one_plus};
 
-/// The key from which the variates of a row's tokens are computed.
+/// What the variates of a row's tokens are computed from.
 #[derive(Clone, Copy, Debug)]
-pub struct Race(pub [u32; 4]);
+pub struct Race {
+    /// It follows from seed and position.
+    pub key: [u32; 4],
+    /// The id of token 0. A variate depends on the id of its token, and not on where that lies.
+    pub first_id: u32,
+}
 
 impl Race {
     /// An entry behind that of every token. Its low half is the token −1.
     pub const NO_ENTRY: u64 = u64::MAX;
-    /// The largest [number](Self::number).
+    /// The largest [`number`].
     const LAST_NUMBER: i32 = i32::MAX;
 
     /// That of a `row`. The row counts only if the seed `is_shared` by all rows.
     #[must_use]
     #[inline(always)]
     pub const fn new(seed: u64, position: u64, row: u32, is_shared: bool) -> Self {
-        Self(philox([position as u32, (position >> 32) as u32, if is_shared { row } else { 0 }, 0], seed))
+        let counter = [position as u32, (position >> 32) as u32, if is_shared { row } else { 0 }, 0];
+        Self { key: philox(counter, seed), first_id: 0 }
     }
 
-    /// The first 31 bits of a token's uniform number. Vector units convert only signed integers quickly.
+    /// The id of a token.
+    #[must_use]
     #[inline(always)]
-    const fn number(self, token: u32) -> i32 {
-        (mixed(token, self.0) >> 1) as i32
+    pub const fn id(self, token: u32) -> u32 {
+        token.wrapping_add(self.first_id)
+    }
+
+    /// The key that gives each token the word which this one gives its id. So a pass needs no ids.
+    #[inline(always)]
+    const fn key_of_tokens(self) -> [u32; 4] {
+        let [a, b, c, d] = self.key;
+        [a.wrapping_add(self.first_id.wrapping_mul(d | 1)), b, c, d]
     }
 
     /// −ln(1 − u) of a token's uniform number u. Small variates win, so u has 23 further bits there, and a
@@ -40,8 +54,9 @@ impl Race {
     #[must_use]
     #[inline(always)]
     pub const fn variate(self, token: u32) -> f32 {
-        let (number, [a, b, c, d]) = (self.number(token), self.0);
-        let fraction = ((mixed(token, [b, c, d, a]) >> 9) as i32 as f32 + 0.5) * (1.0 / (1 << 23) as f32);
+        let (number, [a, b, c, d]) = (number(token, self.key_of_tokens()), self.key);
+        let fraction =
+            ((mixed(self.id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5) * (1.0 / (1 << 23) as f32);
         ln_of_one_plus((number as f32 + fraction) / ((Self::LAST_NUMBER - number) as f32 + (1.0 - fraction)))
     }
 
@@ -63,7 +78,7 @@ impl Race {
 impl DrawRule {
     /// The variates lie between 2^−55 and 39, so a token with a lower exponent loses to the best one. All
     /// others have [units](Self::units).
-    const LEAST_WINNING_EXPONENT: f32 = -43.0;
+    pub(super) const LEAST_WINNING_EXPONENT: f32 = -43.0;
 
     /// The survivor with the least entry is drawn. The low half of an entry is its token.
     #[must_use]
@@ -107,15 +122,17 @@ const fn larger(one: f32, other: f32) -> f32 {
 }
 
 /// Bounds of the logarithms of scores, up to a constant of the row. They take no logarithm, since the bits of
-/// a float are nearly one, and need not know the best logit.
+/// a float are nearly one, and [mostly](Self::are_from_zero) need not know the best logit.
 ///
 /// They decide how long a draw takes, and not what it finds. Where a temperature of +∞ or of nearly 0 makes a
 /// NaN of the ceiling of a token that [may win](DrawRule::may_win), all such tokens have the floor −∞.
 #[derive(Clone, Copy, Debug)]
 pub struct ScoreBounds {
-    race: Race,
+    key: [u32; 4],
     /// What a logit of 1 adds to a bound.
     per_logit: f32,
+    /// The logit that adds nothing.
+    origin: f32,
 }
 
 impl ScoreBounds {
@@ -125,15 +142,41 @@ impl ScoreBounds {
     /// Those of a row whose temperature is above 0.
     #[must_use]
     #[inline(always)]
-    pub const fn new(race: Race, temperature: f32) -> Self {
-        Self { race, per_logit: Self::PER_DOUBLING * core::f32::consts::LOG2_E / temperature }
+    pub const fn new(race: Race, rule: DrawRule) -> Self {
+        let origin = if Self::are_from_zero(rule) { 0.0 } else { rule.best };
+        Self { origin, ..Self::from_zero(race, rule.temperature) }
+    }
+
+    /// The same before the best logit is known.
+    #[must_use]
+    #[inline(always)]
+    pub const fn from_zero(race: Race, temperature: f32) -> Self {
+        let per_logit = Self::PER_DOUBLING * core::f32::consts::LOG2_E / temperature;
+        Self { key: race.key_of_tokens(), per_logit, origin: 0.0 }
+    }
+
+    /// Whether those [from zero](Self::from_zero) are the row's. Far from zero, as in a row of padding, their
+    /// rounding errors would let most tokens contend.
+    #[must_use]
+    #[inline(always)]
+    pub const fn are_from_zero(DrawRule { best, temperature, .. }: DrawRule) -> bool {
+        /// Up to this quotient the room for these errors is less than that for those of the logarithms.
+        const FARTHEST: f32 = (1 << 14) as f32;
+        (best.abs() <= FARTHEST * temperature) | (best == f32::INFINITY)
+    }
+
+    /// The same bounds, if they are from zero.
+    #[must_use]
+    #[inline(always)]
+    pub const fn without_origin(self) -> Option<Self> {
+        if self.origin == 0.0 { Some(Self { origin: 0.0, ..self }) } else { None }
     }
 
     /// The upper bound. It takes the uniform number u for the variate, which is never less.
     #[must_use]
     #[inline(always)]
     pub const fn ceiling(self, logit: f32, token: u32) -> f32 {
-        logit * self.per_logit - Self::logarithm(self.race.number(token) as f32)
+        (logit - self.origin) * self.per_logit - Self::logarithm(number(token, self.key) as f32)
     }
 
     /// The lower bound for a token that [may win](DrawRule::may_win), which is no NaN. It takes u / (1 − u)
@@ -146,10 +189,10 @@ impl ScoreBounds {
         const SLACK: f32 = 0.0861 * ScoreBounds::PER_DOUBLING + 64.0;
         /// Room for those of the bounds of a large logit.
         const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
-        let number = self.race.number(token);
+        let number = number(token, self.key);
         let of_rest =
             Self::logarithm((Race::LAST_NUMBER - number) as f32) - Self::logarithm((1u32 << 31) as f32);
-        let floor = logit * self.per_logit - Self::logarithm(number as f32 + 1.0) + of_rest;
+        let floor = (logit - self.origin) * self.per_logit - Self::logarithm(number as f32 + 1.0) + of_rest;
         larger(f32::NEG_INFINITY, floor - SLACK - floor.abs() * RELATIVE_SLACK)
     }
 
@@ -167,6 +210,12 @@ impl ScoreBounds {
     const fn logarithm(number: f32) -> f32 {
         f32::from_bits(((1 << 23) as f32).to_bits() + (number.to_bits() >> 8))
     }
+}
+
+/// The first 31 bits of a token's uniform number. Vector units convert only signed integers quickly.
+#[inline(always)]
+const fn number(token: u32, key: [u32; 4]) -> i32 {
+    (mixed(token, key) >> 1) as i32
 }
 
 /// A permutation of the words that a key chooses. It is cheap, since every token takes one, and Philox has

@@ -1,5 +1,6 @@
 //! The tests of this crate. They are one program, since each program takes its time to link.
 
+mod check;
 mod inputs;
 mod key_order;
 mod layout;

@@ -69,14 +69,19 @@ fn neighbouring_seeds_positions_and_rows_are_independent() {
 
 /// The key that differs from this one in its third word, and gives a token the least of all 2^32 words. That
 /// word is added last, so it turns the variate once around its range.
-fn with_least_word(Race([a, b, _, d]): Race, token: u32) -> Race {
-    let variate = |c: u32| Race([a, b, c, d]).variate(token);
+fn with_least_word(race: Race, token: u32) -> Race {
+    let variate = |word: u32| with_third_word(race, word).variate(token);
     let (mut before, mut behind) = (0, 1u64 << 32);
     while behind - before > 1 {
         let middle = before.midpoint(behind);
         *(if variate(middle as u32) < variate(0) / 2.0 { &mut behind } else { &mut before }) = middle;
     }
-    Race([a, b, behind as u32, d])
+    with_third_word(race, behind as u32)
+}
+
+fn with_third_word(mut race: Race, word: u32) -> Race {
+    race.key[2] = word;
+    race
 }
 
 /// A token whose probability is 2^−40 wins only with such a variate.
@@ -86,7 +91,7 @@ fn variates_below_the_least_word_are_spread_evenly() {
     for seed in 0..50_000 {
         let key = race(seed, 0);
         // The search needs a start from which the variate falls only once.
-        if !(0.3..3.0).contains(&Race([key.0[0], key.0[1], 0, key.0[3]]).variate(9)) {
+        if !(0.3..3.0).contains(&with_third_word(key, 0).variate(9)) {
             continue;
         }
         let scaled = f64::from(with_least_word(key, 9).variate(9)) * 2f64.powi(31);
@@ -101,13 +106,14 @@ fn variates_below_the_least_word_are_spread_evenly() {
 #[test]
 fn a_token_below_the_bar_loses() {
     let mut close = 0;
-    for (seed, best) in (0..60_000).zip([0.0, 11.3, -700.0, 3e5, 1e-9, 2e37].into_iter().cycle()) {
+    let bests = [0.0, 11.3, -700.0, 3e5, 1e-9, 2e37, 16_000.0, -1e9];
+    for (seed, best) in (0..80_000).zip(bests.into_iter().cycle()) {
         let temperature = [1.0, 0.7, 1e-3, 40.0, 1e-12, 1e30, 1e-36][seed as usize % 7];
         let (race, rule) = (race(seed, 2), DrawRule { temperature, ..DrawRule::plain(best) });
         // Few of many tokens have the small variates for which the bounds are tight.
         let least =
             |first: u32| (first..first + 64).min_by_key(|&token| race.variate(token).to_bits()).unwrap();
-        let (bounds, [leader, other]) = (ScoreBounds::new(race, temperature), [0, 64].map(least));
+        let (bounds, [leader, other]) = (ScoreBounds::new(race, rule), [0, 64].map(least));
         let bar = bounds.floor(best, leader);
         let contends = |logit: f32| ScoreBounds::reaches(bounds.ceiling(logit, other), bar);
         let (mut out, mut within) = (best - 50.0 * temperature - best.abs() / 1e4, best);
@@ -125,6 +131,31 @@ fn a_token_below_the_bar_loses() {
         close += usize::from(losing.1 > 0.98 * winning.1);
     }
     assert!(close > 100, "only {close} cases have tried the slack");
+}
+
+/// A row of padding has only such logits.
+#[test]
+fn few_equal_logits_contend_however_far_they_are_from_zero() {
+    for best in [0.0, -16_000.0, 17_000.0, -1e9, f32::MIN] {
+        let bounds = ScoreBounds::new(race(1, 0), DrawRule::plain(best));
+        let bar = (0..100_000).map(|token| bounds.floor(best, token)).max_by(f32::total_cmp).unwrap();
+        let contenders = (0..100_000).filter(|&token| ScoreBounds::reaches(bounds.ceiling(best, token), bar));
+        assert!((1..=3).contains(&contenders.count()), "{best}");
+    }
+}
+
+#[test]
+fn a_token_has_the_numbers_of_its_id() {
+    for (seed, first_id) in (0..2000).zip([1, 70_001, i32::MAX as u32 - 100].into_iter().cycle()) {
+        let (whole, token) = (race(seed, 5), seed as u32 % 100);
+        let shard = Race { first_id, ..whole };
+        assert_eq!(shard.variate(token).to_bits(), whole.variate(first_id + token).to_bits());
+        let [of_shard, of_whole] = [(shard, token), (whole, first_id + token)].map(|(race, token)| {
+            let bounds = ScoreBounds::new(race, DrawRule::plain(3.0));
+            [bounds.floor(1.0, token), bounds.ceiling(1.0, token)].map(f32::to_bits)
+        });
+        assert_eq!(of_shard, of_whole);
+    }
 }
 
 /// Around the cut the rounded weights may rise by their last bit. Only there may a weight say otherwise.

@@ -98,6 +98,8 @@ pub(super) const KINDS: &[Kind] = &[
         .headline("`sample` with top-k and top-p"),
     Kind::new("sampler without a top-k", "jobs", |row| row.name == "ours-sample" && row.k == row.length)
         .against(FLASHINFER),
+    Kind::new("sampler without a filter", "jobs", |row| row.name == "ours-sample-unfiltered")
+        .against(FLASHINFER),
     Kind::new("sampler, SGLang's joint filters", "jobs", |row| row.name == "ours-sample-joint")
         .against(FLASHINFER),
     Kind::new("`filter_logits`", "jobs", |row| row.name == "ours-filter").against(FLASHINFER),

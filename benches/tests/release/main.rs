@@ -270,7 +270,9 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
     let (has_passed, summary) = release(&folder, "release", arguments);
     assert!(has_passed && summary.contains("1 ratios:"), "{summary}");
     let asked = fs::read_to_string(folder.join("arguments")).unwrap();
-    let of_logits = "--job sample f32,1,256,8 --job sample-joint f32,1,256,8 --job filter f32,1,256,8";
+    let of_logits = ["sample", "sample-unfiltered", "sample-joint", "filter"]
+        .map(|job| format!("--job {job} f32,1,256,8"))
+        .join(" ");
     let of_router = "--job route f32,1,256,8 --job route-softmax f32,1,256,8";
     assert_eq!(
         asked,

@@ -29,7 +29,7 @@ mod runtime;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use draw::{Search, Sorted, Vocabulary, Weights, keep_survivors};
+pub(crate) use draw::{Row, Scratch, Search, Sorted, Vocabulary, Winner, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;

@@ -98,6 +98,11 @@ impl<K: Logit> Best<K> {
         self.logits.get(row * self.pitch).map_or(f32::NEG_INFINITY, |&best| best.into())
     }
 
+    /// The [place](DrawRule::place) of the best token of a row that has one.
+    pub(super) fn place(&self, row: usize) -> u64 {
+        DrawRule::place(self.logit(row), self.tokens[row * self.pitch] as u32)
+    }
+
     /// The `k` first logits and tokens of a row, unless it has to be searched for them.
     pub(super) fn sorted(&self, row: usize, k: u32) -> Option<Sorted<'_, K>> {
         let places = row * self.pitch..row * self.pitch + k as usize;

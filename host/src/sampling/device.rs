@@ -250,6 +250,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let params = DrawParams {
             logits,
             candidates,
+            ids: 0,
+            id_pitch: 0,
             tokens: launch.write(BufferName::Tokens, &mut self.tokens, rows)?.address,
             survivors,
             probabilities,
@@ -269,10 +271,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             threads: if needs_vocabulary { DrawParams::THREADS } else { for_candidates },
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             is_top_p_of_vocabulary: needs_vocabulary.into(),
+            first_id: 0,
+            writes_logit: log_softmax.is_some().into(),
         };
-        // A draw adds up the weights of its survivors only for their log-probability.
-        let of_draw =
-            if log_softmax.is_some() { DrawParams { log_probabilities: 0, ..params } } else { params };
         launch.begin(&scratch)?;
         if let Some((selection, _)) = selection {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
@@ -280,19 +281,22 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         match search {
             // SAFETY: `checked` has found all buffers long enough, and `search` the mask.
-            Some(search) => unsafe { search.launch(&launch, of_draw) }?,
+            Some(search) => unsafe { search.launch(&launch, params) }?,
             None => {
                 // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found
                 // all buffers long enough, and the selection the mask.
-                unsafe {
-                    launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &of_draw)
-                }?
+                unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?
             }
         }
         if let Some(sum) = log_softmax {
             launch.turn_to(sum.kernel)?;
             // SAFETY: as above, behind the draw.
-            unsafe { sum.launch(&launch, DrawParams { threads: DrawParams::THREADS, ..params }) }?;
+            unsafe {
+                sum.launch(
+                    &launch,
+                    DrawParams { vocabulary: unmasked, threads: DrawParams::THREADS, ..params },
+                )
+            }?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use super::best::Best;
 use super::rule::RowRule;
 use super::{Among, Sampling, Shape, Survivors};
-use crate::cpu::{Search, Sorted, Weights, filled};
+use crate::cpu::{Row, Scratch, Sorted, Winner, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -92,39 +92,29 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
 
     fn draw(
         &self,
-        (row, RowRule { draw, k }): (usize, RowRule),
+        (number, RowRule { draw, k }): (usize, RowRule),
         Shape { length, max_k, .. }: Shape,
         best: &Best<K>,
-        Scratch { weights, search }: &mut Scratch,
+        scratch: &mut Scratch,
     ) -> Result<Drawn, Error> {
-        let rule = DrawRule { best: best.logit(row), ..draw };
+        let rule = DrawRule { best: best.logit(number), ..draw };
         let k = rule.candidates(k.into(), max_k as u32);
-        if k == 0 {
-            return Ok(Drawn::NOTHING);
-        }
-        let race =
-            || Race::new(self.seed.of(row), self.position.of(row), row as u32, !self.seed.is_per_row());
-        let whole = || self.candidates.row(row, length);
-        let has_top_p = rule.top_p < 1.0;
-        let vocabulary = (self.rule.needs_vocabulary() && has_top_p && k > 1).then(|| whole().units(rule));
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
-
-        let (token, logit, survivors) = match best.sorted(row, k) {
-            Some(sorted) if k == 1 => (sorted.tokens[0], rule.best, (1, Mass::of(DrawRule::units_of(1.0)))),
-            Some(sorted) => {
-                let (rank, count, total) = sorted.draw((rule, vocabulary), race(), weights)?;
-                (sorted.tokens[rank], sorted.logits[rank].into(), (count, total))
-            }
-            None => {
-                let (last, total) = if has_top_p || (k as usize) < length {
-                    Search::kept_in(search, length)?.survivors(whole(), (rule, k, vocabulary))?
-                } else if among == Some(Among::Survivors) {
-                    (u64::MAX, whole().admitted_units(rule))
-                } else {
-                    (u64::MAX, Mass::default())
-                };
-                let token = whole().winner(rule, race(), last);
-                (token as i32, whole().logit(token as usize), (0, total))
+        let whole = || self.candidates.row(number, length);
+        let race = || {
+            let (seed, position) = (self.seed.of(number), self.position.of(number));
+            Race::new(seed, position, number as u32, !self.seed.is_per_row())
+        };
+        let needs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0;
+        let Winner { token, logit, survivors } = match (k, best.sorted(number, k)) {
+            (0, _) => return Ok(Drawn::NOTHING),
+            (1, _) => Winner::best(best.place(number)),
+            (_, Some(sorted)) if !needs_vocabulary => Winner::among(sorted, (rule, None), race(), scratch)?,
+            (_, sorted) => {
+                let needs_survivors = self.survivors.is_some() || among == Some(Among::Survivors);
+                let (whole, best, race) = (whole(), best.place(number), race());
+                Row { whole, sorted, best, rule, k, needs_vocabulary, needs_survivors, race }
+                    .winner(scratch)?
             }
         };
         let log_probability = match among {
@@ -132,13 +122,6 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             Some(Among::Vocabulary) => whole().log_softmax(token as usize, rule.best),
             None => 0.0,
         };
-        Ok(Drawn { token, log_probability, survivors })
+        Ok(Drawn { token: token as i32, log_probability, survivors })
     }
-}
-
-/// That of a thread.
-#[derive(Default)]
-struct Scratch {
-    weights: Weights,
-    search: Option<Search>,
 }

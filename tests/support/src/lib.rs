@@ -9,6 +9,7 @@
 mod ambiguous;
 pub mod cases;
 pub mod check;
+pub mod checked_draws;
 pub mod cover;
 mod defaults;
 mod every_job;

@@ -225,7 +225,7 @@ impl Case {
     }
 
     /// The candidates of a row with their weights, by a full sort and in `f64`.
-    fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
+    pub(crate) fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
         let k =
             usize::try_from(self.ks[row]).ok().filter(|&k| k > 0).map_or(self.max_k, |k| k.min(self.max_k));
         self.best(row, k, keeps_ties)

@@ -147,6 +147,20 @@ impl Batch<'_> {
         }
     }
 
+    /// Compares only the tokens.
+    ///
+    /// # Panics
+    ///
+    /// If they are not the stored ones.
+    pub fn check_tokens(self, tokens: &[i32]) {
+        for (token, &rule) in tokens.iter().zip(self.rules) {
+            assert!(
+                self.stored(rule, "draw").starts_with(&format!("{token} ")),
+                "{self:?}: {token} by {rule}"
+            );
+        }
+    }
+
     /// Compares the number of survivors of each filtered row, and a hash of its bits.
     ///
     /// # Panics
@@ -167,8 +181,12 @@ impl Batch<'_> {
     }
 
     fn check(self, rule: usize, call: &str, found: &str) {
+        assert_eq!(found, self.stored(rule, call), "{:?} {} {rule} {call}", self.kind, self.length);
+    }
+
+    fn stored(self, rule: usize, call: &str) -> &'static str {
         let name = format!("{:?} {} {rule} {call}: ", self.kind, self.length);
-        assert_eq!(Some(found), STORED.lines().find_map(|line| line.strip_prefix(&name)), "{name}");
+        STORED.lines().find_map(|line| line.strip_prefix(&name)).expect("it is stored")
     }
 }
 

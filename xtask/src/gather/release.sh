@@ -177,7 +177,7 @@ bench() { # bench OPTION...: the rows go to PART.csv
     ! grep -qE '^# cut short: (ours:|gpu-bench ended)' "$csv"
 }
 
-of_logits=(--job sample --job sample-joint --job filter)
+of_logits=(--job sample --job sample-unfiltered --job sample-joint --job filter)
 # Most of its time is for Triton, which compiles the filter of vLLM.
 part_jobs() { bench --peers peers "${of_logits[@]}" --job route --job route-softmax; }
 part_jobs-peaked() { bench --peers peers "${of_logits[@]}" --distribution peaked; }

@@ -28,6 +28,8 @@ const TOP_P: f32 = 0.95;
 pub(crate) enum Job {
     /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
     Sample,
+    /// The same with a temperature alone. It ignores k.
+    SampleUnfiltered,
     /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: a draw with a k for each
     /// row, as the adapter calls it.
     SampleJoint,
@@ -62,7 +64,9 @@ impl Job {
                 ],
             ),
             Self::SampleJoint => (Dtype::F32, &[(1, ALL, 50), (32, ALL, 50), (256, ALL, 50)]),
-            Self::Filter => (Dtype::F32, &[(1, ALL, ALL), (32, ALL, ALL), (256, ALL, ALL)]),
+            Self::SampleUnfiltered | Self::Filter => {
+                (Dtype::F32, &[(1, ALL, ALL), (32, ALL, ALL), (256, ALL, ALL)])
+            }
             Self::Route => {
                 (Dtype::F32, &[(1, 256, 8), (256, 256, 8), (65_536, 256, 8), (1, 128, 8), (65_536, 128, 8)])
             }
@@ -136,7 +140,7 @@ impl Timed<'_> {
             (0..count).map(|_| self.gpu.stream().clone_htod(&keys)).collect::<Result<Vec<_>, _>>()?;
         let env = &Env::gpu(self.gpu.clone());
         let (is_right, time) = match self.job {
-            Job::Sample => self.sample(env, &keys, &copies)?,
+            Job::Sample | Job::SampleUnfiltered => self.sample(env, &keys, &copies)?,
             Job::SampleJoint => self.sample_joint(env, &keys, &copies)?,
             Job::Filter => self.filter(env, &keys, &copies)?,
             Job::Route | Job::RouteSoftmax => self.route(env, &keys, &copies)?,
@@ -183,12 +187,13 @@ impl Timed<'_> {
 
     fn sample<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
         let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        let (k, top_p) = if matches!(self.job, Job::Sample) { (k, TOP_P) } else { (length, 1.0) };
         macro_rules! call {
             ($logits:expr, $seeds:expr, $tokens:expr) => {{
                 let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
                 sample(Segments::rows($logits, rows, length), k, draw, $tokens)
                     .temperature(TEMPERATURE)
-                    .top_p(TOP_P)
+                    .top_p(top_p)
             }};
         }
         let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);

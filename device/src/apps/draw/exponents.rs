@@ -13,12 +13,10 @@ pub(super) struct Exponents {
 }
 
 impl Exponents {
-    /// `None` for a rule whose numbers are so extreme that a step could leave the range of `f32`. With others
-    /// that happens only to exponents whose weight is 0 or 1 either way.
+    /// `None` unless the rule [is usual](DrawRule::is_usual).
     #[inline(always)]
-    pub(super) fn of(DrawRule { best, temperature, .. }: DrawRule) -> Option<Self> {
-        let is_usual = best <= 1e30 && (1e-6..=1e6).contains(&temperature);
-        is_usual.then(|| Self { best, temperature, reciprocal: 1.0 / temperature })
+    pub(super) fn of(rule @ DrawRule { best, temperature, .. }: DrawRule) -> Option<Self> {
+        rule.is_usual().then(|| Self { best, temperature, reciprocal: 1.0 / temperature })
     }
 
     #[inline(always)]

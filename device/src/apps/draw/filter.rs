@@ -22,7 +22,7 @@ use cluster_topk_abi::params::{FilterParams, FilterRule};
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     let [for_extremes, for_passes, for_list, ..] = GroupSlot::all();
-    let memory = Memory::new(for_passes, for_list.of_block());
+    let mut memory = Memory::new(for_passes, for_list.of_block());
     let parameters = Parameters::fetch(params.floats.each_ref(), &params.k, params.max_k);
     let rule_with = |best: f32| {
         let (rule, k) = parameters.with(best);
@@ -37,7 +37,7 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
             let FilterRule { draw, k, .. } = rule_with(best);
             Filters { rule: draw, k, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
         };
-        let mut search = Search::new(&logits, memory, filters(), extremes, Counted::Possible);
+        let mut search = Search::new(&logits, &mut memory, filters(), extremes, Counted::Possible);
         let first = search.begin(filters(), extremes);
         last_place(&mut search, filters, first, || rule_with(best).keeps_ties)
     });

@@ -25,12 +25,15 @@
 //! | slot | the scratch memory of one reduction |
 //! | entry, ceiling, floor, bar, contender | those of the [race](cluster_topk_abi::params::ScoreBounds) |
 //! | favourite | of a thread's tokens the one with the highest ceiling |
+//! | leader, check | the first of a race; [a pass](cluster_topk_abi::params::Check) that tells whether it survives |
+//! | reserve | a logit above the leader's that the same pass checks, for the next race |
 //!
 //! # Shared memory
 //!
 //! A kernel makes the handles of its regions once, at its top, and passes them on. A function that takes one
 //! by `&mut` may write it, and one that takes it by `&` only reads. A reduction consumes its slot.
 
+mod check;
 mod exponents;
 pub mod filter;
 mod group;
@@ -51,6 +54,7 @@ use crate::arch::global::Global;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, Race, RowParameter};
+use race::Leader;
 
 /// The bits of the token −1.
 const NO_TOKEN: u32 = u32::MAX;
@@ -58,27 +62,23 @@ const NO_TOKEN: u32 = u32::MAX;
 /// The threads of a block that reads a whole row.
 const THREADS: u32 = DrawParams::THREADS;
 
-/// Writes the token that this block's row has drawn. One thread.
-///
-/// # Safety
-///
-/// `params` describes live device memory.
-#[inline(always)]
-unsafe fn write(params: &DrawParams, drawn: (u32, f32)) {
-    write_row(params, group::row(), drawn);
-}
-
-/// The same for any row.
+/// Writes what a row has drawn: the id of its `leader`, and its `log_probability` among the survivors if that is
+/// wanted. One thread.
 ///
 /// # Safety
 ///
 /// `params` describes live device memory, and has that row.
 #[inline(always)]
-unsafe fn write_row(params: &DrawParams, row: u32, (token, log_probability): (u32, f32)) {
+unsafe fn write(params: &DrawParams, row: u32, leader: Leader, log_probability: impl FnOnce() -> f32) {
     let of_row = |address: u64| Global::<u32>::new(address + u64::from(row) * 4, 1);
-    of_row(params.tokens).store(0, token);
+    let (token, logit) = (leader.token(), leader.logit);
+    of_row(params.tokens)
+        .store(0, if token == NO_TOKEN { token } else { token.wrapping_add(params.first_id) });
     if params.log_probabilities != 0 {
-        of_row(params.log_probabilities).store(0, log_probability.to_bits());
+        // A row without a token has the logit −∞.
+        let is_logit = (params.writes_logit != 0) | (token == NO_TOKEN);
+        let number = if is_logit { logit } else { log_probability() };
+        of_row(params.log_probabilities).store(0, number.to_bits());
     }
 }
 
@@ -100,7 +100,9 @@ unsafe fn of_row<T: Scalar>(of: &RowParameter, row: u32) -> T {
 /// `params` describes live device memory, and has that row.
 #[inline(always)]
 unsafe fn race_of(params: &DrawParams, row: u32) -> Race {
-    Race::new(of_row(&params.seed, row), of_row(&params.position, row), row, params.seed.step == 0)
+    let race =
+        Race::new(of_row(&params.seed, row), of_row(&params.position, row), row, params.seed.step == 0);
+    Race { first_id: params.first_id, ..race }
 }
 
 /// The rule of a row, but for its best logit. The `floats` are temperature, min-p and top-p.
@@ -110,7 +112,15 @@ unsafe fn race_of(params: &DrawParams, row: u32) -> Race {
 /// They describe live device memory, and have that row.
 #[inline(always)]
 unsafe fn rule_of(floats: [&RowParameter; 3], row: u32) -> DrawRule {
-    DrawRule::new(floats.map(|of| f32::from_bits(of_row(of, row))))
+    DrawRule::new(floats_of(floats, row))
+}
+
+/// # Safety
+///
+/// That of [`rule_of`].
+#[inline(always)]
+unsafe fn floats_of(floats: [&RowParameter; 3], row: u32) -> [f32; 3] {
+    floats.map(|of| f32::from_bits(of_row(of, row)))
 }
 
 /// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take

@@ -4,7 +4,7 @@
 //! them afterwards, nor each take the many instructions that the forms of a parameter need.
 
 use super::search::is_accountant;
-use super::{group, rule_of};
+use super::{floats_of, group};
 use crate::primitives::region::Region;
 use crate::primitives::segment::read;
 use cluster_topk_abi::params::{DrawRule, RowParameter, ScalarSource, SearchMemory};
@@ -22,8 +22,10 @@ impl Parameters {
     pub(super) unsafe fn fetch(floats: [&RowParameter; 3], k: &ScalarSource, max_k: u32) -> Self {
         let mut region = Region::new(SearchMemory::PARAMETERS, 4);
         if is_accountant() {
+            // All loads begin before the first is used.
+            let floats = floats_of(floats, group::row());
             let k = DrawRule::top_k(read(k, group::row().into()), max_k);
-            let DrawRule { temperature, least_exponent, top_p, .. } = rule_of(floats, group::row());
+            let DrawRule { temperature, least_exponent, top_p, .. } = DrawRule::new(floats);
             let all = [temperature.to_bits(), least_exponent.to_bits(), top_p.to_bits(), k];
             let words = region.get_mut();
             (0..).zip(&all).for_each(|(at, &word)| words.store(at, word));

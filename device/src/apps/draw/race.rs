@@ -1,14 +1,15 @@
 //! The [race](cluster_topk_abi::params::ScoreBounds) among the survivors of a row. Few of them get a score:
 //!
 //! 1. Each thread finds its favourite. In a long row the first pass may do that while it waits for memory,
-//!    and then also sees the tokens that the filters remove.
+//!    and then also sees the tokens that the filters remove. A later race among fewer tokens has the same
+//!    favourites.
 //! 2. The floors of the favourites that survive give the bar of a block or a team.
 //! 3. The contenders get their entries. Nearly always they are favourites; a thread with another reads its
 //!    tiles again.
 
 use super::slots::{BlockSlot, GroupSlot};
 use super::tile::{Tile, for_marked, marks_of};
-use super::vocabulary::Logits;
+use super::vocabulary::{Extremes, Logits};
 use super::walk::Tiles;
 use super::{NO_TOKEN, THREADS, group, race_of};
 use crate::arch::Scalar;
@@ -16,14 +17,14 @@ use crate::arch::thread::WARP;
 use crate::primitives::afresh;
 use crate::primitives::region::Region;
 use cluster_topk_abi::logits::{descending, number_of};
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Race, ScoreBounds, SearchMemory};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Race, ScoreBounds, SearchMemory};
 use core::array::from_fn;
 
 /// Of the tokens that have been given an entry the one that leads.
 #[derive(Clone, Copy)]
 pub(super) struct Leader {
     pub(super) entry: u64,
-    logit: f32,
+    pub(super) logit: f32,
 }
 
 impl Leader {
@@ -36,14 +37,16 @@ impl Leader {
         *self = if entry < self.entry { Self { entry, logit } } else { *self };
     }
 
-    /// Its token, and its log-probability among survivors with `total` units, if that is wanted.
+    /// It is −1 if no token has raced.
     #[inline(always)]
-    pub(super) fn drawn(self, params: &DrawParams, rule: DrawRule, total: Mass) -> (u32, f32) {
-        match self.entry as u32 {
-            // Its divisions would take a good part of the time of a very short row.
-            token if token == NO_TOKEN || params.log_probabilities == 0 => (token, f32::NEG_INFINITY),
-            token => (token, rule.log_probability(self.logit, total)),
-        }
+    pub(super) const fn token(self) -> u32 {
+        self.entry as u32
+    }
+
+    /// Its [place](DrawRule::place).
+    #[inline(always)]
+    pub(super) const fn place(self) -> u64 {
+        DrawRule::place(self.logit, self.token())
     }
 }
 
@@ -60,6 +63,9 @@ impl Prospect {
     /// That of no tokens.
     pub(super) const EMPTY: Self =
         Self { token: 0, logit: f32::NAN, ceiling: f32::NEG_INFINITY, of_others: f32::NEG_INFINITY };
+
+    /// That of a thread which has not looked for its favourite.
+    const UNKNOWN: Self = Self { token: NO_TOKEN, ..Self::EMPTY };
 
     /// The same with one more token.
     #[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
@@ -98,88 +104,130 @@ impl Prospect {
 }
 
 /// The race of a long row. It lies in shared memory, since a search has no registers for it.
-pub(super) struct LongRace {
+pub(super) struct LongRace<'p> {
+    params: &'p DrawParams,
     key: Region<u32>,
     /// Of each thread its [`Prospect`], and its best logit.
     prospects: Region<u32>,
+    for_bar: BlockSlot,
 }
 
-impl LongRace {
-    /// # Safety
-    ///
-    /// The launch provides [`SearchMemory`]. Each thread calls it once.
-    #[inline(always)]
-    pub(super) const unsafe fn new() -> Self {
-        Self {
-            key: Region::new(SearchMemory::RACE, 4),
-            prospects: Region::new(SearchMemory::PROSPECTS, 5 * THREADS),
-        }
-    }
-
-    /// Has one thread compute the key of this group's row, while the accountant may read other parameters.
+impl<'p> LongRace<'p> {
+    /// Has one thread compute the key of this group's row, while the accountant reads other parameters.
     ///
     /// # Safety
     ///
-    /// `params` describes live device memory. A barrier of the block comes before the key is used.
+    /// The launch provides [`SearchMemory`], and `params` describes live device memory. Each thread calls it
+    /// once, and a barrier of the block comes before the key is used.
     #[inline(always)]
-    pub(super) unsafe fn fetch_key(&mut self, params: &DrawParams) {
+    pub(super) unsafe fn new(params: &'p DrawParams, for_bar: BlockSlot) -> Self {
+        let mut key = Region::new(SearchMemory::RACE, 4);
         if afresh::thread_index() == THREADS - 1 - WARP {
-            let words = self.key.get_mut();
-            (0..).zip(&race_of(params, group::row()).0).for_each(|(at, &word)| words.store(at, word));
+            let words = key.get_mut();
+            (0..).zip(&race_of(params, group::row()).key).for_each(|(at, &word)| words.store(at, word));
         }
+        Self { params, key, prospects: Region::new(SearchMemory::PROSPECTS, 5 * THREADS), for_bar }
     }
 
     #[inline(always)]
-    fn key(&self) -> Race {
+    fn race(&self) -> Race {
         let words = self.key.get();
-        Race(from_fn(|at| words.load(at as u32)))
+        Race { key: from_fn(|at| words.load(at as u32)), first_id: self.params.first_id }
+    }
+
+    /// The first pass over the row. If it is given the `temperature`, it also finds the favourites.
+    ///
+    /// # Safety
+    ///
+    /// That of [`Logits::extremes`].
+    #[inline(always)]
+    pub(super) unsafe fn first_pass<K: Scalar>(
+        &mut self,
+        logits: &Logits<'_, K>,
+        temperature: Option<f32>,
+        slot: GroupSlot,
+    ) -> Extremes {
+        let mut own = Prospect::UNKNOWN;
+        let extremes = match temperature {
+            Some(temperature) => {
+                let bounds = ScoreBounds::from_zero(self.race(), temperature);
+                own = Prospect::EMPTY;
+                let extremes =
+                    logits.extremes_with(slot, |tile, first| own = own.with_tile(bounds, tile, first));
+                if !ScoreBounds::are_from_zero(DrawRule {
+                    temperature,
+                    ..DrawRule::plain(extremes.of_row.largest)
+                }) {
+                    own = Prospect::UNKNOWN;
+                }
+                extremes
+            }
+            None => logits.extremes(slot),
+        };
+        self.keep(own);
+        self.prospects.get_mut().store(4 * THREADS + afresh::thread_index(), extremes.own_best.to_bits());
+        extremes
     }
 
     #[inline(always)]
-    pub(super) fn bounds(&self, rule: DrawRule) -> ScoreBounds {
-        ScoreBounds::new(self.key(), rule.temperature)
-    }
-
-    /// Keeps what the first pass has learnt about this thread's tokens.
-    #[inline(always)]
-    pub(super) fn keep(&mut self, Prospect { token, logit, ceiling, of_others }: Prospect, own_best: f32) {
+    fn keep(&mut self, Prospect { token, logit, ceiling, of_others }: Prospect) {
         let (words, own) = (self.prospects.get_mut(), afresh::thread_index());
-        let all = [token, logit.to_bits(), ceiling.to_bits(), of_others.to_bits(), own_best.to_bits()];
+        let all = [token, logit.to_bits(), ceiling.to_bits(), of_others.to_bits()];
         (0..).zip(&all).for_each(|(nth, &word)| words.store(nth * THREADS + own, word));
     }
 
-    /// The token that wins. The survivors end at `last`, and this thread has its own in these `tiles`. Unless
-    /// the first pass `has_favourites`, another finds them. If logits have changed, the token may be −1.
+    #[inline(always)]
+    fn own_word(&self, nth: u32) -> u32 {
+        self.prospects.get().load(nth * THREADS + afresh::thread_index())
+    }
+
+    /// The largest of this thread's logits, after the first pass.
+    #[inline(always)]
+    pub(super) fn own_best(&self) -> f32 {
+        f32::from_bits(self.own_word(4))
+    }
+
+    /// Of the favourites above a logit the logit of that with the highest ceiling, or a NaN if there is none.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, after [`keep`](Self::keep).
+    /// That of a [`GroupSlot`]. It follows a [`leader`](Self::leader).
     #[inline(always)]
-    pub(super) unsafe fn winner<K: Scalar>(
-        &self,
-        (logits, tiles, has_favourites): (&Logits<'_, K>, Tiles, bool),
+    pub(super) unsafe fn reserve(&self, above: f32, slot: GroupSlot) -> f32 {
+        let (logit, ceiling) = (self.own_word(1), f32::from_bits(self.own_word(2)));
+        let own = u64::from(descending(ceiling)) << 32 | u64::from(logit);
+        f32::from_bits(slot.least_wide(if f32::from_bits(logit) > above { own } else { u64::MAX }) as u32)
+    }
+
+    /// The first of the tokens up to the place `last`, of which this thread has its own in these `tiles`. If
+    /// logits have changed, there may be none.
+    ///
+    /// # Safety
+    ///
+    /// The whole group calls it together, after the first pass. `last` lies behind no place that an earlier
+    /// call had, unless logits have changed.
+    #[inline(always)]
+    pub(super) unsafe fn leader<K: Scalar>(
+        &mut self,
+        (logits, tiles): (&Logits<'_, K>, Tiles),
         (rule, last): (DrawRule, u64),
-        for_bar: BlockSlot,
-        for_winner: GroupSlot,
-    ) -> u32 {
-        let (race, bounds, least) = (self.key(), self.bounds(rule), rule.least_winning_logit(last));
-        let word = |nth: u32| self.prospects.get().load(nth * THREADS + afresh::thread_index());
-        let [logit, ceiling, of_others, own_best] = [1, 2, 3, 4].map(|nth| f32::from_bits(word(nth)));
-        let mut own = Prospect { token: word(0), logit, ceiling, of_others };
-        let tiles = if own_best >= least { tiles } else { 0 };
-        let ceilings = |tile: Tile, first: u32| -> Tile {
-            from_fn(|nth| bounds.ceiling(tile[nth], first + nth as u32 * WARP))
-        };
-        if !has_favourites {
+        slot: GroupSlot,
+    ) -> Leader {
+        let race = self.race();
+        let (bounds, least) = (ScoreBounds::new(race, rule), rule.least_winning_logit(last));
+        let [logit, ceiling, of_others] = [1, 2, 3].map(|nth| f32::from_bits(self.own_word(nth)));
+        let mut own = Prospect { token: self.own_word(0), logit, ceiling, of_others };
+        let tiles = if self.own_best() >= least { tiles } else { 0 };
+        if own.token == Prospect::UNKNOWN.token {
+            own = Prospect::EMPTY;
             logits.stream(tiles, |tile, first| {
-                own = own.with_tile(
-                    bounds,
-                    tile.map(|logit| if logit >= least { logit } else { f32::NAN }),
-                    first,
-                );
+                let heavy = tile.map(|logit| if logit >= least { logit } else { f32::NAN });
+                own = own.with_tile(bounds, heavy, first);
                 Some(false)
             });
+            self.keep(own);
         }
+        let for_bar = self.for_bar.behind_barrier();
         let bar = own.bar((rule, last), bounds, |word| for_bar.least(THREADS, word));
 
         let contends = |logit: f32, ceiling: f32| (logit >= least) & ScoreBounds::reaches(ceiling, bar);
@@ -191,14 +239,16 @@ impl LongRace {
         };
         if (tiles != 0) & ScoreBounds::reaches(own.of_others, bar) {
             logits.visit_tiles(tiles, |tile, first| {
-                let ceilings = ceilings(tile, first);
-                let marks = marks_of(from_fn(|nth| contends(tile[nth], ceilings[nth])), u32::from);
+                let ceiling = |nth: usize| bounds.ceiling(tile[nth], first + nth as u32 * WARP);
+                let marks = marks_of(from_fn(|nth| contends(tile[nth], ceiling(nth))), u32::from);
                 for_marked(tile, marks, |logit, item| meet(logit, first + item * WARP));
                 false
             });
         } else if contends(own.logit, own.ceiling) {
             meet(own.logit, own.token);
         }
-        for_winner.least_wide(leader.entry) as u32
+        // A block that read the logit for itself might see another, and then take other branches.
+        let (entry, logit) = slot.least_with(leader.entry, leader.logit.to_bits());
+        Leader { entry, logit: f32::from_bits(logit) }
     }
 }

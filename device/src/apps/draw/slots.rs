@@ -58,6 +58,17 @@ impl BlockSlot {
         Self { number: self.number }
     }
 
+    /// The slot for one more reduction, without a barrier.
+    ///
+    /// # Safety
+    ///
+    /// Since its last reduction, if it has had any, the block has passed another barrier. The result is used
+    /// before the next call.
+    #[inline(always)]
+    pub(super) const unsafe fn behind_barrier(&mut self) -> Self {
+        Self { number: self.number }
+    }
+
     /// In each lane the values of the last thread of the warp with the lane's number, or `neutral` if there
     /// is no such warp. One block barrier.
     ///
@@ -169,24 +180,70 @@ impl GroupSlot {
         Self { number: self.number }
     }
 
-    /// Combines the values of all threads by `of_lanes`, which does that for a warp. `neutral` changes no
-    /// result. Also gives what that has combined: in each lane the value of the block's warp with the lane's
-    /// number, and that of the block with this rank, if there are several.
+    /// Combines the values of all threads by `of_lanes`, which does that for a warp. Values that are `neutral`
+    /// change no result. Also gives what that has combined: in each lane the values of the block's warp with
+    /// the lane's number, and those of the block with this rank, if there are several.
     #[inline(always)]
-    unsafe fn reduce(self, value: u64, neutral: u64, of_lanes: impl Fn(u64) -> u64) -> (u64, [u64; 2]) {
-        let offset = SearchMemory::EXCHANGES + self.number * SearchMemory::EXCHANGE_BYTES;
-        let [of_warp] = self.of_block().of_warps(THREADS, [of_lanes(value)], neutral);
+    unsafe fn reduce_all<const N: usize>(
+        self,
+        values: [u64; N],
+        neutral: u64,
+        of_lanes: impl Fn([u64; N]) -> [u64; N],
+    ) -> ([u64; N], [[u64; N]; 2]) {
+        const BYTES: u32 = SearchMemory::EXCHANGE_BYTES;
+        const { assert!(N as u32 * MAX_CLUSTER_WIDTH * 8 <= BYTES) };
+        let offset = SearchMemory::EXCHANGES + self.number * BYTES;
+        let of_warp = self.of_block().of_warps(THREADS, of_lanes(values), neutral);
         let of_own_block = of_lanes(of_warp);
         if !group::is_shared() {
-            return (of_own_block, [of_warp, neutral]);
+            return (of_own_block, [of_warp, [neutral; N]]);
         }
-        let (all, index) = (Region::<u64>::new(offset, MAX_CLUSTER_WIDTH).get_mut(), afresh::thread_index());
+        let (all, index) = (Region::<u64>::new(offset, BYTES / 8).get_mut(), afresh::thread_index());
+        let at = |nth: usize, rank: u32| nth as u32 * MAX_CLUSTER_WIDTH + rank;
         if index < group::width() {
-            group::store_to(index, all, group::rank(), of_own_block);
+            (0..N).for_each(|nth| group::store_to(index, all, at(nth, group::rank()), of_own_block[nth]));
         }
         group::sync();
-        let of_block = all.load_below(index % WARP, index % WARP, group::width(), neutral);
+        let lane = index % WARP;
+        let of_block = from_fn(|nth| all.load_below(at(nth, lane), lane, group::width(), neutral));
         (of_lanes(of_block), [of_warp, of_block])
+    }
+
+    /// The same for one value.
+    #[inline(always)]
+    unsafe fn reduce(self, value: u64, neutral: u64, of_lanes: impl Fn(u64) -> u64) -> (u64, [u64; 2]) {
+        let ([all], [[of_warp], [of_block]]) = self.reduce_all([value], neutral, |[value]| [of_lanes(value)]);
+        (all, [of_warp, of_block])
+    }
+
+    /// The least of the values of all threads, and the word that its thread has `beside` it. Of several such
+    /// words it gives the least.
+    ///
+    /// # Safety
+    ///
+    /// See [`GroupSlot`].
+    #[inline(always)]
+    pub(super) unsafe fn least_with(self, value: u64, beside: u32) -> (u64, u32) {
+        let of_lanes = |[value, beside]: [u64; 2]| {
+            let least = least_of_lanes(value);
+            [least, warp::reduce_min(ALL, if value == least { beside as u32 } else { u32::MAX }).into()]
+        };
+        let [least, beside] = self.reduce_all([value, beside.into()], u64::MAX, of_lanes).0;
+        (least, beside as u32)
+    }
+
+    /// For each of the values the sum of all threads'. Each sum is below 2^59.
+    ///
+    /// # Safety
+    ///
+    /// See [`GroupSlot`].
+    #[inline(always)]
+    pub(super) unsafe fn wide_sums<const N: usize>(self, values: [u64; N]) -> [u64; N] {
+        /// The lanes' sum of so many low bits fits a word.
+        const LOW: u32 = u32::BITS - WARP.ilog2();
+        let sum = |word: u64| u64::from(warp::reduce_add(ALL, word as u32));
+        let of_lanes = |value: u64| (sum(value >> LOW) << LOW) + sum(value % (1 << LOW));
+        self.reduce_all(values, 0, |values| values.map(of_lanes)).0
     }
 
     /// For each of two values the least of all threads.
@@ -243,5 +300,30 @@ impl GroupSlot {
             self.reduce(value.into(), 0, |value| warp::reduce_add(ALL, value as u32).into());
         let below = |end: u32, sum: u64| if afresh::thread_index() % WARP < end { sum as u32 } else { 0 };
         warp::reduce_add(ALL, below(afresh::thread_index() / WARP, of_warp) + below(group::rank(), of_block))
+    }
+}
+
+/// Two slots for any number of reductions, which then need no barrier between them: when a thread writes one
+/// slot again, all have passed the barrier of the reduction in the other.
+pub(super) struct AlternatingSlots {
+    next: u32,
+    /// The sum of both numbers.
+    both: u32,
+}
+
+impl AlternatingSlots {
+    #[inline(always)]
+    pub(super) const fn new([one, other]: [GroupSlot; 2]) -> Self {
+        Self { next: one.number, both: one.number + other.number }
+    }
+
+    /// # Safety
+    ///
+    /// The whole group calls it together, and reduces in the result before it calls it again.
+    #[inline(always)]
+    pub(super) const unsafe fn next(&mut self) -> GroupSlot {
+        let number = self.next;
+        self.next = self.both - number;
+        GroupSlot { number }
     }
 }

@@ -43,6 +43,19 @@ impl<'p, K: Scalar> Row<'p, K> {
         Self { params, number, logits, rule, k: rule.candidates(k, params.max_k), race }
     }
 
+    /// The low half of the id of a column, or the column if there are no ids.
+    #[inline(always)]
+    fn id_of(&self, column: u32) -> u32 {
+        let DrawParams { ids, id_pitch, vocabulary, .. } = self.params;
+        if *ids == 0 {
+            return column;
+        }
+        // SAFETY: the promise made with the row.
+        let ids = unsafe { Global::<u64>::new(ids + self.number * id_pitch * 8, vocabulary.length) };
+        // If the logits have changed under the selection, it may have written any column.
+        ids.load_once_below(column.into(), column, vocabulary.length as u32, NO_TOKEN.into()) as u32
+    }
+
     /// The row's part of a buffer with a word for each candidate. One thread writes each.
     #[inline(always)]
     fn words(&self, address: u64) -> Global<u32> {
@@ -59,12 +72,14 @@ impl<'p, K: Scalar> Row<'p, K> {
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);
     let Row { rule, k, race, .. } = row;
-    let [for_vocabulary, for_admitted, for_survivors, for_winner, _] = BlockSlot::all();
+    let [for_vocabulary, for_admitted, for_survivors, for_winner, ..] = BlockSlot::all();
     let vocabulary = (params.is_top_p_of_vocabulary != 0 && rule.top_p < 1.0 && k > 1)
         .then(|| Logits::<K>::of(&params.vocabulary, params.is_bf16).units(rule, for_vocabulary));
     let [candidates, survivors, probabilities] =
         [params.candidates, params.survivors, params.probabilities].map(|address| row.words(address));
     let logit = |rank: u32| super::logit(params, row.logits.load(rank.into()));
+    // The race and `write` add the first id themselves.
+    let token = |rank: u32| row.id_of(candidates.load(rank.into()));
     let each = k.div_ceil(params.threads.max(1));
     let first = (thread::index() * each).min(k);
     let end = (first + each).min(k);
@@ -88,19 +103,19 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         }
     }
     let mut total = Mass::default();
-    if params.survivors != 0 || params.log_probabilities != 0 {
+    if params.survivors != 0 || params.log_probabilities != 0 && params.writes_logit == 0 {
         total = Mass(for_survivors.prefix_sums(params.threads, units.0)[1]);
     }
 
     let mut own = Leader::NONE;
-    (first..surviving).for_each(|rank| own.meet(rule, race, logit(rank), candidates.load(rank.into())));
+    (first..surviving).for_each(|rank| own.meet(rule, race, logit(rank), token(rank)));
     let winner = for_winner.least_wide(params.threads, own.entry);
     if own.entry == winner && (winner != Race::NO_ENTRY || thread::index() == 0) {
-        write(params, own.drawn(params, rule, total));
+        write(params, thread::block_index(), own, || rule.log_probability(own.logit, total));
     }
     if params.survivors != 0 {
         for rank in first..surviving {
-            survivors.store(rank.into(), candidates.load(rank.into()));
+            survivors.store(rank.into(), race.id(token(rank)));
             probabilities.store(rank.into(), rule.probability(logit(rank), total).to_bits());
         }
         let clear = |rank: u32| {

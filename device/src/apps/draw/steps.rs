@@ -12,7 +12,7 @@
 
 use super::apart;
 use super::search::Totals;
-use cluster_topk_abi::params::{DrawRule, Limit};
+use cluster_topk_abi::params::{Check, DrawRule, Limit};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
@@ -39,6 +39,12 @@ impl Filters {
     #[inline(always)]
     pub(super) fn has_top_p(self) -> bool {
         self.rule.top_p < 1.0
+    }
+
+    /// The check of a leader of a row with this `length`, if there is one.
+    #[inline(always)]
+    pub(super) const fn check(self, length: u32) -> Option<Check> {
+        Check::of(self.rule, [self.k, length], self.is_top_p_of_vocabulary)
     }
 
     /// Whether a search must weigh all tokens, however few top-k leaves.

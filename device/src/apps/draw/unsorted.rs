@@ -1,21 +1,24 @@
-//! Draws from a whole row without sorting it. Top-k and top-p are
-//! [a selection each](cluster_topk_abi::params::DrawRule::survivors), by count or by units, and the race
-//! follows. A call without these filters and the log-probability reads the row once.
+//! Draws from a whole row without sorting it:
+//!
+//! 1. [The first pass](LongRace::first_pass) finds the best logit, and in most rows the favourites. A greedy
+//!    row ends there.
+//! 2. If the leader of a race is likely to survive, the race comes first, and a [check] follows.
+//! 3. Otherwise, or if the check cannot tell, top-k and top-p are [a selection each](DrawRule::survivors), and
+//!    the survivors race. A row without these filters has only the race.
+//!
+//! So a call without top-k, top-p and the log-probability reads the row once, and most others twice.
 
+use super::check::{self, LEAST_CHANCE};
 use super::parameters::Parameters;
-use super::race::{LongRace, Prospect};
+use super::race::{Leader, LongRace};
 use super::search::{Counted, Memory, Search, is_accountant};
-use super::slots::GroupSlot;
+use super::slots::{AlternatingSlots, GroupSlot};
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits};
 use super::walk::Tiles;
 use super::{NO_TOKEN, group, write};
 use crate::arch::{Scalar, block};
-use cluster_topk_abi::params::{DrawParams, DrawRule, ScalarForm};
-
-/// Up to so many candidates, or tiles of a thread, the favourites are found after the filters.
-const MOST_LATE_CANDIDATES: u32 = 1024;
-const MOST_LATE_TILES: u32 = 10;
+use cluster_topk_abi::params::DrawParams;
 
 /// # Safety
 ///
@@ -23,101 +26,124 @@ const MOST_LATE_TILES: u32 = 10;
 /// memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
-    let [for_extremes, for_passes, for_list, for_bar, for_winner] = GroupSlot::all();
-    let memory = Memory::new(for_passes, for_list.of_block());
+    let [for_extremes, for_passes, for_list, for_bar, one, other] = GroupSlot::all();
+    let (mut memory, mut slots) =
+        (Memory::new(for_passes, for_list.of_block()), AlternatingSlots::new([one, other]));
     let parameters =
         Parameters::fetch([&params.temperature, &params.min_p, &params.top_p], &params.k, params.max_k);
-    let mut race = LongRace::new();
+    let mut race = LongRace::new(params, for_bar.of_block());
     let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
 
-    let is_early = may_find_favourites(params, &logits);
-    if is_early {
-        race.fetch_key(params);
-        block::sync();
-    }
-    let has_favourites = || is_early && wants_favourites(parameters.with(0.0));
-    let mut prospect = Prospect::EMPTY;
-    let extremes = if has_favourites() {
-        let bounds = race.bounds(parameters.with(0.0).0);
-        logits.extremes_with(for_extremes, |tile, first| prospect = prospect.with_tile(bounds, tile, first))
-    } else {
-        logits.extremes(for_extremes)
+    let extremes = race.first_pass(&logits, early_temperature(params, &logits, &parameters), for_extremes);
+    let filters = || {
+        let (rule, k) = parameters.with(extremes.of_row.largest);
+        Filters { rule, k: k as u32, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
     };
-    let best = extremes.of_row.largest;
-    let (rule, k) = parameters.with(best);
-    let k = rule.candidates(k, params.max_k);
     let writes = || group::rank() == 0 && is_accountant();
-    if k <= 1 {
-        let drawn = if k == 0 {
-            (NO_TOKEN, f32::NEG_INFINITY)
-        } else {
-            (first_best(&logits, extremes, for_winner), 0.0)
-        };
+    let candidates = filters().rule.candidates(filters().k.into(), params.max_k);
+    if candidates <= 1 {
+        let best = extremes.of_row.largest;
+        let token =
+            if candidates == 0 { NO_TOKEN } else { logits.first_with(best, extremes.own_best, slots.next()) };
         if writes() {
-            write(params, drawn);
+            write(params, group::row(), Leader { entry: token.into(), logit: best }, || 0.0);
         }
         return;
     }
 
-    race.keep(prospect, extremes.own_best);
-    let filters = || {
-        let (rule, k) = parameters.with(best);
-        Filters { rule, k: k as u32, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
-    };
-    let mut search = Search::new(&logits, memory, filters(), extremes, Counted::WithUnits);
-    let is_searched = (k < logits.length()) | filters().has_top_p() | (params.log_probabilities != 0);
-    let mut step = if is_searched { search.begin(filters(), extremes) } else { Step::Done };
-    if !is_early {
-        race.fetch_key(params);
+    let has_filters = (filters().k < logits.length()) | filters().has_top_p();
+    let needs_total = (params.log_probabilities != 0) & (params.writes_logit == 0);
+    if has_filters & !needs_total
+        && let Some(last) = last_of_likely_race(&logits, filters(), extremes, &mut memory)
+        && let Some(winner) = check::first_survivor((&logits, last), filters, &mut race, &mut slots)
+    {
+        if writes() {
+            // Nobody wants its log-probability.
+            write(params, group::row(), winner, || f32::NAN);
+        }
+        return;
     }
-    let mut last = u64::MAX;
+
+    let (last, tiles) = if has_filters | needs_total {
+        // From shared memory, so that the races above need no register for it.
+        survivors(&logits, filters, Extremes { own_best: race.own_best(), ..extremes }, &mut memory)
+    } else {
+        (u64::MAX, Tiles::MAX)
+    };
+    let winner = race.leader((&logits, tiles), (filters().rule, last), slots.next());
+    if writes() {
+        let log_probability = || filters().rule.log_probability(winner.logit, memory.totals().survivors());
+        write(params, group::row(), winner, log_probability);
+    }
+}
+
+/// The row's temperature, if the first pass is to find the favourites. For that it must wait for the
+/// parameters. Otherwise a later pass finds them, and reads only the tiles of tokens that race.
+///
+/// # Safety
+///
+/// The whole block calls it together.
+#[inline(always)]
+unsafe fn early_temperature<K: Scalar>(
+    params: &DrawParams,
+    logits: &Logits<'_, K>,
+    parameters: &Parameters,
+) -> Option<f32> {
+    /// So few candidates are seldom among the favourites of all tokens.
+    const FEW_CANDIDATES: u32 = 1024;
+    /// Up to so many tiles of a thread, the search for a small top-p leaves a later pass less work than the first
+    /// would have.
+    const SOME_TILES: u32 = 10;
+    let is_greedy = params.temperature.known_float().is_some_and(|temperature| temperature <= 0.0);
+    if is_greedy | (params.max_k <= FEW_CANDIDATES) {
+        return None;
+    }
+    block::sync();
+    let (rule, k) = parameters.with(0.0);
+    let do_most_race = (rule.top_p >= LEAST_CHANCE) | logits.has_more_tiles_than(SOME_TILES);
+    (!rule.is_greedy() & (k > FEW_CANDIDATES.into()) & do_most_race).then_some(rule.temperature)
+}
+
+/// The place up to which tokens race before a check, if their leader is likely to survive.
+///
+/// # Safety
+///
+/// That of [`Memory::bound`].
+#[inline(always)]
+unsafe fn last_of_likely_race<K: Scalar>(
+    logits: &Logits<'_, K>,
+    filters: Filters,
+    extremes: Extremes,
+    memory: &mut Memory,
+) -> Option<u64> {
+    // A bound lets more than `k` tokens race.
+    let check =
+        filters.check(logits.length()).filter(|check| check.has_chance(LEAST_CHANCE, filters.k + 1))?;
+    if !check.has_top_k(logits.length()) {
+        return Some(u64::MAX);
+    }
+    let (last, racing) = memory.bound(logits, filters, extremes)?;
+    check.has_chance(LEAST_CHANCE, racing).then_some(last)
+}
+
+/// The place of the last survivor, and this thread's tiles that may have any.
+///
+/// # Safety
+///
+/// That of [`Search::begin`].
+#[inline(always)]
+unsafe fn survivors<K: Scalar>(
+    logits: &Logits<'_, K>,
+    filters: impl Fn() -> Filters,
+    extremes: Extremes,
+    memory: &mut Memory,
+) -> (u64, Tiles) {
+    let mut search = Search::new(logits, memory, filters(), extremes, Counted::WithUnits);
+    let (mut step, mut last) = (search.begin(filters(), extremes), u64::MAX);
     while step != Step::Done {
         last = search.find(|totals| filters().limit(step, totals));
         search.cut(0);
         step = filters().step_after(step, false);
     }
-    // The key may be new.
-    block::sync();
-    let rule = filters().rule;
-    let row = (&logits, search.tiles(), has_favourites());
-    let token = race.winner(row, (rule, last), for_bar.of_block(), for_winner);
-    if writes() {
-        let log_probability = match params.log_probabilities {
-            0 => 0.0,
-            _ => rule.log_probability(logits.logit(token), search.totals().survivors()),
-        };
-        write(params, (token, log_probability));
-    }
-}
-
-/// Whether the first pass of a row with this rule and `k` should find the favourites. Few candidates are
-/// seldom among them, and a later pass reads only their tiles.
-#[inline(always)]
-fn wants_favourites((rule, k): (DrawRule, i64)) -> bool {
-    !rule.is_greedy() & (k > MOST_LATE_CANDIDATES.into())
-}
-
-/// Whether the first pass should wait for the parameters to learn that. In a row of few tiles it waits too
-/// little for memory to hide that work, and behind a top-p a later pass mostly has few tiles to read.
-#[inline(always)]
-fn may_find_favourites<K: Scalar>(params: &DrawParams, logits: &Logits<'_, K>) -> bool {
-    let rule =
-        DrawRule { temperature: params.temperature.known_float().unwrap_or(1.0), ..DrawRule::plain(0.0) };
-    let lacks_top_p = (params.k.form == ScalarForm::Immediate)
-        & params.top_p.known_float().is_some_and(|top_p| top_p >= 1.0);
-    wants_favourites((rule, params.max_k.into()))
-        & (lacks_top_p | logits.has_more_tiles_than(MOST_LATE_TILES))
-}
-
-/// The first token that has the best logit.
-///
-/// # Safety
-///
-/// That of a [`GroupSlot`].
-#[inline(always)]
-unsafe fn first_best<K: Scalar>(logits: &Logits<'_, K>, extremes: Extremes, slot: GroupSlot) -> u32 {
-    let (mut first, best) = (NO_TOKEN, extremes.of_row.largest);
-    let tiles = if extremes.own_best == best { Tiles::MAX } else { 0 };
-    logits.visit(tiles, |logit| logit == best, |_, token| first = first.min(token));
-    slot.least(first)
+    (last, search.tiles())
 }

@@ -13,7 +13,7 @@ use crate::primitives::afresh;
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::logits::widened;
+use cluster_topk_abi::logits::{is_possible, widened};
 use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, ScalarForm, Vocabulary};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
@@ -71,12 +71,6 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let mask = (all.mask != 0 && !has_none)
             .then(|| Global::new(all.mask + 4 * word, readable.div_ceil(32).into()));
         Self { all, is_bf16: is_bf16 != 0, elements, readable, mask }
-    }
-
-    /// The same row with the tokens that its mask excludes.
-    #[inline(always)]
-    pub(super) const fn without_mask(self) -> Self {
-        Self { mask: None, ..self }
     }
 
     /// A row of the same length whose logits are all absent.
@@ -169,6 +163,12 @@ impl<'p, K: Scalar> Logits<'p, K> {
         self.length() > tiles * tile_step()
     }
 
+    /// No thread has more logits. It takes no division by the width.
+    #[inline(always)]
+    pub(super) fn most_of_a_thread(&self) -> u32 {
+        (self.length() >> group::width().ilog2()) / THREADS + TILE
+    }
+
     /// The first pass.
     ///
     /// # Safety
@@ -205,6 +205,19 @@ impl<'p, K: Scalar> Logits<'p, K> {
         }
         group::wait();
         Extremes { own_best: own.largest, of_row: own.of_group(slot) }
+    }
+
+    /// The first token that has the `best` logit. `own_best` is the largest of this thread's.
+    ///
+    /// # Safety
+    ///
+    /// That of a [`GroupSlot`].
+    #[inline(always)]
+    pub(super) unsafe fn first_with(&self, best: f32, own_best: f32, slot: GroupSlot) -> u32 {
+        let mut first = NO_TOKEN;
+        let tiles = if own_best == best { Tiles::MAX } else { 0 };
+        self.visit(tiles, |logit| logit == best, |_, token| first = first.min(token));
+        slot.least(first)
     }
 
     /// The units of all logits, whatever min-p makes of them.
@@ -264,39 +277,6 @@ impl<'p, K: Scalar> Logits<'p, K> {
         self.mask.is_some_and(|mask| word(mask) >> (token % 32) & 1 == 0)
     }
 
-    /// The logit of a token, whatever the mask says, or −∞ behind the row.
-    #[inline(always)]
-    pub(super) fn logit(&self, token: u32) -> f32 {
-        if token < self.readable {
-            self.widened([self.elements.load(u64::from(token) * self.all.stride)])[0]
-        } else {
-            f32::NEG_INFINITY
-        }
-    }
-
-    /// Writes the log-probability of the token that this `row` has drawn, among tokens with `total` units.
-    /// One thread.
-    ///
-    /// # Safety
-    ///
-    /// `params` describes live device memory, and has log-probabilities.
-    #[inline(always)]
-    pub(super) unsafe fn write_log_probability(
-        &self,
-        params: &DrawParams,
-        row: u32,
-        rule: DrawRule,
-        total: Mass,
-    ) {
-        let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(row), 1);
-        let token = of_row(params.tokens).load(0);
-        let log_probability = match token {
-            NO_TOKEN => f32::NEG_INFINITY,
-            _ => rule.log_probability(self.logit(token), total),
-        };
-        of_row(params.log_probabilities).store(0, log_probability.to_bits());
-    }
-
     /// In each type of logits these are the bits of a NaN.
     #[inline(always)]
     fn absent() -> K {
@@ -344,7 +324,8 @@ impl<'p, K: Scalar> Logits<'p, K> {
     }
 }
 
-/// Writes the log-probability of each drawn token under the softmax of the row as it is.
+/// Replaces the [logit](DrawParams::writes_logit) of each drawn token by its log-probability under the softmax
+/// of the row.
 ///
 /// # Safety
 ///
@@ -352,11 +333,25 @@ impl<'p, K: Scalar> Logits<'p, K> {
 /// device memory, and has log-probabilities.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
-    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16).without_mask();
+    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
     let [for_extremes, for_units, ..] = GroupSlot::all();
     let rule = DrawRule::plain(logits.extremes(for_extremes).of_row.largest);
     let total = logits.units(rule, for_units.of_block());
     if thread::index() == 0 {
-        logits.write_log_probability(params, thread::block_index(), rule, total);
+        write_log_softmax(params, thread::block_index(), rule, total);
+    }
+}
+
+/// The last step of that, for a `row` with `total` units. One thread.
+///
+/// # Safety
+///
+/// `params` describes live device memory, and has that row and log-probabilities.
+#[inline(always)]
+pub(super) unsafe fn write_log_softmax(params: &DrawParams, row: u32, rule: DrawRule, total: Mass) {
+    let out = Global::<u32>::new(params.log_probabilities + 4 * u64::from(row), 1);
+    let logit = f32::from_bits(out.load(0));
+    if is_possible(logit) {
+        out.store(0, rule.log_probability(logit, total).to_bits());
     }
 }

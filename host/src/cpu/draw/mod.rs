@@ -1,11 +1,14 @@
 //! The steps of a draw or a filter that follow the selection. None of them sorts or copies a row of logits.
 
+mod check;
 mod race;
+mod row;
 mod search;
 mod sorted;
 
+pub(crate) use row::{Row, Scratch, Winner};
 pub(crate) use search::Search;
-pub(crate) use sorted::{Sorted, Weights};
+pub(crate) use sorted::Sorted;
 
 use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};

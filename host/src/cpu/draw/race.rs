@@ -12,8 +12,8 @@ const CHUNK: usize = 64;
 impl<K: Logit> Vocabulary<'_, K> {
     /// The token that wins, if the survivors end at the place `last`. The best token has the logit that
     /// `rule` says.
-    pub(crate) fn winner(self, rule: DrawRule, race: Race, last: u64) -> u32 {
-        let (bounds, least) = (ScoreBounds::new(race, rule.temperature), rule.least_winning_logit(last));
+    pub(super) fn winner(self, rule: DrawRule, race: Race, last: u64) -> u32 {
+        let (bounds, least) = (ScoreBounds::new(race, rule), rule.least_winning_logit(last));
         let standing =
             Standing { rule, race, last, bounds, least, bar: f32::NEG_INFINITY, entry: Race::NO_ENTRY };
         dispatch(Pass { row: self, standing })
@@ -71,11 +71,11 @@ impl Standing {
         if !logits.iter().fold(false, |any, &logit| any | (logit >= least)) {
             return false;
         }
-        let mut any = false;
-        for (nth, &logit) in logits.iter().enumerate() {
-            any |= ScoreBounds::reaches(bounds.ceiling(logit, first.wrapping_add(nth as u32)), bar);
+        // The compiler drops the subtraction of an origin that it knows to be 0.
+        match bounds.without_origin() {
+            Some(bounds) => any_reaches(bounds, (logits, first), bar),
+            None => any_reaches(bounds, (logits, first), bar),
         }
-        any
     }
 
     /// Goes on with these tokens.
@@ -109,6 +109,16 @@ impl Standing {
             }
         }
     }
+}
+
+/// Whether the ceiling of any of the tokens from `first` on reaches the bar.
+#[inline(always)]
+fn any_reaches(bounds: ScoreBounds, (logits, first): (&[f32; CHUNK], u32), bar: f32) -> bool {
+    let mut any = false;
+    for (nth, &logit) in logits.iter().enumerate() {
+        any |= ScoreBounds::reaches(bounds.ceiling(logit, first.wrapping_add(nth as u32)), bar);
+    }
+    any
 }
 
 /// A bit for each number, which `of_vector` gives for 16 at a time.

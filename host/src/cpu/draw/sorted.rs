@@ -4,6 +4,7 @@ use crate::cpu::runtime::scratch::reserve;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
+use cluster_topk_abi::logits::is_possible;
 use cluster_topk_abi::params::{DrawRule, Mass, Race};
 use core::array::from_fn;
 
@@ -11,7 +12,7 @@ use core::array::from_fn;
 const LANES: usize = 8;
 
 /// Scratch memory for the weights of the candidates.
-pub(crate) type Weights = Vec<[f32; LANES]>;
+pub(super) type Weights = Vec<[f32; LANES]>;
 
 /// The candidates of a row, the largest first. The first is possible.
 #[derive(Clone, Copy)]
@@ -21,9 +22,21 @@ pub(crate) struct Sorted<'a, K> {
 }
 
 impl<K: Logit> Sorted<'_, K> {
+    /// The [place](DrawRule::place) of the candidate with this rank.
+    pub(super) fn place(self, rank: usize) -> u64 {
+        DrawRule::place(self.logits[rank].into(), self.tokens[rank] as u32)
+    }
+
+    /// Those up to the place `last`.
+    pub(super) fn up_to(self, last: u64) -> Self {
+        let is_within = |&rank: &usize| is_possible(self.logits[rank].into()) && self.place(rank) <= last;
+        let count = (0..self.logits.len()).take_while(is_within).count();
+        Self { logits: &self.logits[..count], tokens: &self.tokens[..count] }
+    }
+
     /// The rank of the winner, the number of survivors, and their units. Top-p is a share of the units of the
     /// `vocabulary`, if they are given.
-    pub(crate) fn draw(
+    pub(super) fn draw(
         self,
         (rule, vocabulary): (DrawRule, Option<Mass>),
         race: Race,

@@ -1,5 +1,6 @@
 //! What is built on the selection, on the CPU engine. `gpu` compares the GPU engine with the same references.
 
+mod checks;
 mod every_job;
 mod filtering;
 mod merging;

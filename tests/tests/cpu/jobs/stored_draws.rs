@@ -1,5 +1,6 @@
 //! A seed gives the token that it has always given, and a filter the same row.
 
+use cluster_topk_tests::checked_draws::unweighed;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES, TEAM_LENGTHS};
 use cluster_topk_tests::with_logit_type;
 
@@ -12,6 +13,7 @@ fn draws_and_filters_give_the_stored_results() {
             let case = batch.case();
             with_logit_type!(kind, convert => {
                 batch.check_drawn(&case.on_cpu(convert));
+                batch.check_tokens(&unweighed(case.clone()).on_cpu(convert).0);
                 for keeps_ties in [false, true] {
                     batch.check_filtered(&case.filtered_on_cpu(convert, keeps_ties), keeps_ties);
                 }

@@ -1,6 +1,7 @@
 //! Sampling, filtering, routing from logits, merging and packing masks on a GPU: against their references,
 //! and bit for bit against the CPU engine.
 
+mod checks;
 mod filtering;
 mod masks;
 mod merging;
@@ -27,6 +28,7 @@ use std::assert_matches;
 pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
     race::add(tests);
+    checks::add(tests);
     filtering::add(tests);
     short_rows::add(tests);
     whole_rows::add(tests);

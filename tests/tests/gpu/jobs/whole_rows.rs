@@ -233,6 +233,7 @@ pub(crate) fn reach_every_step(gpu: &Gpu) {
         }
     }
     super::race::reach_the_early_barrier(gpu);
+    super::checks::reach_every_barrier(gpu);
     // A crowded bucket that has several logits.
     for engine in [&narrow, &blocks] {
         let case = with_gaps(Case { ks: vec![-1], wants_survivors: false, ..row_of(flat_with_an_outlier) });

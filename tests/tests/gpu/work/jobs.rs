@@ -35,9 +35,9 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let bytes = sampling.workspace_bytes(&env).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(bytes.max(1)).unwrap();
     let work = counted(stream, &logits, || sampling.workspace(&mut workspace).run(&env).unwrap());
-    // Nearly all of these flat logits survive, so the race reads them once more.
-    assert!(bytes == 0 && work.read <= 4 * 4 * 151_936, "{bytes} bytes, {work:?}");
-    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 3, "{work:?}");
+    // The race, and the check of its leader.
+    assert!(bytes == 0 && work.read <= 4 * (2 * 151_936 + 1024), "{bytes} bytes, {work:?}");
+    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
 
     let unfiltered = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
     assert_eq!(counted(stream, &logits, || unfiltered.run(&env).unwrap()).read, 4 * 151_936);
@@ -83,6 +83,21 @@ pub(super) fn top_k_and_top_p_share_a_search() {
     let most_read = 4 * (3 * 151_936 + 1024);
     assert!(joint.steps == ["draw_cluster_32_unsorted"] && joint.read <= most_read, "{joint:?}");
     assert!(joint.busiest <= 1.1 * alone.busiest, "{joint:?} against {alone:?}");
+}
+
+/// A row of padding, with and without a top-p.
+pub(super) fn rows_far_from_zero_are_not_slow() {
+    let stream = &stream();
+    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let mut token = stream.alloc_zeros(1).unwrap();
+    for top_p in [1.0, 0.95] {
+        let [zeros, padding] = [0.0, -1e9].map(|logit| {
+            let logits = stream.clone_htod(&vec![logit; 40_000]).unwrap();
+            let sampling = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token).top_p(top_p);
+            counted(stream, &logits, || sampling.run(&env).unwrap()).busiest
+        });
+        assert!(padding <= 1.6 * zeros, "{padding} against {zeros}");
+    }
 }
 
 /// Equal logits, and those with a deviation of 0.02, against normal ones.

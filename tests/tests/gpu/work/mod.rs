@@ -70,4 +70,5 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(jobs::short_rows_take_few_instructions, "1");
     add!(jobs::top_k_and_top_p_share_a_search, "132");
     add!(jobs::flat_rows_are_not_slow, "132");
+    add!(jobs::rows_far_from_zero_are_not_slow, "132");
 }

@@ -49,6 +49,12 @@ impl Buckets {
         Span::of_logits(largest, largest - length)
     }
 
+    /// No logit of a bucket that comes before the [`TAIL`] is lower. Half a bucket is room for rounding.
+    #[inline(always)]
+    pub(super) fn below(self, bucket: u32) -> f32 {
+        self.best - (bucket + 1) as f32 / self.per_logit
+    }
+
     /// By how many buckets a logit lies behind one that comes before the [`TAIL`].
     #[inline(always)]
     pub(super) fn behind(self, logit: f32, bucket: u32) -> f32 {

@@ -2,7 +2,7 @@
 //! [module above](super) explains the words.
 //!
 //! 1. One histogram of the row serves all of them. It [adds up](count) the tokens and the units of each
-//!    [bucket](Buckets). With a small `k` the best logits of the threads bound the candidates, so that most
+//!    [bucket](buckets). With a small `k` the best logits of the threads bound the candidates, so that most
 //!    tokens are left out.
 //! 2. A pass [gathers](gather) the places of the bucket that holds the limit in a list. Later passes
 //!    read only the tiles that reach that bucket.
@@ -33,14 +33,13 @@ mod totals;
 pub(super) use row::Counted;
 pub(super) use totals::{Totals, is_accountant};
 
-use super::group;
 use super::slots::{BlockSlot, GroupSlot};
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits};
 use super::walk::{Tiles, aligned};
+use super::{THREADS, group};
 use crate::arch::Scalar;
-use buckets::Buckets;
-use cluster_topk_abi::params::{Limit, Mass};
+use cluster_topk_abi::params::{DrawRule, Limit, Mass};
 use core::mem::replace;
 use finalists::Finalists;
 use histogram::{Histogram, TAIL};
@@ -80,12 +79,46 @@ impl Memory {
         let (finalists, totals) = (Finalists::new(), Totals::new());
         Self { coarse, fine, list, finalists, target, totals, for_passes, for_list }
     }
+
+    /// A place that is not before that of a row's `k`-th token, and about how many tokens there are up to it.
+    /// That takes no pass over the row, and a search can still follow. None for a `k` of [`THREADS`] or more,
+    /// and for equal logits.
+    ///
+    /// # Safety
+    ///
+    /// That of [`Search::begin`].
+    #[inline(always)]
+    pub(super) unsafe fn bound<K: Scalar>(
+        &mut self,
+        logits: &Logits<'_, K>,
+        filters: Filters,
+        extremes: Extremes,
+    ) -> Option<(u64, u32)> {
+        if (filters.k >= THREADS) | !extremes.of_row.has_several() {
+            return None;
+        }
+        let row = Row::new(logits, filters, extremes, Counted::WithUnits);
+        match count::bound(&row, extremes, filters.k, &mut self.fine, &mut self.target) {
+            // The tokens there weigh next to nothing.
+            TAIL => Some((u64::MAX, filters.k)),
+            bucket => {
+                let last = DrawRule::place(row.buckets.below(bucket), u32::MAX);
+                Some((last, self.target.before().tokens + self.target.bucket().tokens))
+            }
+        }
+    }
+
+    /// Only for the [accountant](is_accountant), after a search.
+    #[inline(always)]
+    pub(super) const fn totals(&self) -> &Totals {
+        &self.totals
+    }
 }
 
 /// The whole group calls its unsafe methods together.
 pub(super) struct Search<'l, 'p, K> {
     row: Row<'l, 'p, K>,
-    memory: Memory,
+    memory: &'l mut Memory,
     /// Whether the list has been used.
     has_gathered: bool,
 }
@@ -95,14 +128,12 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
     #[inline(always)]
     pub(super) fn new(
         logits: &'l Logits<'p, K>,
-        memory: Memory,
+        memory: &'l mut Memory,
         filters: Filters,
         extremes: Extremes,
         counted: Counted,
     ) -> Self {
-        let (rule, begins_with_top_k) = (filters.rule, filters.begins_with_top_k(logits.length()));
-        let buckets = Buckets::of(extremes.of_row, rule.temperature, begins_with_top_k);
-        Self { row: Row { logits, rule, buckets, counted, tiles: Tiles::MAX }, memory, has_gathered: false }
+        Self { row: Row::new(logits, filters, extremes, counted), memory, has_gathered: false }
     }
 
     /// Makes the histogram, and says which step is the first.
@@ -134,12 +165,6 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
         self.row.tiles
     }
 
-    /// Only for the [accountant](is_accountant).
-    #[inline(always)]
-    pub(super) const fn totals(&self) -> &Totals {
-        &self.memory.totals
-    }
-
     /// The place of the token that holds a limit, for which the [accountant](is_accountant) calls `aim`.
     ///
     /// # Safety
@@ -152,7 +177,7 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
             self.memory.finalists.clear();
         }
         let is_gathered = self.gather();
-        let Memory { fine, list, finalists, target, for_passes, for_list, .. } = &mut self.memory;
+        let Memory { fine, list, finalists, target, for_passes, for_list, .. } = self.memory;
         let tied =
             if is_gathered { None } else { crowded::narrow(&self.row, list, fine, target, for_passes) };
         match tied {
@@ -169,7 +194,7 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
     /// The whole group calls it together, with a new target.
     #[inline(always)]
     unsafe fn gather(&mut self) -> bool {
-        let Memory { coarse, list, target, .. } = &mut self.memory;
+        let Memory { coarse, list, target, .. } = self.memory;
         let bucket = coarse.narrow(target);
         let has_gathered = replace(&mut self.has_gathered, true);
         if !gather::takes(bucket) {

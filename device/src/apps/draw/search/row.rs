@@ -3,7 +3,8 @@
 use super::buckets::Buckets;
 use super::histogram::{Histogram, TAIL};
 use crate::apps::draw::anew;
-use crate::apps::draw::vocabulary::Logits;
+use crate::apps::draw::steps::Filters;
+use crate::apps::draw::vocabulary::{Extremes, Logits};
 use crate::apps::draw::walk::Tiles;
 use crate::arch::Scalar;
 use cluster_topk_abi::logits::is_possible;
@@ -26,7 +27,19 @@ pub(super) struct Row<'l, 'p, K> {
     pub(super) tiles: Tiles,
 }
 
-impl<K: Scalar> Row<'_, '_, K> {
+impl<'l, 'p, K: Scalar> Row<'l, 'p, K> {
+    #[inline(always)]
+    pub(super) fn new(
+        logits: &'l Logits<'p, K>,
+        filters: Filters,
+        extremes: Extremes,
+        counted: Counted,
+    ) -> Self {
+        let (rule, begins_with_top_k) = (filters.rule, filters.begins_with_top_k(logits.length()));
+        let buckets = Buckets::of(extremes.of_row, rule.temperature, begins_with_top_k);
+        Self { logits, rule, buckets, counted, tiles: Tiles::MAX }
+    }
+
     #[inline(always)]
     pub(super) fn bucket(&self, logit: f32) -> u32 {
         self.buckets.up_to(logit, TAIL)

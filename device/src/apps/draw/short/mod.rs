@@ -12,8 +12,8 @@ mod row;
 mod team;
 
 use super::slots::least_by_halves;
-use super::vocabulary::Logits;
-use super::{race_of, rule_of, write_row};
+use super::vocabulary::{Logits, write_log_softmax};
+use super::{race_of, rule_of, write};
 use crate::arch::Scalar;
 use crate::arch::global::Global;
 use crate::primitives::segment::read;
@@ -51,7 +51,7 @@ pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawPar
     let winner = least_by_halves(own.entry, |half| team.least([half])[0]);
     // A team without a row has no entry.
     if (own.entry == winner) & ((winner != Race::NO_ENTRY) | team.writes()) {
-        write_row(params, team.row(), own.drawn(params, rule, total));
+        write(params, team.row(), own, || rule.log_probability(own.logit, total));
     }
 }
 
@@ -99,7 +99,7 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
     }
 }
 
-/// Writes the log-probability of each drawn token under the softmax of the row as it is.
+/// As [`log_softmax`](super::vocabulary::log_softmax).
 ///
 /// # Safety
 ///
@@ -108,13 +108,13 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
     let team = Team::new(*teams);
-    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16).without_mask();
+    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
     let mut row = Row::load(&team, &logits);
     let rule = DrawRule::plain(row.extremes().largest);
     row.weigh(rule, false);
     let total = row.units();
     if team.writes() {
-        logits.write_log_probability(params, team.row(), rule, total);
+        write_log_softmax(params, team.row(), rule, total);
     }
 }
 

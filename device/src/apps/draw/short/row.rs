@@ -150,7 +150,7 @@ impl<'t> Row<'t> {
     #[inline(always)]
     pub(super) unsafe fn own_leader(self, (rule, last): (DrawRule, u64), race: Race) -> Leader {
         let Self { team, items, logits, weights, .. } = self;
-        let bounds = ScoreBounds::new(race, rule.temperature);
+        let bounds = ScoreBounds::new(race, rule);
         // They take the registers of the weights.
         let (mut ceilings, mut prospect) = (weights, Prospect::EMPTY);
         let mut survivors: Marks = 0;

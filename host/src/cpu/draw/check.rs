@@ -1,0 +1,97 @@
+//! A draw that [checks](Check) the leaders of its races, and so needs no search.
+
+use super::{BLOCK, Vocabulary};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, is_wide};
+use crate::error::Error;
+use crate::logit::Logit;
+use cluster_topk_abi::params::{Check, RoughSums, Verdict};
+
+/// The logits that are added side by side.
+const LANES: usize = 16;
+/// Those of a lane within a block, those of the lanes, and one for all that are done in `f64`.
+const ADDITIONS: u32 = (BLOCK / LANES) as u32 + LANES.ilog2() + 2;
+
+impl<K: Logit> Vocabulary<'_, K> {
+    /// The place of the drawn token, unless only exact sums can tell. `leader` gives the place of the first in
+    /// the race among the tokens up to a place, and `best` is that of the best token.
+    pub(super) fn first_survivor(
+        self,
+        check: Check,
+        best: u64,
+        mut leader: impl FnMut(u64) -> Result<u64, Error>,
+    ) -> Result<Option<u64>, Error> {
+        let mut place = leader(u64::MAX)?;
+        while place > best {
+            match check.verdict(dispatch(Pass { row: self, check, leader: place }), ADDITIONS) {
+                Verdict::Survives => break,
+                Verdict::Removed => place = leader(place - 1)?,
+                Verdict::Unclear => return Ok(None),
+            }
+        }
+        Ok(Some(place))
+    }
+}
+
+struct Pass<'a, K> {
+    row: Vocabulary<'a, K>,
+    check: Check,
+    leader: u64,
+}
+
+impl<K: Logit> Vectorized for Pass<'_, K> {
+    type Output = RoughSums;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> RoughSums {
+        let (Self { row, check, leader }, mut room) = (self, [0.0; BLOCK]);
+        let (mut all, mut before, mut tokens_before) = (0f64, 0f64, 0);
+        for first in (0..row.length).step_by(BLOCK) {
+            let logits = row.block(first, &mut room);
+            // No run has tokens on both sides of the leader.
+            let runs = logits.split_at((leader as u32 as usize).saturating_sub(first).min(logits.len()));
+            for (run, end) in [(runs.0, first + runs.0.len()), (runs.1, first + logits.len())] {
+                if run.is_empty() {
+                    continue;
+                }
+                let least = Check::least_before(end as u32 - 1, leader);
+                if check.needs_total() {
+                    let sums = weigh::<S>(check, run, least);
+                    (all, before) = (all + f64::from(sums[0]), before + f64::from(sums[1]));
+                }
+                if check.has_top_k(row.length as u32) {
+                    tokens_before += run.iter().map(|&logit| u32::from(logit >= least)).sum::<u32>();
+                }
+            }
+        }
+        RoughSums { all: all as f32, before: before as f32, tokens_before }
+    }
+}
+
+/// The rough weight of the `logits` that count, and of those from `least` on.
+#[inline(always)]
+fn weigh<S: Simd>(check: Check, logits: &[f32], least: f32) -> [f32; 2] {
+    // Without the instruction a fused one would be a call.
+    let is_fused = is_wide::<S>() || cfg!(target_arch = "aarch64");
+    let multiply_add = |a: f32, b: f32, c: f32| if is_fused { a.mul_add(b, c) } else { a * b + c };
+    let (chunks, rest) = logits.as_chunks::<LANES>();
+    let mut padded = None;
+    if !rest.is_empty() {
+        padded.insert([f32::NEG_INFINITY; LANES])[..rest.len()].copy_from_slice(rest);
+    }
+    let (mut all, mut before) = ([0f32; LANES], [0f32; LANES]);
+    for chunks in [chunks, padded.as_slice()] {
+        for logits in chunks {
+            for lane in 0..LANES {
+                let weight = check.rough_weight(logits[lane], multiply_add);
+                all[lane] += if check.counts(logits[lane]) { weight } else { 0.0 };
+                before[lane] += if logits[lane] >= least { weight } else { 0.0 };
+            }
+        }
+    }
+    for half in [8, 4, 2, 1] {
+        for lane in 0..half {
+            (all[lane], before[lane]) = (all[lane] + all[lane + half], before[lane] + before[lane + half]);
+        }
+    }
+    [all[0], before[0]]
+}
