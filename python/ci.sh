@@ -131,7 +131,7 @@ oldest_patched() {
 on_gpu_machines() {
     local -x PATH=$work/machines/bin:$PATH PYTHONPATH=$work/site OMP_NUM_THREADS=1
     local quick="not (inductor or compile or samples or $slow)"
-    "${tested[@]}" --arrays torch -k "$quick" tests/test_torch{,_patch,_routing}.py tests/test_draws.py
+    "${tested[@]}" --arrays torch -k "$quick" tests/test_torch{,_patch,_routing}.py tests/test_{draws,token_ids}.py
     tests/emulated_cuda/run.sh "$work/driver/libcuda.so" "${tested[@]}" --arrays torch-cuda -k "$quick" tests/test_torch_{cuda,freed,patch_repeats}.py
 }
 
@@ -163,6 +163,7 @@ oldest_transformers() {
 examples_with_models() {
     in_projects python3 examples/decode.py
     in_projects python3 examples/speculative.py
+    GLOO_SOCKET_IFNAME=lo in_projects python3 -m torch.distributed.run --master-addr 127.0.0.1 --nproc-per-node 3 examples/split_vocabulary.py
 }
 
 # The steps. The functions that hold them are called twice: first only to learn which steps are chosen, and what these need.

@@ -65,6 +65,7 @@ mod error;
 pub mod gpu;
 #[cfg(feature = "gpu")]
 mod graph;
+mod ids;
 mod job;
 mod key;
 mod logit;

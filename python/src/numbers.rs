@@ -4,15 +4,15 @@
 
 use crate::argument::Object;
 use crate::dtype::{self, INDICES};
-use crate::error::{raised_for, without_panic};
+use crate::error::{raised, raised_for, without_panic};
 use crate::inputs::element_count;
 use crate::jobs::least_k;
 use crate::topk::keys::{LargeK, checked};
 use crate::wording::RowNames;
 use cluster_topk::args::{DeferredSequence, LIMIT};
 use cluster_topk::numbers::{Cut, Integers, Numbers, Rows, Table, check_filters};
-use cluster_topk::sampling::filter_logits_in_place;
-use cluster_topk::{Env, KeyType};
+use cluster_topk::sampling::{Draw, filter_logits_in_place, sample};
+use cluster_topk::{Env, KeyType, filled};
 use pyo3::prelude::*;
 use std::collections::HashMap;
 
@@ -30,6 +30,7 @@ pub(crate) fn check_numbers(
         if !arguments.contains_key("k") {
             let Some((&length, rows)) = shape.split_last() else { return Ok(()) };
             check_logits(rows, &arguments)?;
+            check_ids(&arguments)?;
             return check_ks(rows, length, &arguments);
         }
         let given = arguments.into_iter().map(|(name, (shape, numbers))| {
@@ -67,6 +68,17 @@ fn check_ks(rows: &[usize], length: usize, arguments: &Described<Object<'_>>) ->
     let filtering =
         filter_logits_in_place(&mut [0f32; 0], [ks.len(), 0], DeferredSequence::new(&ks).bounds(bounds));
     filtering.run(&Env::cpu()).map_err(|error| raised_for(&error, RowNames::of(rows)))
+}
+
+fn check_ids(arguments: &Described<Object<'_>>) -> PyResult<()> {
+    let integers = |name| arguments.get(name)?.1.as_ref()?.extract::<Vec<i64>>().ok();
+    let (Some(ids), Some(&[offset @ (0..)])) = (integers("ids"), integers("id_offset").as_deref()) else {
+        return Ok(());
+    };
+    // They are checked for the plan, which reads no logit.
+    let (logits, mut token) = (filled(0f32, ids.len()).map_err(raised)?, [0]);
+    let sampling = sample(&logits, 1, Draw { seed: 0, position: 0 }, &mut token);
+    sampling.ids(&ids).id_offset(offset as usize).plan(&Env::cpu()).map(drop).map_err(raised)
 }
 
 struct Given(Described<Vec<i64>>);

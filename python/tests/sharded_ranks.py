@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import sharded_candidates
 import torch
 from sharded_views import check_random_views, check_view, loss
 from torch import distributed
@@ -247,6 +248,7 @@ CASES = {
         topk, [Shard(1), WHOLE], (4, 8), dim=0, mask=keys(4) > -1.5
     ),
     "refusals": refusals,
+    **sharded_candidates.CASES,
 }
 if HAS_STRIDED_VIEWS:
     CASES |= {

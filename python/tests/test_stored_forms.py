@@ -71,9 +71,9 @@ def test_operators(kind, name):
     import cluster_topk.ops  # noqa: F401
 
     schema = OPERATORS[name]
-    if name in ("sparsify", "topk_packed"):
+    if added := {"sparsify": "mask", "topk_packed": "mask", "sample": "ids"}.get(name):
         # An operator's tensors must be positional. A call without the new one still means the same, but torch's
         # comparison lets parameters be added only at the very end.
-        schema = schema.replace(", *,", ", Tensor? mask=None, *,")
+        schema = schema.replace(", *,", f", Tensor? {added}=None, *,")
     stored = kind.xp._C.parse_schema(f"cluster_topk::{name}{schema}")
     assert getattr(kind.xp.ops.cluster_topk, name).default._schema.is_backward_compatible_with(stored)

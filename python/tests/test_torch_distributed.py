@@ -90,7 +90,6 @@ REFUSED = [
     ("x", lambda x, sharded: topk_packed(sharded(x[0]), 2, offsets=[0, 8])),
     ("x", lambda x, sharded: Accumulator(2).add(sharded(x))),
     ("x", lambda x, sharded: plan(sharded(x), 2)),
-    ("logits", lambda x, sharded: sample(sharded(x), 2, seed=0, position=0)),
     ("logits", lambda x, sharded: filter_logits(sharded(x), 2)),
     ("logits", lambda x, sharded: filter_logits(sharded(x), 2, min_tokens_to_keep=3)),
     ("values", lambda x, sharded: merge(sharded(x), sharded(x.long()), 2, largest=True)),

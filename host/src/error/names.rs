@@ -150,7 +150,7 @@ names! {
         MinP = "min-p",
         /// The share of the probability that survives.
         TopP = "top-p",
-        /// The id of a merged item, as it would be written.
+        /// The id of a merged item or of a token, as it would be written.
         Id = "an id",
         /// An index that a mask is made from.
         MaskedIndex = "an index of the mask",

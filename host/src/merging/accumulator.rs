@@ -4,14 +4,14 @@ use super::lists::{IdMap, Lists};
 use super::{Best, Goal, checked_id};
 use crate::args::{Lowered, Source};
 use crate::call::Call;
-use crate::error::{ArgumentName, BufferName, Error};
+use crate::error::{ArgumentName, Error};
+use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
 use crate::request::select;
 use crate::rows::{dimensions, mask_covers};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::{Mask, Stated};
-use crate::validate::{long_enough, row_elements};
 
 /// Holds the `k` best keys of each query, and their ids, while one chunk of keys after another is added. The
 /// [module](super) has the rules.
@@ -128,8 +128,7 @@ pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
 pub(super) struct Chunk<'i, K: Key, M: Memory> {
     pub(super) keys: Segments<'i, K, M, WholeBuffer>,
     pub(super) mask: Option<Mask<'i, M>>,
-    /// With the distance between the rows of two queries.
-    pub(super) ids: Option<(M::View<'i, i64>, usize)>,
+    pub(super) ids: Option<IdRows<'i, M>>,
     pub(super) first_id: u64,
 }
 
@@ -146,7 +145,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
     /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. Otherwise they
     /// are as [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
-        self.chunk.ids = Some((ids.into_view(), pitch));
+        self.chunk.ids = Some(IdRows { ids: ids.into_view(), pitch });
         self
     }
 
@@ -177,10 +176,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         }
         mask_covers(self.chunk.mask, rows, Stated::Each(length))?;
         match &self.chunk.ids {
-            Some((ids, pitch)) => {
-                let reached = row_elements(rows as u64, *pitch as u64, length as u64, 1);
-                long_enough(BufferName::Ids, reached, M::view_len::<i64>(ids))?;
-            }
+            Some(ids) => ids.covers([rows, length])?,
             None => drop(checked_id(i128::from(self.chunk.first_id) + length.saturating_sub(1) as i128)?),
         }
         Ok(length)
@@ -202,36 +198,19 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
             None => request.call,
         })
     }
-
-    /// Whether one row of a mask can say for all queries which places hold items.
-    pub(super) const fn shares_items(&self) -> bool {
-        matches!(self.ids, Some((_, 0))) && self.mask.is_none()
-    }
-
-    /// The mask with such a row, or one for each query, for rows of `length` keys.
-    pub(super) fn items<'m>(
-        &self,
-        words: impl Input<'m, Elem = u32, Memory = M>,
-        length: usize,
-    ) -> Mask<'m, M> {
-        if self.shares_items() { Mask::shared(words) } else { Mask::rows(words, length.div_ceil(32)) }
-    }
 }
 
 /// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from
 /// `first_id`.
 pub(super) fn lists_of_chunk<'l, K: Key, M: Memory>(
-    ids: Option<(M::View<'l, i64>, usize)>,
+    ids: Option<IdRows<'l, M>>,
     first_id: u64,
     [queries, k]: [usize; 2],
     keys: impl Input<'l, Elem = K, Memory = M>,
     columns: impl Input<'l, Elem = i32, Memory = M>,
 ) -> Lists<'l, K, M> {
     let counted = IdMap::Offsets(Lowered::any(Source::Immediate(first_id.into())));
-    Lists {
-        map: ids.map_or(counted, |(ids, pitch)| IdMap::Table(ids, pitch)),
-        ..Lists::new(keys, columns, [1, queries, k])
-    }
+    Lists { map: ids.map_or(counted, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Accumulator<'_, K, M> {

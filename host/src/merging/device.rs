@@ -13,13 +13,13 @@ use crate::composite::{Outline, composite};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, Lifetimes, Part, Scratch};
+use crate::ids::{IdTable, Marks, mark_kernel};
 use crate::key::Key;
 use crate::request::select;
 use crate::requirement::Contract;
 use crate::segments::Segments;
-use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{JoinParams, JoinTeams, MarkParams, ScalarSource};
+use cluster_topk_abi::params::{JoinParams, JoinTeams, ScalarSource};
 use cluster_topk_abi::plan::KernelName;
 
 /// What is joined with the held items.
@@ -42,13 +42,6 @@ struct Join<'g, 'i, K: Key> {
     new: New<'i, K>,
 }
 
-/// The mask that is made of a chunk's ids.
-#[derive(Clone, Copy)]
-struct Marks {
-    address: u64,
-    rows: usize,
-}
-
 /// The addresses of the rows into which the items are joined.
 #[derive(Clone, Copy)]
 struct JoinedRows {
@@ -58,24 +51,9 @@ struct JoinedRows {
     span_lengths: u64,
 }
 
-/// The ids of a chunk, in which the columns of its selected items are looked up.
-#[derive(Clone, Copy)]
-struct IdTable {
-    address: u64,
-    /// Elements from those of a query to the next one's.
-    pitch: u64,
-    /// The ids of a query.
-    columns: usize,
-}
-
-impl IdTable {
-    /// How the kernel is told that there is none.
-    const ABSENT: Self = Self { address: 0, pitch: 0, columns: 0 };
-}
-
 /// Its steps, on parts of the workspace.
 struct Steps<'i, K: Key> {
-    marks: Option<Marks>,
+    marks: Option<Marks<Part<u32>>>,
     /// The selection that makes the lists of a chunk.
     first: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
@@ -86,7 +64,6 @@ struct Steps<'i, K: Key> {
 
 impl<'i, K: Key> Join<'_, 'i, K> {
     const KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
-    const MARK: KernelName = kernel_for!(K::TYPE.width(), "join_lists", "_mark");
 
     fn steps(self, scratch: &mut Scratch, out: (Part<K>, Part<i64>)) -> Result<Steps<'i, K>, Error> {
         let Self { gpu, spec, goal, held, new } = self;
@@ -95,12 +72,12 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             New::Lists(lists) => (None, lists),
             New::Chunk(mut chunk, length) => {
                 let k = goal.k.min(length);
-                if chunk.ids.is_some() && k > 0 {
-                    let rows = if chunk.shares_items() { 1 } else { goal.queries };
-                    let words = scratch.take::<u32>(rows * length.div_ceil(32));
-                    chunk.mask = Some(chunk.items(words.view(), length));
-                    marks = Some(Marks { address: words.address, rows });
-                }
+                marks = chunk.ids.filter(|_| k > 0).map(|ids| {
+                    ids.room_for_marks(chunk.mask.is_some(), [goal.queries, length], |count| {
+                        scratch.take(count)
+                    })
+                });
+                chunk.mask = marks.map(|marks| marks.mask()).or(chunk.mask);
                 let (keys, columns) = (scratch.take(goal.queries * k), scratch.take(goal.queries * k));
                 let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
                 let lists =
@@ -157,7 +134,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             spec: self.spec,
             first,
             later,
-            kernels: [marks.map(|_| Self::MARK), Some(Self::KERNEL), None],
+            kernels: [marks.map(|_| mark_kernel::<K>()), Some(Self::KERNEL), None],
             workspace_bytes: scratch.used,
         })
     }
@@ -194,27 +171,24 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let (ids, id_type) = launch.integers(BufferName::Ids, &lists.ids, given_items)?;
         let offsets = match &lists.map {
             IdMap::Offsets(offsets) => Some(launch.number(BufferName::IdOffsets, offsets, parts)?),
-            IdMap::Table(..) => None,
+            IdMap::Table(_) => None,
         };
         // Only a chunk has a table.
-        let table = match (&lists.map, new) {
-            (&IdMap::Table(ref ids, pitch), New::Chunk(_, columns)) => {
-                let reached = row_elements(queries as u64, pitch as u64, columns as u64, 1) as usize;
-                let address = launch.read(BufferName::Ids, ids, reached)?;
-                Some(IdTable { address, pitch: pitch as u64, columns })
+        let (table, columns) = match (&lists.map, new) {
+            (IdMap::Table(ids), New::Chunk(_, columns)) => {
+                (ids.lower(&mut launch, [queries, columns])?, columns)
             }
-            _ => None,
+            _ => (IdTable::ABSENT, 0),
         };
-        let table_or_absent = table.unwrap_or(IdTable::ABSENT);
         let params = JoinParams {
             held_keys: keys_out.address,
             held_ids: ids_out.address,
             keys: launch.read(BufferName::Keys, &lists.keys, given_items)?,
             ids,
             no_id: lists.no_id as i64,
-            table: table_or_absent.address,
-            table_len: table_or_absent.columns as u64,
-            table_pitch: table_or_absent.pitch,
+            table: table.address,
+            table_len: columns as u64,
+            table_pitch: table.pitch,
             offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
             row_keys: rows.keys,
             row_ids: rows.ids,
@@ -229,28 +203,17 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             closes_gaps: 0,
             reserved: [0; 6],
         };
-        let marking = match (&new, marks, table) {
-            (New::Chunk(chunk, _), Some(marks), Some(table)) => Some(MarkParams {
-                ids: table.address,
-                id_pitch: table.pitch,
-                given: launch.mask(&chunk.mask, [queries, table.columns])?,
-                words: marks.address,
-                rows: marks.rows as u32,
-                length: table.columns as u32,
-                // The launch chooses it.
-                threads_log2: 0,
-                reserved: 0,
-            }),
+        let marking = match (&new, marks) {
+            (New::Chunk(chunk, _), Some(marks)) => {
+                Some((marks, launch.mask(&chunk.mask, [queries, columns])?))
+            }
             _ => None,
         };
         launch.begin(&scratch)?;
-        if let Some(marking) = marking {
-            launch.turn_to(Self::MARK)?;
-            let of_threads = |threads_log2| MarkParams { threads_log2, ..marking };
-            let words = [marking.rows as usize, marking.length.div_ceil(32) as usize];
-            // SAFETY: `checked` has found the ids and the given mask long enough, and the words were taken
-            // for these rows.
-            unsafe { launch.launch_for_items(words, of_threads) }?;
+        if let Some((marks, given)) = marking {
+            launch.turn_to(mark_kernel::<K>())?;
+            // SAFETY: `checked` has found the ids and the given mask long enough.
+            unsafe { marks.write(&launch, table, given) }?;
             launch.turn_to(Self::KERNEL)?;
         }
         if let Some(first) = first {

@@ -8,6 +8,7 @@ use crate::call::{Call, Spec};
 use crate::cpu::{collected, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::ids::IdRows;
 use crate::job::job;
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -82,7 +83,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let best = &mut accumulator.best;
         let has_two_lists =
             held > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !goal.by_magnitude;
-        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        let ids = chunk.ids.map(IdRows::shortened);
+        let lists = lists_of_chunk(ids, chunk.first_id, [goal.queries, k], &keys, &columns);
         let is_merged = has_two_lists
             && merge_into(goal, (best.keys, best.ids), (&keys, &ids_of_columns(&lists.map, &columns, k)?))?;
         if !is_merged {
@@ -117,29 +119,14 @@ impl<K: Key> Chunk<'_, K, HostMemory> {
     ) -> Result<T, Error> {
         let k = goal.k.min(length);
         let call = self.selection(goal, k, &mut *keys_out, &mut *columns_out);
-        let Some((ids, pitch)) = self.ids.filter(|_| k > 0 && goal.queries > 0) else { return then(call) };
-        let ids_of = |query: usize| &ids[query * pitch..][..length];
-        let distinct = if pitch == 0 { 1 } else { goal.queries };
-        if !(0..distinct).any(|query| ids_of(query).contains(&NO_ID)) {
+        let dimensions = [goal.queries, length];
+        let Some(ids) = self.ids.filter(|ids| k > 0 && ids.have_empty_places(dimensions)) else {
             return then(call);
-        }
+        };
         // The rows of the given mask must be checked before they are read.
         HostShape::resolve(&call)?;
-        let rows = if self.shares_items() { 1 } else { goal.queries };
-        let mut words = filled(0u32, rows * length.div_ceil(32))?;
-        for (query, words) in words.chunks_mut(length.div_ceil(32)).enumerate() {
-            let given = self.mask.and_then(|mask| mask.row(query));
-            for (nth, (word, ids)) in words.iter_mut().zip(ids_of(query).chunks(32)).enumerate() {
-                let with_ids = ids.iter().rev().fold(0, |bits, &id| bits << 1 | u32::from(id != NO_ID));
-                *word = with_ids & given.map_or(u32::MAX, |given| given[nth]);
-            }
-        }
-        let masked = Chunk {
-            keys: self.keys.shortened(),
-            mask: Some(self.items(&words, length)),
-            ids: None,
-            first_id: 0,
-        };
+        let marks = ids.marks(self.mask, dimensions)?;
+        let masked = Chunk { keys: self.keys.shortened(), mask: Some(marks.mask()), ids: None, first_id: 0 };
         then(masked.selection(goal, k, keys_out, columns_out))
     }
 }

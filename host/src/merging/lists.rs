@@ -3,6 +3,7 @@
 use super::{Best, Goal, checked_id};
 use crate::args::{IntView, Integer, Lowered, OffsetArg, Source};
 use crate::error::{BufferName, Error};
+use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::validate::long_enough;
@@ -23,8 +24,8 @@ pub struct Lists<'i, K: Key, M: Memory> {
 pub(super) enum IdMap<'i, M: Memory> {
     /// A number for each part is added.
     Offsets(Lowered<'i, M>),
-    /// They are looked up in rows of this pitch, one for each query.
-    Table(M::View<'i, i64>, usize),
+    /// They are looked up in a row for each query.
+    Table(IdRows<'i, M>),
 }
 
 impl IdMap<'_, HostMemory> {
@@ -38,7 +39,7 @@ impl IdMap<'_, HostMemory> {
     pub(super) fn id(&self, offset: i128, query: usize, listed: i128) -> i128 {
         match *self {
             Self::Offsets(_) => listed + offset,
-            Self::Table(table, pitch) => table[query * pitch + listed.max(0) as usize].into(),
+            Self::Table(IdRows { ids, pitch }) => ids[query * pitch + listed.max(0) as usize].into(),
         }
     }
 }

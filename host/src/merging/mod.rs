@@ -51,14 +51,11 @@ use crate::args::LIMIT;
 use crate::call::{Call, Spec};
 use crate::env::BackendOverride;
 use crate::error::{ArgumentName, BufferName, Error};
+use crate::ids::NO_ID;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::validate::{known_k, known_size, long_enough, segment_count};
-use cluster_topk_abi::params::JoinParams;
-
-/// It has all bits set, as the index with which a selection fills a short row.
-const NO_ID: i64 = JoinParams::NO_ID;
 
 /// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
 /// merge breaks its ties by that order.

@@ -7,6 +7,7 @@ use crate::call::{Call, Form};
 use crate::cpu::{Sorted, Vocabulary, collected, filled};
 use crate::env::Engine;
 use crate::error::Error;
+use crate::ids::IdRows;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
@@ -93,6 +94,18 @@ impl<K: Logit> Best<K> {
         Ok(self)
     }
 
+    /// The same with the checked `ids` of rows of this `length` in place of the columns.
+    pub(super) fn with_ids(mut self, ids: IdRows<'_, HostMemory>, length: usize) -> Self {
+        for (row, tokens) in self.tokens.chunks_mut(self.pitch.max(1)).enumerate() {
+            let ids = ids.of(row, length);
+            tokens
+                .iter_mut()
+                .filter(|token| **token >= 0)
+                .for_each(|token| *token = ids[*token as usize] as i32);
+        }
+        self
+    }
+
     /// The largest logit of a row, or −∞.
     pub(super) fn logit(&self, row: usize) -> f32 {
         self.logits.get(row * self.pitch).map_or(f32::NEG_INFINITY, |&best| best.into())
@@ -120,7 +133,7 @@ impl<K: Logit> Best<K> {
 }
 
 impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
-    fn shortened<'s>(self) -> Candidates<'s, K, HostMemory>
+    pub(super) fn shortened<'s>(self) -> Candidates<'s, K, HostMemory>
     where
         'i: 's,
     {

@@ -9,6 +9,7 @@ use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels};
+use crate::ids::{IdTable, Marks, mark_kernel};
 use crate::job::job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -21,25 +22,13 @@ use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSource, TableRows, Vocabulary};
 use cluster_topk_abi::plan::KernelName;
 
-impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
-    /// Their logits and their tokens in the workspace.
-    fn parts(shape: Shape, scratch: &mut Scratch) -> (Part<K>, Part<i32>) {
-        let all = shape.rows.saturating_mul(shape.max_k);
-        (scratch.take(all), scratch.take(all))
-    }
-
-    /// The selection into parts of the workspace, and the addresses of its logits and tokens.
-    fn planned(
-        self,
-        gpu: &Gpu,
-        shape: Shape,
-        scratch: &mut Scratch,
-    ) -> Result<(Call<'i, 'static, K, DeviceMemory>, [u64; 2]), Error> {
-        let (logits, tokens) = Self::parts(shape, scratch);
-        let call =
-            scratch.serve(gpu, self.selection(shape.max_k, logits.view_mut(), tokens.view_mut()), &SPEC)?;
-        Ok((call, [logits.address, tokens.address]))
-    }
+/// What comes before a draw from sorted candidates, on parts of the workspace.
+struct Sorting<'i, K: Logit> {
+    /// If there are ids: the marks of the selection, and those of a log-softmax that must ignore the caller's mask.
+    marks: [Option<Marks<Part<u32>>>; 2],
+    selection: Call<'i, 'static, K, DeviceMemory>,
+    /// The addresses of its logits and columns.
+    outputs: [u64; 2],
 }
 
 /// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked, without a mask.
@@ -111,11 +100,29 @@ job!(
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     const SORTED: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
 
+    fn sorting(&self, gpu: &Gpu, shape: Shape, scratch: &mut Scratch) -> Result<Sorting<'i, K>, Error> {
+        let Shape { rows, length, max_k } = shape;
+        let ids = self.ids.of_columns.filter(|_| rows > 0 && length > 0);
+        let mut marks = |has_mask| {
+            ids.map(|ids| ids.room_for_marks(has_mask, [rows, length], |count| scratch.take(count)))
+        };
+        let has_mask = self.candidates.mask.is_some();
+        let marks = [marks(has_mask), if has_mask && self.wants_log_softmax() { marks(false) } else { None }];
+        let mask = marks[0].map(|marks| marks.mask()).or(self.candidates.mask);
+        let all = rows.saturating_mul(max_k);
+        let (logits, columns) = (scratch.take::<K>(all), scratch.take::<i32>(all));
+        let selection =
+            Candidates { mask, ..self.candidates }.selection(max_k, logits.view_mut(), columns.view_mut());
+        let selection = scratch.serve(gpu, selection, &SPEC)?;
+        Ok(Sorting { marks, selection, outputs: [logits.address, columns.address] })
+    }
+
     /// The parts of a call that sorts its candidates.
     fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
         let mut scratch = Scratch::NONE;
-        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
-        let kernels = [Some(Self::SORTED), self.log_softmax(gpu, shape).map(|sum| sum.kernel), None];
+        let Sorting { marks, selection: first, .. } = self.sorting(gpu, shape, &mut scratch)?;
+        let log_softmax = self.log_softmax(gpu, shape).map(|sum| sum.kernel);
+        let kernels = [marks[0].map(|_| mark_kernel::<K>()), Some(Self::SORTED), log_softmax];
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
@@ -135,7 +142,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 
     /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): a logit and 4 bytes for each sorted candidate,
-    /// and what their selection needs. A call that sorts nothing needs none.
+    /// and what their selection and a mask of the ids need. A call that sorts nothing needs none.
     pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         match self.preferred_search(gpu, shape)? {
@@ -149,8 +156,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let sorts = self.preferred_search(gpu, shape)?.is_none();
         // Short rows get both ways, since the `k` of a capture may be given later. So may the workspace.
-        let may_do_either =
-            self.survivors.is_none() && shape.length <= MOST_SORTED && !self.rule.needs_vocabulary();
+        let may_do_either = !self.must_sort() && shape.length <= MOST_SORTED && !self.rule.needs_vocabulary();
         if sorts || may_do_either {
             self.outline(gpu, shape)?.prepare(gpu)?;
         }
@@ -188,20 +194,19 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn preferred_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
         let prefers_search = self.rule.needs_vocabulary() || is_faster_unsorted(shape);
-        let sorts = self.survivors.is_some() || shape.max_k <= MOST_SORTED && !prefers_search;
+        let sorts = self.must_sort() || shape.max_k <= MOST_SORTED && !prefers_search;
         (!sorts).then(|| self.search(gpu)).transpose()
     }
 
     /// The search that the call runs with the workspace that it was given, unless it sorts.
     fn chosen_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         let preferred = self.preferred_search(gpu, shape)?;
-        // Only a sort gives the survivors.
-        if preferred.is_some() || self.survivors.is_some() {
+        if preferred.is_some() || self.must_sort() {
             return Ok(preferred);
         }
         let given = self.workspace.as_ref().map_or(0, DeviceMemory::view_mut_len);
         let mut scratch = Scratch::of_length(Some(given));
-        self.candidates.planned(gpu, shape, &mut scratch)?;
+        self.sorting(gpu, shape, &mut scratch)?;
         scratch.is_too_small().then(|| self.search(gpu)).transpose()
     }
 
@@ -229,13 +234,19 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let whole_rows = self.candidates.logits.lower();
         let log_softmax = self.log_softmax(gpu, shape);
         let search = self.chosen_search(gpu, shape)?;
+        let mut workspace = self.workspace.take();
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
         [search, log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
-        let mut scratch = launch.scratch(&mut self.workspace)?;
-        let selection =
-            search.is_none().then(|| self.candidates.planned(gpu, shape, &mut scratch)).transpose()?;
-        let [logits, candidates] = selection.as_ref().map_or([0; 2], |&(_, addresses)| addresses);
+        let mut scratch = launch.scratch(&mut workspace)?;
+        let sorting = search.is_none().then(|| self.sorting(gpu, shape, &mut scratch)).transpose()?;
+        let (marks, [logits, candidates]) =
+            sorting.as_ref().map_or(([None; 2], [0; 2]), |sorting| (sorting.marks, sorting.outputs));
+        let ids = match &self.ids.of_columns {
+            Some(ids) => ids.lower(&mut launch, [rows, length])?,
+            None => IdTable::ABSENT,
+        };
+        let given = launch.mask(&self.candidates.mask, [rows, length])?;
         let [survivors, probabilities] = match &mut self.survivors {
             Some(Survivors { tokens, probabilities }) => [
                 launch.write(BufferName::Survivors, tokens, rows * max_k)?.address,
@@ -250,8 +261,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let params = DrawParams {
             logits,
             candidates,
-            ids: 0,
-            id_pitch: 0,
+            ids: ids.address,
+            id_pitch: ids.pitch,
             tokens: launch.write(BufferName::Tokens, &mut self.tokens, rows)?.address,
             survivors,
             probabilities,
@@ -259,7 +270,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: masked(unmasked, launch.mask(&self.candidates.mask, [rows, length])?),
+            vocabulary: masked(unmasked, marks[0].map_or(given, |marks| marks.lowered())),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -271,11 +282,17 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             threads: if needs_vocabulary { DrawParams::THREADS } else { for_candidates },
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             is_top_p_of_vocabulary: needs_vocabulary.into(),
-            first_id: 0,
+            first_id: self.ids.offset as u32,
             writes_logit: log_softmax.is_some().into(),
         };
         launch.begin(&scratch)?;
-        if let Some((selection, _)) = selection {
+        for (marks, given) in marks.into_iter().flatten().zip([given, Eligibility::ALL]) {
+            launch.turn_to(mark_kernel::<K>())?;
+            // SAFETY: `checked` has found the ids and the mask long enough.
+            unsafe { marks.write(&launch, ids, given) }?;
+            launch.turn_to(Self::SORTED)?;
+        }
+        if let Some(Sorting { selection, .. }) = sorting {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
             unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
         }
@@ -290,12 +307,11 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         if let Some(sum) = log_softmax {
             launch.turn_to(sum.kernel)?;
+            let vocabulary =
+                marks[1].or(marks[0]).map_or(unmasked, |marks| masked(unmasked, marks.lowered()));
             // SAFETY: as above, behind the draw.
             unsafe {
-                sum.launch(
-                    &launch,
-                    DrawParams { vocabulary: unmasked, threads: DrawParams::THREADS, ..params },
-                )
+                sum.launch(&launch, DrawParams { vocabulary, threads: DrawParams::THREADS, ..params })
             }?;
         }
         Ok(())

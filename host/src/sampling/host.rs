@@ -2,14 +2,16 @@
 
 use super::best::Best;
 use super::rule::RowRule;
-use super::{Among, Sampling, Shape, Survivors};
+use super::{Among, Candidates, Sampling, Shape, Survivors};
 use crate::cpu::{Row, Scratch, Sorted, Winner, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::ids::Marks;
 use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::validate::HostShape;
 use cluster_topk_abi::params::{DrawRule, Mass, Race};
 use std::sync::OnceLock;
 
@@ -28,7 +30,9 @@ impl Drawn {
 
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
-impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
+type BothMarks = [Option<Marks<Vec<u32>>>; 2];
+
+impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
     /// not sorted.
     ///
@@ -37,7 +41,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
-        self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?)?.plan(&env.engine, self.candidates)
+        let best = self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?)?;
+        best.plan(&env.engine, self.with_marks(&self.marks(shape)?)[0])
     }
 
     /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and
@@ -45,12 +50,17 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     ///
     /// # Errors
     ///
-    /// [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for a `k`, and those of
+    /// [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for a `k` or an id, and those of
     /// [`Request::run`](crate::Request::run). Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         let rules = self.rule.of_rows(rows, max_k)?;
-        let best = self.best(shape, &rules)?.selected(&env.engine, self.candidates, length)?;
+        let marks = self.marks(shape)?;
+        let [allowed, all] = self.with_marks(&marks);
+        let mut best = self.best(shape, &rules)?.selected(&env.engine, allowed, length)?;
+        if let Some(ids) = self.ids.of_columns {
+            best = best.with_ids(ids, length);
+        }
 
         let reads_all = self.wants_log_softmax() || self.rule.needs_vocabulary();
         let work = if reads_all { (rows * length) as u64 } else { best.work(&rules, length) };
@@ -58,7 +68,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
         cpu.share(&mut drawn, work, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
             let mut scratch = Scratch::default();
             for (row, drawn) in (first..).zip(drawn) {
-                match self.draw((row, rules[row]), shape, &best, &mut scratch) {
+                match self.draw((row, rules[row]), shape, ([allowed, all], &best), &mut scratch) {
                     Ok(own) => *drawn = own,
                     Err(error) => return drop(refused.set(error)),
                 }
@@ -77,7 +87,10 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                     best.sorted(row, count as u32).expect("survivors are sorted");
                 for rank in 0..max_k {
                     (tokens[row * max_k + rank], probabilities[row * max_k + rank]) = match rank < count {
-                        true => (candidates[rank], rule.probability(logits[rank].into(), total)),
+                        true => (
+                            candidates[rank] + self.ids.offset as i32,
+                            rule.probability(logits[rank].into(), total),
+                        ),
                         false => (-1, 0.0),
                     };
                 }
@@ -87,23 +100,49 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     }
 
     fn best(&self, Shape { length, .. }: Shape, rules: &[RowRule]) -> Result<Best<K>, Error> {
-        Best::new(rules, length, self.survivors.is_some())
+        Best::new(rules, length, self.must_sort())
+    }
+
+    /// Checks the ids. If some places are empty: the marks of the selection, and those of a log-softmax that must
+    /// ignore the caller's mask.
+    fn marks(&self, Shape { rows, length, .. }: Shape) -> Result<BothMarks, Error> {
+        let (dimensions, mask) = ([rows, length], self.candidates.mask);
+        self.ids.check_each(dimensions)?;
+        let Some(ids) = self.ids.of_columns.filter(|ids| ids.have_empty_places(dimensions)) else {
+            return Ok([None, None]);
+        };
+        // The rows of the mask must be checked before they are read.
+        HostShape::resolve(&self.candidates.selection(0, &mut [], &mut []))?;
+        let unmasked = (mask.is_some() && self.wants_log_softmax()).then(|| ids.marks(None, dimensions));
+        Ok([Some(ids.marks(mask, dimensions)?), unmasked.transpose()?])
+    }
+
+    /// The rows that are drawn from, and those of a log-softmax.
+    fn with_marks<'s>(&self, marks: &'s BothMarks) -> [Candidates<'s, K, HostMemory>; 2]
+    where
+        'i: 's,
+    {
+        let Candidates { logits, mask } = self.candidates.shortened();
+        let [allowed, all] = marks.each_ref().map(|marks| marks.as_ref().map(|marks| marks.mask()));
+        [allowed.or(mask), all.or(allowed)].map(|mask| Candidates { logits, mask })
     }
 
     fn draw(
         &self,
         (number, RowRule { draw, k }): (usize, RowRule),
         Shape { length, max_k, .. }: Shape,
-        best: &Best<K>,
+        ([allowed, all], best): ([Candidates<'_, K, HostMemory>; 2], &Best<K>),
         scratch: &mut Scratch,
     ) -> Result<Drawn, Error> {
         let rule = DrawRule { best: best.logit(number), ..draw };
         let k = rule.candidates(k.into(), max_k as u32);
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
-        let whole = || self.candidates.row(number, length);
         let race = || {
             let (seed, position) = (self.seed.of(number), self.position.of(number));
-            Race::new(seed, position, number as u32, !self.seed.is_per_row())
+            Race {
+                first_id: self.ids.offset as u32,
+                ..Race::new(seed, position, number as u32, !self.seed.is_per_row())
+            }
         };
         let needs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0;
         let Winner { token, logit, survivors } = match (k, best.sorted(number, k)) {
@@ -111,17 +150,20 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             (1, _) => Winner::best(best.place(number)),
             (_, Some(sorted)) if !needs_vocabulary => Winner::among(sorted, (rule, None), race(), scratch)?,
             (_, sorted) => {
-                let needs_survivors = self.survivors.is_some() || among == Some(Among::Survivors);
-                let (whole, best, race) = (whole(), best.place(number), race());
+                // A check goes by columns, which the ids have replaced.
+                let needs_survivors = self.must_sort() || among == Some(Among::Survivors);
+                let (whole, best, race) = (allowed.row(number, length), best.place(number), race());
                 Row { whole, sorted, best, rule, k, needs_vocabulary, needs_survivors, race }
                     .winner(scratch)?
             }
         };
         let log_probability = match among {
             Some(Among::Survivors) => rule.log_probability(logit, survivors.1),
-            Some(Among::Vocabulary) => whole().log_softmax(token as usize, rule.best),
+            Some(Among::Vocabulary) => all
+                .row(number, length)
+                .log_softmax(logit, self.candidates.mask.is_none().then_some(rule.best)),
             None => 0.0,
         };
-        Ok(Drawn { token: token as i32, log_probability, survivors })
+        Ok(Drawn { token: token as i32 + self.ids.offset as i32, log_probability, survivors })
     }
 }

@@ -31,7 +31,7 @@
 //!    One that is less than 2^−61 times as likely as the first never does. No two tokens of a row get the
 //!    same random word, which raises the share of the light ones by about `length` / 2^33.
 //!
-//! A token's number depends only on its index and the row's [`Draw`]. So a filter that keeps the winner does
+//! A token's number depends only on the row's [`Draw`] and its index, or [its id](Sampling::ids). So a filter that keeps the winner does
 //! not change the token, and logits that are rounded differently, as those of another batch size are, seldom
 //! do. With equal logits the result is the same on every engine, bit for bit.
 //! Penalties and a logit bias are the caller's: apply them to the logits first.
@@ -39,11 +39,11 @@
 //! [`filter_logits`] stops before the draw, for a program that has its own.
 //!
 //! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
-//! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. A GPU
+//! passes over the row, without a sort, unless the call has [`survivors`](Sampling::survivors) or ids. A GPU
 //! does that with any `k` if top-p is a share of the vocabulary, and below 1 or in a buffer, or if a row has
 //! at most 64 logits. It also does so for rows of up to 4,096 logits if they are at most 8 times as long as
 //! the bound of `k`, and for any rows if the [`workspace`](Sampling::workspace) is missing or too small for
-//! the sort. So it needs a workspace only for the survivors.
+//! the sort. So it needs a workspace only for those two.
 //! The CPU decides for each row. It also does without a sort for more than 1,024 candidates that exceed a
 //! sixteenth of the row, and in a row of more than 12 logits that has no top-k.
 
@@ -52,6 +52,7 @@ mod best;
 mod device;
 mod filtering;
 mod host;
+mod ids;
 mod parameter;
 mod rule;
 
@@ -63,14 +64,16 @@ use crate::call::{Call, Spec};
 use crate::entry::max_keys_and_indices;
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
+use crate::ids::IdRows;
 use crate::key::NanOrder;
 use crate::logit::Logit;
-use crate::memory::{Memory, Output};
+use crate::memory::{Input, Memory, Output};
 use crate::requirement::Contract;
-use crate::rows::dimensions;
+use crate::rows::{dimensions, mask_covers};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::table::Mask;
+use crate::table::{Mask, Stated};
 use crate::validate::long_enough;
+use ids::Ids;
 use rule::Rule;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
@@ -145,6 +148,7 @@ pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 ) -> Sampling<'i, 'o, G::Key, G::Memory> {
     Sampling {
         candidates: Candidates { logits: logits.into_segments().unbounded(), mask: None },
+        ids: Ids { of_columns: None, offset: 0 },
         rule: Rule::of(k.lower()),
         seed: draw.seed.into_parameter(),
         position: draw.position.into_parameter(),
@@ -190,6 +194,7 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 #[must_use = "nothing is drawn before `run`"]
 pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     candidates: Candidates<'i, K, M>,
+    ids: Ids<'i, M>,
     seed: Parameter<'i, u64, M>,
     position: Parameter<'i, u64, M>,
     rule: Rule<'i, M>,
@@ -223,6 +228,50 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// Allows only the tokens whose bit is set.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.candidates.mask = Some(mask);
+        self
+    }
+
+    /// Gives the columns the ids of their tokens: one list for all rows. An id then decides the token's random
+    /// number, and is what the call writes, also among the [survivors](Self::survivors). Equal logits still
+    /// go by their column, and so does a mask.
+    ///
+    /// So a draw from the best `k` of a row, as a selection or a [merge](crate::merging) returns them, equals the
+    /// whole row's with that `k`, bit for bit. The exceptions are shares of the [vocabulary](Among::Vocabulary),
+    /// which is now only these columns.
+    ///
+    /// The ids of a row should differ. They are from 0 to 2^31 − 2, and −1 marks an empty place, whatever its
+    /// logit. Any other is [`Error::OutOfBounds`] in host memory, and wraps around in device memory. All
+    /// candidates are sorted, so a GPU needs a [`workspace`](Self::workspace), and a large row should have a `k`.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// use cluster_topk::sampling::{Draw, sample, sample_all};
+    ///
+    /// let (logits, draw) = ([1.0f32, 4.0, 3.9, 0.5, 3.8], Draw { seed: 3, position: 0 });
+    /// let (mut of_row, mut of_best) = ([0], [0]);
+    /// sample(&logits, 3, draw, &mut of_row).run(&Env::cpu())?;
+    /// sample_all(&[4.0f32, 3.9, 3.8], draw, &mut of_best).ids(&[1, 2, 4]).run(&Env::cpu())?;
+    /// assert_eq!(of_row, of_best);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
+        self.id_rows(ids, 0)
+    }
+
+    /// Gives each row ids of its own: that of its column `j` is element `row × pitch + j`. Otherwise they are as
+    /// [`ids`](Self::ids).
+    pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
+        self.ids.of_columns = Some(IdRows { ids: ids.into_view(), pitch });
+        self
+    }
+
+    /// Adds a number to the id of each token, which without [`ids`](Self::ids) is its column. It is for a shard
+    /// of a vocabulary, and takes no time. No id may then exceed 2^31 − 2.
+    ///
+    /// Without a filter, a draw among the winners of all shards, with their ids, gives the whole row's token.
+    /// Only two scores that lie within rounding of each other may change places.
+    pub fn id_offset(mut self, offset: usize) -> Self {
+        self.ids.offset = offset;
         self
     }
 
@@ -298,6 +347,11 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
+    /// Only sorted candidates give the survivors, or look their ids up.
+    const fn must_sort(&self) -> bool {
+        self.survivors.is_some() || self.ids.of_columns.is_some()
+    }
+
     const fn wants_log_softmax(&self) -> bool {
         matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
     }
@@ -306,6 +360,11 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     fn checked(&self) -> Result<Shape, Error> {
         let [rows, length] = dimensions(self.candidates.logits)?;
         let max_k = self.rule.checked([rows, length])?;
+        self.ids.check([rows, length])?;
+        if self.ids.of_columns.is_some() {
+            // The selection gets their marks, and so never sees this mask.
+            mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
+        }
         self.seed.covers(BufferName::Seeds, rows)?;
         self.position.covers(BufferName::Positions, rows)?;
         long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;

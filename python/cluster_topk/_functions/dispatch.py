@@ -32,12 +32,12 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     if way == "gradient":
         return getattr(gradient(), job)(first, arguments)
     if way == "sharded":
-        if job != "route":
+        if job not in ("route", "sample"):
             # It refuses a `DTensor`.
             framework.expect_readable(first_name, first)
         from .._torch import sharded
 
-        return sharded.route(partial(run, job, first_name), first, arguments)
+        return getattr(sharded, job)(partial(run, job, first_name), first, arguments)
     if way == "operator":
         from . import operators
 

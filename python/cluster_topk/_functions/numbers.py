@@ -87,6 +87,9 @@ def check_filters(framework: Framework, logits: Any, arguments: Mapping[str, Any
         _check(framework, logits, "", {name: _array(framework, name, arguments[name]) for name in lists})
     if isinstance(arguments.get("ks"), (list, tuple)) and arguments.get("max_k") is not None:
         _check(framework, logits, "int32", {name: _array(framework, name, arguments[name]) for name in ("ks", "max_k")})
+    if isinstance(arguments.get("ids"), (list, tuple)):
+        described = {name: _array(framework, name, arguments[name]) for name in ("ids", "id_offset")}
+        _check(framework, logits, "int32", described)
 
 
 def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:

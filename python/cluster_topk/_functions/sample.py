@@ -24,6 +24,8 @@ def sample(
     ks: Any = None,
     max_k: int | None = None,
     mask: Any = None,
+    ids: Any = None,
+    id_offset: int = 0,
     survivors: bool = False,
     log_probabilities: None = None,
 ) -> Sampled: ...
@@ -41,6 +43,8 @@ def sample(
     ks: Any = None,
     max_k: int | None = None,
     mask: Any = None,
+    ids: Any = None,
+    id_offset: int = 0,
     survivors: bool = False,
     log_probabilities: Among,
 ) -> Scored: ...
@@ -57,6 +61,8 @@ def sample(
     ks: Any = None,
     max_k: int | None = None,
     mask: Any = None,
+    ids: Any = None,
+    id_offset: int = 0,
     survivors: bool = False,
     log_probabilities: Among | None = None,
 ) -> Sampled | Scored:
@@ -83,7 +89,7 @@ def sample(
     3
 
     Args:
-        logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
+        logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`. It may be a `DTensor`.
         k: How many of the best tokens are candidates: all, if the vocabulary has no more. None turns top-k off, and so
             do 0, a negative number and one above 2**31 - 1.
         seed: The random number of a token depends only on its id, and on its row's seed and position. With an array of
@@ -106,6 +112,15 @@ def sample(
             tight. If it is below the vocabulary, a count above it or below 1 is a ValueError, except in an array on a
             GPU, where such a count means `max_k`.
         mask: As for `topk`.
+        ids: The ids of the columns' tokens, as integers of shape `(vocabulary,)` or that of `logits`. An id decides the
+            token's random number, and is what the call returns, also among the survivors. Equal logits still go by
+            their column. So a draw from what `topk` or `merge` returns equals the whole row's with that `k`, unless it
+            takes a share of the "vocabulary". The ids of a row should differ. They are from 0 to 2**31 - 2, and -1
+            marks an empty place. Any other is a ValueError, but wraps around in an array on a GPU. All candidates are
+            sorted, so give a long row a `k`.
+        id_offset: One integer that is added to the ids, or without them to the columns. It is for a shard of the
+            vocabulary, and takes no time. Without a filter, a draw among the winners of all shards, with their ids,
+            gives the whole row's token, unless two scores lie within rounding of each other.
         survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
             shape `(*rows, k)` or `(*rows, max_k)`, padded with -1 and 0. Without either they have that of the logits,
             and take long: all candidates are sorted. A trainer must keep them, since filtering its own logits, which
@@ -116,6 +131,8 @@ def sample(
     arguments = {
         **top_k_arguments(k, ks, max_k),
         "mask": mask,
+        "ids": ids,
+        "id_offset": id_offset,
         "seed": seed,
         "position": position,
         "survivors": survivors,

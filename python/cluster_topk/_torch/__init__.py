@@ -7,7 +7,7 @@ A call with tensors takes one of four ways. `ways.py` chooses it, and the public
 | direct | plain tensors | `framework.py` | The function calls the native module. |
 | gradient | tensors that need one | `gradient.py` | Likewise, and the results get a node in autograd's graph. |
 | operator | compilers, transforms, modes | `operators/` | torch's dispatcher calls the native module. |
-| sharded | a `DTensor` | `sharded/` | The function is called again, with this rank's rows. |
+| sharded | a `DTensor` | `sharded/` | The function is called again, with this rank's rows or their candidates. |
 
 The last three ways share `calls/`. The ways "gradient" and "operator" share `derivatives/`, and all four `storage.py`.
 The first two import neither SymPy, Dynamo nor Inductor, which take seconds, and fail without a cache folder.

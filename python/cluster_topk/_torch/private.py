@@ -70,6 +70,7 @@ MODE_STACK = Private("2.0", "torch.utils._python_dispatch:_get_current_dispatch_
 # Without these `vmap` of a draw raises. They let its rule call torch's generator, and tell the randomness around it.
 TRANSFORMS = Private("2.1", "torch._C._functorch:get_interpreter_stack")
 AS_VMAP = Private("2.0", "torch._C._functorch:CVmapInterpreterPtr")
+WITHOUT_TRANSFORMS = Private("2.0", "torch._C:_DisableFuncTorch")
 EXCLUDING_KEYS = Private("2.1", "torch._C:_ExcludeDispatchKeyGuard")
 # Only torch 2.5 needs these, too, for its rules of `vmap`.
 INTERPRETER = Private("2.0", "torch._C._functorch:peek_interpreter_stack")

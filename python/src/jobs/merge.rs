@@ -1,6 +1,6 @@
 //! `merge`, and the step of an `Accumulator`.
 
-use super::{MaskedRows, split};
+use super::{MaskedRows, id_rows, split};
 use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
@@ -137,14 +137,7 @@ pub(crate) fn accumulate<'py>(
         let k = k_of(arguments)?;
         let dtype = x.dtype;
         let inputs = &mut Inputs::new(&framework);
-        let ids = arguments.optional("ids", |given| {
-            let ids = inputs.given(&given, Elements::INT64)?;
-            let is_shared = ids.shape.len() < 2;
-            let shape = with_last(if is_shared { &[] } else { &rows }, length);
-            ids.expect_shape(&shape)?;
-            let ids = if ids.dtype == KeyType::U32 { framework.signed_ids(&ids)? } else { ids };
-            Ok((inputs.readable(ids, Elements::INT64)?, if is_shared { 0 } else { length }))
-        })?;
+        let ids = arguments.optional("ids", |given| id_rows(inputs, &given, &rows, length))?;
         let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
         let shape = with_last(&rows, k);
         let resumes = so_far.is_some();

@@ -82,7 +82,7 @@ use crate::array::{Array, Device, Dims, View};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::raised;
-use crate::inputs::{Inputs, Masked, Table, element_count};
+use crate::inputs::{Elements, Inputs, Masked, Table, element_count, with_last};
 use crate::topk::options::nan_order;
 use crate::topk::rows::{Reading, Rows};
 use crate::topk::uneven::by_starts;
@@ -101,6 +101,20 @@ fn split(array: &Array<'_>) -> PyResult<(Dims, usize)> {
     let (&length, rows) = array.shape.split_last().ok_or_else(missing)?;
     within_limits(element_count(rows), length).map_err(raised)?;
     Ok((rows.into(), length))
+}
+
+/// The ids of the columns of these `rows`, which have that `length`, and the distance between those of two rows.
+fn id_rows<'py>(
+    inputs: &mut Inputs<'_, 'py>,
+    given: &Argument<'py>,
+    rows: &[usize],
+    length: usize,
+) -> PyResult<(Buffer, usize)> {
+    let ids = inputs.given(given, Elements::INT64)?;
+    let is_shared = ids.shape.len() < 2;
+    ids.expect_shape(&with_last(if is_shared { &[] } else { rows }, length))?;
+    let ids = if ids.dtype == KeyType::U32 { inputs.framework.signed_ids(&ids)? } else { ids };
+    Ok((inputs.readable(ids, Elements::INT64)?, if is_shared { 0 } else { length }))
 }
 
 /// Which keys are the best.

@@ -1,7 +1,7 @@
 //! `sample`.
 
 use super::parameters::{Filters, Given, among};
-use super::{LOGITS, MaskedRows, split};
+use super::{LOGITS, MaskedRows, id_rows, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
@@ -34,6 +34,8 @@ pub(crate) fn sample<'py>(
         let bits = |number: &Argument<'py>| Ok(number.integer()? as u64);
         let mut integer = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::BITS, bits);
         let integers = [integer("seed")?, integer("position")?];
+        let ids = arguments.optional("ids", |given| id_rows(inputs, &given, &shape, length))?;
+        let id_offset = arguments.get("id_offset")?.count()?;
         let rows = MaskedRows::of(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let mut results = vec![framework.allocate(&shape, KeyType::I32, None)?];
@@ -47,7 +49,16 @@ pub(crate) fn sample<'py>(
             Some(shape) => Some([add(&shape, KeyType::I32)?, add(&shape, KeyType::F32)?]),
             None => None,
         };
-        let call = Call { rows, filters, integers, tokens: results[0].buffer, log_probabilities, survivors };
+        let call = Call {
+            rows,
+            ids,
+            id_offset,
+            filters,
+            integers,
+            tokens: results[0].buffer,
+            log_probabilities,
+            survivors,
+        };
         with_type!(rows.keys.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run!(&shape, &framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
@@ -68,6 +79,9 @@ pub(crate) fn sample<'py>(
 
 struct Call {
     rows: MaskedRows,
+    /// With the distance between their rows.
+    ids: Option<(Buffer, usize)>,
+    id_offset: usize,
     filters: Filters,
     integers: [Given<u64>; 2],
     tokens: Buffer,
@@ -90,6 +104,11 @@ impl Call {
         let call = sampling::sample(rows, k, Draw { seed, position }, unsafe { M::written(self.tokens) });
         let mut call =
             call.temperature(temperature).min_p(min_p).top_p(top_p).top_p_among(self.filters.top_p_among);
+        call = call.id_offset(self.id_offset);
+        if let Some((ids, pitch)) = self.ids {
+            // SAFETY: as above.
+            call = call.id_rows(unsafe { M::read(ids) }, pitch);
+        }
         if let Some((among, out)) = self.log_probabilities {
             // SAFETY: as above.
             call = call.log_probabilities(among, unsafe { M::written(out) });

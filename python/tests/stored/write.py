@@ -2,7 +2,8 @@
 
 If the name of a program has the word "results", it is the one that returns the package's named tuples. With "refused"
 it has calls that the functions refuse after commit 11c6332e, so only that can write it. With "checked" it
-has the check of lists that a call on a GPU leaves in a program whose sizes are open.
+has the check of lists that a call on a GPU leaves in a program whose sizes are open. With "ids" its
+draws have ids.
 
 A fixture is named after the commit that wrote it, and is never written again.
 """
@@ -104,10 +105,16 @@ def program(name):
         def forward(self, x):
             return checked(x)
 
+    class WithIds(torch.nn.Module):
+        def forward(self, x):
+            return [ct.sample(x, 1, **ids, **DRAW).tokens for ids in ({"ids": torch.arange(3) * 7}, {"id_offset": 30})]
+
     arguments = (torch.tensor(X),)
     if "checked" in name:
         open_length = ({1: torch.export.Dim("length", max=1000)},)
         exported = torch.export.export(Checked(), arguments, dynamic_shapes=open_length, strict=False)
+    elif "ids" in name:
+        exported = torch.export.export(WithIds(), arguments)
     else:
         exported = torch.export.export(Results() if "results" in name or "refused" in name else Calls(), arguments)
     for node in exported.graph.nodes:

@@ -28,6 +28,7 @@ pub mod runner;
 pub mod sampling;
 pub mod sparse;
 pub mod stored_draws;
+pub mod token_ids;
 pub mod worked_example;
 
 // The Rust code of README and of the pages in `docs/` runs from here, since the package `cluster-topk` does

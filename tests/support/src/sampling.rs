@@ -17,6 +17,9 @@ pub struct Case {
     /// Rows of `length` + 1, the last of which is a gap. Every type of logits holds them exactly.
     pub logits: Vec<f32>,
     pub allowed: Option<Vec<bool>>,
+    /// Rows of `length`.
+    pub ids: Option<Vec<i64>>,
+    pub id_offset: usize,
     pub max_k: usize,
     pub ks: Vec<i32>,
     pub temperatures: Vec<f32>,
@@ -76,6 +79,8 @@ impl Case {
             length,
             logits,
             allowed,
+            ids: None,
+            id_offset: 0,
             max_k,
             ks,
             temperatures,
@@ -202,7 +207,11 @@ impl Case {
             .min_p(DeferredSequence::new(&self.min_ps))
             .top_p(DeferredSequence::new(&self.top_ps))
             .top_p_among(self.top_p_among)
-            .log_probabilities(self.among, &mut drawn.3);
+            .log_probabilities(self.among, &mut drawn.3)
+            .id_offset(self.id_offset);
+        if let Some(ids) = &self.ids {
+            sampling = sampling.id_rows(ids, self.length);
+        }
         if self.wants_survivors {
             sampling = sampling.survivors(&mut drawn.1, &mut drawn.2);
         }

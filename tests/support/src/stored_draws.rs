@@ -123,6 +123,8 @@ impl Batch<'_> {
             length,
             logits,
             allowed: kind.allowed().map(|_| allowed),
+            ids: None,
+            id_offset: 0,
             max_k: length,
             ks: of_rows().map(|(k, ..)| self.scaled(k)).collect(),
             temperatures: of_rows().map(|(_, temperature, ..)| temperature).collect(),

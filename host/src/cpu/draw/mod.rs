@@ -72,12 +72,10 @@ impl<K: Logit> Vocabulary<'_, K> {
         dispatch(Total { of: self, rule })
     }
 
-    /// The log-probability of a token under the softmax of the logits as they are. `best` is the largest that
-    /// the mask allows.
-    pub(crate) fn log_softmax(self, token: usize, best: f32) -> f32 {
-        let all = Self { mask: None, ..self };
-        let rule = DrawRule::plain(if self.mask.is_some() { dispatch(Largest(all)).0 } else { best });
-        rule.log_probability(all.logit(token), all.units(rule))
+    /// The log-probability of a `logit` under the softmax of the row. `best` is its largest, if that is known.
+    pub(crate) fn log_softmax(self, logit: f32, best: Option<f32>) -> f32 {
+        let rule = DrawRule::plain(best.unwrap_or_else(|| dispatch(Largest(self)).0));
+        rule.log_probability(logit, self.units(rule))
     }
 }
 

@@ -7,14 +7,14 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, bits, flag, number, word, wrong_class
+from ..._arguments.scalars import MOST_K, bits, flag, integer, number, word, wrong_class
 from .. import private
 from ..calls.operands import array, computed, expect_rows, expect_tensor, fake_items, is_array, varies, written
 from ..calls.refusals import expect_no_gradient, refuse_derivative, refusing_gradient
 from ..derivatives.kept import kept_logits
 from ..framework import TORCH
 from ..probes import holds, is_traced_numpy_number
-from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .batching import InDims, batch_first, for_each_row, lined_up, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .lean import register_lean
 from .seeds import seeds_of_items
@@ -37,6 +37,7 @@ def _sample(
     temperature_array: Tensor | None = None,
     min_p_array: Tensor | None = None,
     top_p_array: Tensor | None = None,
+    ids: Tensor | None = None,
     *,
     seed: int = 0,
     position: int = 0,
@@ -47,6 +48,7 @@ def _sample(
     log_probabilities: str | None = None,
     top_p_among: str = "survivors",
     max_k: int | None = None,
+    id_offset: int = 0,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
     return _native.sample(TORCH, logits, _with_arrays({**locals()}, _PARAMETERS))
 
@@ -124,7 +126,7 @@ def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
 def _check_derivatives_of_sample(*arguments: Any, **options: Any) -> None:
     """A traced program calls the operator without the checks of `sample`."""
     if options.get("survivors") or options.get("log_probabilities"):
-        # The arrays of floats come last. torch leaves out trailing arguments that have their default.
+        # The arrays of floats follow the positions. torch leaves out trailing arguments that have their default.
         for name, numbers in zip(_FLOATS, arguments[6:], strict=False):
             if numbers is not None:
                 refuse_derivative(name, numbers, "the probabilities")
@@ -135,12 +137,20 @@ def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
     return kept_logits(logits, plain(logits, *arguments, **options) > -torch.inf)
 
 
+def _ids_for_each_row(ids: Tensor | None, logits: Tensor) -> Tensor | None:
+    if ids is None or ids.dim() != 2:
+        return ids
+    return lined_up(ids, logits).expand(*logits.shape[:-1], -1)
+
+
 def _for_all_rows(operator: Any, batched: list[Any]) -> list[Any]:
     """The arguments of one call for the whole batch, which is their first dimension."""
     logits, arguments = batched[0], batched.copy()
     for place, parameter in enumerate(getattr(operator, private.SCHEMA.name).arguments[: len(batched)]):
         if parameter.name == "mask":
             arguments[place] = mask_for_each_row(batched[place], logits, logits.dim() - 1)
+        elif parameter.name == "ids":
+            arguments[place] = _ids_for_each_row(batched[place], logits)
         elif parameter.name.endswith("_array"):
             arguments[place] = for_each_row(batched[place], logits, logits.dim() - 1)
     return arguments
@@ -212,6 +222,8 @@ def sample(
     ks: Any,
     max_k: int | None,
     mask: Any,
+    ids: Any,
+    id_offset: int,
     survivors: bool,
     log_probabilities: str | None,
     top_p_among: str,
@@ -228,6 +240,8 @@ def sample(
     if k is not None:
         k = _with_sign(bits("k", k))
     options = {"survivors": survivors, "log_probabilities": log_probabilities, "top_p_among": word(top_p_among)}
+    numbers["id_offset"] = integer("id_offset", id_offset)
+    arrays.append(array("ids", ids, logits))
     return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, max_k=max_k, **options, **numbers)
 
 

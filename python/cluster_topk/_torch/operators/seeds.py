@@ -4,6 +4,8 @@ With `randomness="different"`, items that share their seeds get others from torc
 chunks of a batch apart, which a rule cannot tell from one another.
 """
 
+from contextlib import nullcontext
+
 import torch
 from torch import Tensor
 
@@ -25,22 +27,20 @@ def seeds_of_items(logits: Tensor, seeds: Tensor | None, number: int, are_indepe
     if are_independent:
         # Rows that were given equal seeds keep equal ones within an item.
         shape = logits.shape[:-1] if has_one_seed else (seeds.shape[0], *[1] * (seeds.dim() - 1))
-    elif has_one_seed and logits.dim() > 2 and not is_wrapped(seeds) and _is_within_different():
+    elif has_one_seed and logits.dim() > 2 and not is_wrapped(seeds) and "Different" in _outer_randomness():
         # In a loop over these items the outer `vmap` would draw anew for each, and so part them.
         shape = logits.shape[1:-1]
     else:
         return seeds
-    # The `vmap` whose rule this is must not see the generator's call. Outer ones do only if some is to part its items,
-    # since their default refuses the call.
-    unseen = torch.DispatchKeySet(torch.DispatchKey.FuncTorchVmapMode)
-    if not _is_within_different():
-        unseen |= torch.DispatchKeySet(torch.DispatchKey.FuncTorchDynamicLayerFrontMode)
-    with private.EXCLUDING_KEYS.get()(unseen):
+    # The `vmap` whose rule this is must not see the generator's call. An outer one with the default would refuse it.
+    is_refused = "Error" in _outer_randomness() and "Different" not in _outer_randomness()
+    outer = private.WITHOUT_TRANSFORMS.get() if is_refused else nullcontext
+    with private.EXCLUDING_KEYS.get()(torch.DispatchKeySet(torch.DispatchKey.FuncTorchVmapMode)), outer():
         random = torch.randint(2**63 - 1, shape, device=logits.device)
     return for_each_row(seeds, logits, logits.dim() - 1) ^ random
 
 
-def _is_within_different() -> bool:
-    """Whether a `vmap` around the one whose rule runs has that randomness."""
+def _outer_randomness() -> list[str]:
+    """That of each `vmap` around the one whose rule runs."""
     outer = [each for each in private.TRANSFORMS.get()()[:-1] if each.key().name == "Vmap"]
-    return any(private.AS_VMAP.get()(each).randomness().name == "Different" for each in outer)
+    return [private.AS_VMAP.get()(each).randomness().name for each in outer]

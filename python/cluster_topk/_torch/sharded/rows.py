@@ -16,7 +16,7 @@ def _divided_dim(placement: Any) -> int | None:
     return None if placement.is_replicate() or placement.is_partial() else int(placement.dim)
 
 
-def _gathering(placements: Sequence[Any], dims: Sequence[int]) -> list[Any]:
+def gathering(placements: Sequence[Any], dims: Sequence[int]) -> list[Any]:
     """The placements in which these dimensions are whole, and no sum is pending."""
     return [Replicate() if _divided_dim(each) in (None, *dims) else each for each in placements]
 
@@ -64,10 +64,13 @@ class Rows:
         if next_n > 1 and other_dims and self.shape[-1] % (next_n * _part_count(x, other_dims[-1])):
             whole_dims.append(other_dims[-1])
         # For arrays with the dimensions of `x`, and for those that begin with the dimensions of the rows.
-        self.of_items = _gathering(x.placements, whole_dims)
+        self.of_items = gathering(x.placements, whole_dims)
         self.of_rows = _without_dim(self.of_items, dim)
         self.are_divided = any(not each.is_replicate() for each in self.of_items)
-        self.keys = self._part(x, self.of_items)
+        self.keys = self._own_keys()
+
+    def _own_keys(self) -> Tensor:
+        return self._part(self.x, self.of_items)
 
     def _part(self, whole: Any, placements: list[Any]) -> Tensor:
         """This rank's part of an array. A plain tensor counts as replicated."""
@@ -102,7 +105,7 @@ class Rows:
             raise ValueError(text)
         while mask.dim() < len(shape):
             mask = mask.unsqueeze(0)
-        return self._part(mask, _gathering(self.of_items, [dim for dim, size in enumerate(mask.shape) if size == 1]))
+        return self._part(mask, gathering(self.of_items, [dim for dim, size in enumerate(mask.shape) if size == 1]))
 
     def joined(self, part: Tensor, *, has_items: bool = True) -> Any:
         """A result of all ranks."""

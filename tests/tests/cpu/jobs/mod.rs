@@ -10,6 +10,7 @@ mod sampling;
 mod short_way;
 mod sparse;
 mod stored_draws;
+mod token_ids;
 
 use cluster_topk::{ArgumentName, BufferName, Error};
 

@@ -9,6 +9,7 @@ mod race;
 mod routing;
 mod sampling;
 mod short_rows;
+mod token_ids;
 mod whole_rows;
 
 pub(crate) use filtering::filter;
@@ -29,6 +30,7 @@ pub(crate) fn add(tests: &mut Tests) {
     sampling::add(tests);
     race::add(tests);
     checks::add(tests);
+    token_ids::add(tests);
     filtering::add(tests);
     short_rows::add(tests);
     whole_rows::add(tests);

@@ -166,6 +166,7 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     let (ks, seeds, positions) =
         (upload(gpu, &case.ks), upload(gpu, &case.seeds), upload(gpu, &case.positions));
     let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
+    let ids = case.ids.as_ref().map(|ids| upload(gpu, ids));
     let unwritten = case.unwritten();
     let mut out = (upload(gpu, &unwritten.0), upload(gpu, &unwritten.1), upload(gpu, &unwritten.2));
     let mut log_probabilities = upload(gpu, &unwritten.3);
@@ -176,7 +177,11 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
         .min_p(DeferredSequence::new(&min_ps))
         .top_p(DeferredSequence::new(&top_ps))
         .top_p_among(case.top_p_among)
-        .log_probabilities(case.among, &mut log_probabilities);
+        .log_probabilities(case.among, &mut log_probabilities)
+        .id_offset(case.id_offset);
+    if let Some(ids) = &ids {
+        sampling = sampling.id_rows(ids, case.length);
+    }
     if case.wants_survivors {
         sampling = sampling.survivors(&mut out.1, &mut out.2);
     }

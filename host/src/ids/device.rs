@@ -1,0 +1,79 @@
+//! The kernel that writes marks into the workspace.
+#![allow(unsafe_code, reason = "a launch is unsafe")]
+
+use super::{IdRows, Marks};
+use crate::error::{BufferName, Error};
+use crate::gpu::{Beside, DeviceMemory, Part};
+use crate::key::Key;
+use crate::table::Mask;
+use cluster_topk_abi::kernel_for;
+use cluster_topk_abi::params::{Eligibility, MarkParams, TableRows};
+use cluster_topk_abi::plan::KernelName;
+
+/// Where a kernel finds ids.
+#[derive(Clone, Copy)]
+pub(crate) struct IdTable {
+    pub(crate) address: u64,
+    /// Elements from those of a row to the next one's.
+    pub(crate) pitch: u64,
+}
+
+impl IdTable {
+    /// How a kernel is told that there is none.
+    pub(crate) const ABSENT: Self = Self { address: 0, pitch: 0 };
+}
+
+/// Each module for lists has it, so a merge of such keys needs no other.
+pub(crate) const fn mark_kernel<K: Key>() -> KernelName {
+    kernel_for!(K::TYPE.width(), "join_lists", "_mark")
+}
+
+impl IdRows<'_, DeviceMemory> {
+    /// They [cover](Self::covers) these dimensions.
+    pub(crate) fn lower<'s>(
+        &'s self,
+        launch: &mut Beside<'s>,
+        dimensions: [usize; 2],
+    ) -> Result<IdTable, Error> {
+        let address = launch.read(BufferName::Ids, &self.ids, self.reached(dimensions) as usize)?;
+        Ok(IdTable { address, pitch: self.pitch as u64 })
+    }
+}
+
+impl Marks<Part<u32>> {
+    pub(crate) fn mask<'m>(&self) -> Mask<'m, DeviceMemory> {
+        self.mask_of(self.words.view())
+    }
+
+    /// The same for a kernel.
+    pub(crate) const fn lowered(&self) -> Eligibility {
+        let words = self.length.div_ceil(32);
+        let rows = TableRows { pitch: words as u64, count: self.rows as u64, ..TableRows::SHARED };
+        Eligibility { mask: self.words.address, rows, words: words as u32, ..Eligibility::ALL }
+    }
+
+    /// Writes them. The launch has turned to the [kernel](mark_kernel).
+    ///
+    /// # Safety
+    ///
+    /// The launch has begun. The `ids` and the `given` mask cover the rows for which the words were taken.
+    pub(crate) unsafe fn write(
+        &self,
+        launch: &Beside<'_>,
+        ids: IdTable,
+        given: Eligibility,
+    ) -> Result<(), Error> {
+        let of_threads = |threads_log2| MarkParams {
+            ids: ids.address,
+            id_pitch: ids.pitch,
+            given,
+            words: self.words.address,
+            rows: self.rows as u32,
+            length: self.length as u32,
+            threads_log2,
+            reserved: 0,
+        };
+        // SAFETY: the caller's promise.
+        unsafe { launch.launch_for_items([self.rows, self.length.div_ceil(32)], of_threads) }
+    }
+}

@@ -1,0 +1,39 @@
+"""`route` of a `DTensor`."""
+
+import math
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from ..calls.operands import from_front
+from ..probes import is_compiling
+from .arguments import refuse_given_results, rows_of, tensor_of
+from .rows import Rows
+from .strided import is_strided, outside_the_graph
+
+
+def _own_count(rows: Rows, count: Tensor) -> Tensor:
+    """How many of the first `count` tokens this rank has. They are its first ones, too."""
+    places = torch.arange(math.prod(rows.shape), device=rows.keys.device).view(rows.shape)
+    return (rows.own("the tokens", places) < count.long()).sum().to(count.dtype)
+
+
+def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, arguments: dict[str, Any]) -> list[Any]:
+    """`function` routes plain logits."""
+    if is_compiling() and is_strided(logits.placements):
+        return list(outside_the_graph(route, function, logits, arguments))
+    refuse_given_results({"out": arguments["out"]})
+    rows = rows_of(logits, from_front(logits, -1))
+    own = {name: rows.whole(value) for name, value in arguments.items() if name != "padding"}
+    padding = arguments["padding"]
+    if rows.are_divided and padding is not None:
+        own["padding"] = rows.own("padding", tensor_of(rows, "padding", padding, "bool"))
+    else:
+        own["padding"] = rows.whole(padding)
+    count = own["unpadded_tokens"]
+    # The local call refuses any other form.
+    if rows.are_divided and isinstance(count, Tensor) and count.dim() == 0:
+        own["unpadded_tokens"] = _own_count(rows, count)
+    return [rows.joined(part) for part in function(rows.keys, own)]

@@ -1,0 +1,224 @@
+"""Cases of `sharded_ranks.py` for rows that are split: their results, and the bytes that a rank sends."""
+
+from functools import cache, partial
+from itertools import product
+
+import pytest
+import torch
+from torch.distributed.device_mesh import DeviceMesh
+from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
+from torch.testing import assert_close
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from cluster_topk import sample, select, topk
+
+# The ranks of each mesh, and how they divide 5 rows.
+LAYOUTS = {
+    "two ranks": ((0, 1), [Shard(1)]),
+    "three ranks": ((0, 1, 2), [Shard(1)]),
+    "four ranks": ((0, 1, 2, 3), [Shard(1)]),
+    "two axes": (((0, 1), (2, 3)), [Shard(1), Shard(1)]),
+    "divided rows": (((0, 1), (2, 3)), [Shard(0), Shard(1)]),
+    "replicas": (((0, 1), (2, 3)), [Shard(1), Replicate()]),
+}
+ROWS = 5
+SEEDS = {"seed": torch.arange(ROWS) + 3, "position": 2}
+assert_same = partial(assert_close, rtol=0, atol=0, equal_nan=True)
+
+
+@cache
+def mesh_of(ranks):
+    return DeviceMesh("cpu", ranks)
+
+
+def tied(*shape, dtype=torch.float32):
+    """Few different numbers, with both zeros and some that are not finite."""
+    generator = torch.manual_seed(sum(shape))
+    x = torch.randint(-6, 7, shape, generator=generator) / 2
+    odd = torch.tensor([-0.0, torch.nan, -torch.inf])[torch.randint(3, shape, generator=generator)]
+    return x.where(torch.rand(shape, generator=generator) > 0.03, odd).to(dtype)
+
+
+class Sent(TorchDispatchMode):
+    """The bytes that this rank gives to each collective."""
+
+    def __init__(self):
+        super().__init__()
+        self.bytes = []
+
+    def __torch_dispatch__(self, function, types, arguments=(), keywords=None):
+        if DTensor in types:
+            return NotImplemented
+        if "c10d" in function.namespace and any(word in function.__name__ for word in ("all_", "reduce", "broadcast")):
+            self.bytes.append(arguments[0].nbytes)
+        return function(*arguments, **keywords or {})
+
+
+def sent_by(call, x):
+    with Sent() as sent:
+        call(x)
+    return sent.bytes
+
+
+def assert_as_whole(call, whole, layout):
+    """Returns the `DTensor`, or None on a rank outside the mesh."""
+    ranks, placements = LAYOUTS[layout]
+    x = distribute_tensor(whole, mesh_of(ranks), placements)
+    found, expected = call(x), call(whole)
+    assert [None if each is None else (each.shape, each.dtype) for each in found] == [
+        None if each is None else (each.shape, each.dtype) for each in expected
+    ]
+    if x.device_mesh.get_coordinate() is None:
+        return None
+    for ours, theirs in zip(found, expected, strict=True):
+        if ours is not None:
+            assert_same(ours.full_tensor(), theirs)
+    return x
+
+
+def assert_sends(call, whole, layout, items):
+    """So many candidates of each row, or with None the shard."""
+    x = assert_as_whole(call, whole, layout)
+    if x is None:
+        return
+    first, *_ = sent = sent_by(call, x)
+    if items is None:
+        assert first >= x.to_local().nbytes, sent
+    else:
+        assert first == len(x.to_local()) * items * (whole.itemsize + 4), sent
+        assert len(sent) == (2 if layout == "two axes" else 1), sent
+
+
+CONTRACTS = [
+    {},
+    {"largest": False, "nans": "last"},
+    {"by_magnitude": True, "tie_break": "prefer_larger_index", "index_dtype": torch.int32},
+    {"order": "sorted_by_index", "nans": "smallest"},
+]
+
+
+def selections(layout, _):
+    for options, dtype in zip(CONTRACTS, (torch.float32, torch.bfloat16, torch.float64, torch.float16), strict=True):
+        assert_sends(partial(topk, k=20, **options), tied(ROWS, 1001, dtype=dtype), layout, 20)
+    whole = tied(ROWS, 1001)
+    wanted = {"values": False, "raw_indices": True, "item_counts": True, "kth_values": True, "better_counts": True}
+    assert_sends(partial(select, k=90, **wanted), whole, layout, 90)
+    for options in ({"tie_counts": True}, {"mask": whole > 0}, {"always_last": 1}, {"k": 400}):
+        assert_sends(partial(select, **{"k": 20, **options}), whole, layout, None)
+    assert_sends(partial(topk, k=3), torch.arange(ROWS * 300).view(ROWS, 300).to(torch.int8), layout, 3)
+
+
+def weak_contracts(layout, _):
+    def in_order(x, **options):
+        values, indices = (each.full_tensor() if isinstance(each, DTensor) else each for each in topk(x, 7, **options))
+        return indices.sort().values, values.sort().values
+
+    ranks, placements = LAYOUTS[layout]
+    whole = torch.randperm(ROWS * 200, generator=torch.manual_seed(0)).view(ROWS, 200)
+    x = distribute_tensor(whole, mesh_of(ranks), placements)
+    if x.device_mesh.get_coordinate() is not None:
+        for options in ({"sorted": False}, {"determinism": "not_guaranteed"}, {"tie_break": "unspecified"}):
+            assert_same(in_order(x, **options), in_order(whole))
+
+
+def draws(layout, _):
+    for dtype in (torch.float32, torch.bfloat16):
+        whole = tied(ROWS, 1001, dtype=dtype)
+        whole[1], whole[2, 300:] = -torch.inf, torch.nan
+        temperatures = [0.0, 1.0, 0.7, 3.0, torch.inf]
+        for options, items in [
+            ({"k": 20, "top_p": 0.9, "min_p": 0.1, "survivors": True, "log_probabilities": "survivors"}, 20),
+            ({"ks": [1, 30, 2, 7, 30], "max_k": 30, "temperature": temperatures, "id_offset": 77}, 30),
+            ({"temperature": temperatures}, 1),
+            ({"k": -1, "id_offset": 2**31 - 1002}, 1),
+            ({"top_p": 0.9}, None),
+            ({"ks": [0, 3, 0, 3, 3]}, None),
+            ({"k": 20, "top_p": 0.1, "top_p_among": "vocabulary"}, None),
+            ({"k": 20, "log_probabilities": "vocabulary"}, None),
+            ({"log_probabilities": "survivors"}, None),
+            ({"k": 20, "mask": whole < 2}, None),
+            ({"k": 20, "ids": torch.arange(1001).flip(0)}, None),
+            ({"k": 20, "ids": torch.arange(ROWS * 1001).view(ROWS, 1001)}, None),
+        ]:
+            assert_sends(partial(sample, **SEEDS, **options), whole, layout, items)
+
+
+def short_and_empty_shards(_):
+    """Four ranks have 3, 3, 3 and 0 of nine keys, and 5, 5, 5 and 2 of 17."""
+    for (length, k), layout in product([(9, 1), (17, 3)], ["four ranks", "two axes"]):
+        whole = tied(ROWS, length, dtype=torch.float64)
+        assert_sends(partial(topk, k=k, largest=False), whole, layout, k)
+    for options in ({}, {"k": 1}):
+        assert_sends(partial(sample, **SEEDS, **options), tied(ROWS, 9), "four ranks", 1)
+    # One of the two halves of the mesh has no row.
+    assert_sends(partial(topk, k=2), tied(1, 100), "divided rows", 2)
+    assert_sends(partial(sample, seed=[1], position=0), tied(1, 100), "divided rows", 1)
+
+
+def gradients(layout, _):
+    ranks, placements = LAYOUTS[layout]
+    for length, k in (301, 20), (9, 1):
+        whole = torch.randperm(ROWS * length, generator=torch.manual_seed(0)).view(ROWS, length).float()
+        x = distribute_tensor(whole, mesh_of(ranks), placements).requires_grad_()
+        if x.device_mesh.get_coordinate() is None:
+            continue
+        values, indices = topk(x, k)
+        factors = torch.arange(1.0, ROWS * k + 1).view(ROWS, k)
+        of_values = distribute_tensor(factors, x.device_mesh, values.placements)
+        with Sent() as sent:
+            (gradient,) = torch.autograd.grad(values, x, of_values)
+        assert (list(gradient.placements), sent.bytes) == (placements, [])
+        assert_same(indices.full_tensor(), whole.topk(k).indices)
+        assert_same(gradient.full_tensor(), torch.zeros_like(whole).scatter(1, whole.topk(k).indices, factors))
+        assert sent_by(partial(topk, k=k), x)[0] == len(x.to_local()) * k * 4
+
+
+def other_dimensions(mesh):
+    whole = tied(3, 200, 5)
+    x = distribute_tensor(whole, mesh, [Shard(1), Shard(2)])
+    for ours, theirs in zip(topk(x, 4, 1), topk(whole, 4, 1), strict=True):
+        assert (ours.placements, ours.to_local().is_contiguous()) == ((Replicate(), Shard(2)), True)
+        assert_same(ours.full_tensor(), theirs)
+    assert sent_by(partial(topk, k=4, dim=1), x) == [x.to_local()[:, :4].numel() * 8]
+    row = distribute_tensor(whole.flatten(), mesh, [Shard(0), Shard(0)])
+    for k in (None, 9):
+        draw = partial(sample, k=k, seed=1, position=0)
+        assert_same(draw(row).tokens.full_tensor(), draw(whole.flatten()).tokens)
+    pending = DTensor.from_local(torch.arange(100.0) + 100 * mesh.get_local_rank(1), mesh, [Partial(), Shard(0)])
+    assert [each.full_tensor().tolist() for each in topk(pending, 2)] == [[398, 396], [199, 198]]
+
+
+def refusals(mesh):
+    """On all ranks, or some would wait for the others."""
+    x = distribute_tensor(tied(4, 100), mesh, [Shard(0), Shard(1)])
+    for seed in (1, torch.tensor(1)):
+        with pytest.raises(ValueError, match=r"divided among the ranks: pass an array of seeds with the shape \[4\]"):
+            sample(x, 2, seed=seed, position=0)
+    draw = partial(sample, x, seed=[1, 2, 3, 4], position=0)
+    for options, text in [
+        ({"id_offset": 2**31 - 90}, "an id"),
+        ({"k": 2, "id_offset": -1}, "id_offset"),
+        ({"temperature": -1.0}, "temperature"),
+        ({"k": 2, "top_p": [0.5] * 3}, "top_p has the shape"),
+        ({"ks": [3] * 4, "max_k": 2}, "k"),
+    ]:
+        with pytest.raises(ValueError, match=text):
+            draw(**options)
+    with pytest.raises(TypeError, match="gradient"):
+        sample(x.requires_grad_(), 2, seed=[1, 2, 3, 4], position=0, survivors=True)
+
+
+def compiled(mesh):
+    def call(x):
+        return *topk(x, 3), sample(x, 5, **SEEDS).tokens, sample(x, **SEEDS).tokens
+
+    whole = torch.randn(ROWS, 101, generator=torch.manual_seed(0))
+    x = distribute_tensor(whole, mesh, [Shard(0), Shard(1)])
+    found = torch.compile(call, fullgraph=True, backend="aot_eager")(x)
+    assert_same([each.full_tensor() for each in found], list(call(whole)))
+
+
+CASES = {
+    f"{case.__name__} of split rows, on {layout}": partial(case, layout)
+    for case, layout in product((selections, weak_contracts, draws, gradients), LAYOUTS)
+} | {f"split rows: {case.__name__}": case for case in (short_and_empty_shards, other_dimensions, refusals, compiled)}

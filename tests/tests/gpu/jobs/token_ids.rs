@@ -1,0 +1,63 @@
+//! Draws whose tokens have ids.
+
+use super::sampling::drawn;
+use super::whole_rows::engines;
+use super::{captured, download, env, upload, workspace};
+use crate::harness::Tests;
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::{Draw, sample_all};
+use cluster_topk::{Error, Gpu};
+use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, unweighed};
+use cluster_topk_tests::sampling::Case;
+use cluster_topk_tests::stored_draws::Kind;
+use cluster_topk_tests::token_ids::cases;
+use half::bf16;
+use std::assert_matches;
+
+pub(super) fn add(tests: &mut Tests) {
+    tests.add("small::draws_with_ids", |device| as_the_whole_row(device.runner.gpu()));
+    tests.add("small::draws_with_shared_ids", |device| shared_ids(device.runner.gpu()));
+}
+
+/// Each kernel that draws: behind a sort, by teams, by blocks and by clusters.
+fn as_the_whole_row(gpu: &Gpu) {
+    let engines = engines(gpu);
+    for seed in 0..20 {
+        let shape = [(4, 90, 7), (3, 700, 50), (5, 40, 0), (3, 1000, 0), (1, 16_500, 0)][seed as usize % 5];
+        for (nth, (case, expected)) in cases(seed, shape).into_iter().enumerate() {
+            let engine = &engines[seed as usize % 3];
+            let found = if seed % 2 == 0 {
+                drawn(engine, &case, |x| x)
+            } else {
+                drawn(engine, &case, bf16::from_f32)
+            };
+            assert!(found == expected, "seed {seed}, case {nth}: {:?} for {:?}", found.0, expected.0);
+        }
+    }
+    // The last ids, in a row that is checked.
+    let id_offset = i32::MAX as usize - 16_500;
+    let case = unweighed(Case { rows: 2, id_offset, ..at_the_edge_of_top_p(Kind::Flat, 16_500, 0.0, 0.75) });
+    assert_eq!(drawn(gpu, &case, |logit| logit).0, case.on_cpu(|logit| logit).0);
+}
+
+/// A graph reads the ids anew at each launch.
+fn shared_ids(gpu: &Gpu) {
+    let (logits, mut ids, mut tokens) =
+        (upload(gpu, &[0f32; 6]), upload(gpu, &[-1i64, 7, -1]), upload(gpu, &[-7; 2]));
+    let env = env(gpu);
+    macro_rules! sampling {
+        () => {
+            sample_all(Segments::rows(&logits, 2, 3), Draw { seed: 0, position: 0 }, &mut tokens).ids(&ids)
+        };
+    }
+    assert_matches!(sampling!().run(&env), Err(Error::WorkspaceMissing { .. }));
+    let mut workspace = workspace(gpu, sampling!().workspace_bytes(&env));
+    sampling!().prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    let graph = captured(gpu, || unsafe { sampling!().workspace(&mut workspace).capture(&env) }.unwrap());
+    for (given, token) in [([-1, 7, -1, 0], 7), ([-1, -1, 1 << 30, 0], 1 << 30), ([-1, -1, -1, 0], -1)] {
+        gpu.stream().memcpy_htod(&given, &mut ids).unwrap();
+        graph.launch().unwrap();
+        assert_eq!(download(gpu, &tokens), [token; 2]);
+    }
+}
