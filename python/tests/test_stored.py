@@ -178,3 +178,13 @@ def test_an_exported_program_that_checks_its_lists(kind):
     check.target(layout, index_dtype, [each if isinstance(each, int) else 3 for each in integers], floats)
     with pytest.raises(ValueError, match="lengths"):
         check.target(layout, index_dtype, [each if isinstance(each, int) else 2 for each in integers], floats)
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_whose_tokens_have_ids(kind):
+    import cluster_topk.ops  # noqa: F401
+
+    if kind.xp.__version__ < "2.11":
+        pytest.skip("there is no fixture for this version of torch")
+    program = kind.xp.export.load(STORED / "1cd23839-ids-torch-2.11.pt2")
+    assert kind.lists(program.module()(kind.put([[1, 4, 9]], "float32"))) == [[14], [32]]
