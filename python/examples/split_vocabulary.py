@@ -18,8 +18,8 @@ from cluster_topk import sample
 NAME = "openai-community/gpt2"
 
 
-@torch.no_grad()
 def main() -> None:
+    torch.set_grad_enabled(False)
     device = "cuda" if torch.cuda.device_count() >= int(os.environ["LOCAL_WORLD_SIZE"]) else "cpu"
     distributed.init_process_group("nccl" if device == "cuda" else "gloo")
     mesh = init_device_mesh(device, (distributed.get_world_size(),))

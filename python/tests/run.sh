@@ -31,7 +31,7 @@ for kind in "${kinds[@]}"; do
     # It compiles 42 kernels.
     jobs=("$kind test_sparse.py" "${jobs[@]}")
     case $kind in
-    torch-cuda) jobs+=("$kind "{"test_torch_cuda.py compile","test_torch_cuda.py graph and not compile","test_torch_cuda.py not graph"}) ;;&
+    torch-cuda) jobs+=("$kind "{"test_torch_cuda.py compile","test_torch_cuda.py graph and not compile","test_torch_cuda.py not graph",test_torch_cuda_adapters.py}) ;;&
     torch*) jobs+=("$kind test_torch_patch.py "{samples,"not samples"}) ;;&
     torch*) jobs+=("$kind test_torch_patch_unchanged.py "{scratch,"not scratch"} "$kind "{test_torch_freed.py,test_torch_patch_repeats.py}) ;;&
     torch*) jobs+=("$kind test_torch.py "{compile,"opcheck or tracers","not compile and not opcheck and not tracers"} "$kind test_torch_operators.py "{compile,"not compile"}) ;;&

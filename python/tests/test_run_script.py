@@ -25,7 +25,6 @@ NOT_FOR_A_GPU = (
     "torch_anywhere",
     "torch_cache",
     "torch_cooperation",
-    "torch_cuda_adapters",
     "torch_private",
     "torch_programs",
     "torch_saved",

@@ -7,6 +7,8 @@ import importlib
 import inspect
 import os
 import sys
+from functools import partial
+from itertools import product
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
@@ -518,8 +520,8 @@ def batch_of(ks, top_ps, min_ps, temperatures=(0.7, 1.0, 1.3), **more):
     return SamplingBatchInfo(5000, "cpu", top_ks=ints(*ks), facts=facts, **more, **floats)
 
 
-def tokens_of(with_sampler, logits, batch):
-    return with_sampler(LogitsProcessorOutput(next_token_logits=logits), batch, False, [], [], None)
+def tokens_of(with_sampler, logits, batch, positions=None):
+    return with_sampler(LogitsProcessorOutput(next_token_logits=logits), batch, False, [], [], positions)
 
 
 def sampled(with_sampler, ks, top_ps, min_ps, logprob_logits=None, **more):
@@ -672,15 +674,75 @@ def test_no_draw_waits_for_the_compiler():
                 sample(logits, k, seed=0, position=0)
 
 
-def test_a_draw_with_a_seed_goes_to_the_original(samplers, monkeypatch):
+@pytest.mark.parametrize("rule", [(TOP_K_ALL, 1, 0), (40, 1, 0), (TOP_K_ALL, 0.9, 0), (300, 0.8, 0.01)])
+@pytest.mark.parametrize("dtype", [torch.int64, torch.int32])
+def test_a_seeded_token_depends_on_nothing_else_in_its_batch(samplers, rule, dtype):
+    def last_token(others, seed, position):
+        rows = len(others) + 1
+        batch = batch_of(
+            *zip(*others, rule, strict=True), [0.8] * rows, sampling_seeds=torch.tensor([*range(rows - 1), seed])
+        )
+        logits = torch.cat([scores(2, 5000, seed=1)[: rows - 1], row])
+        return tokens_of(samplers[0], logits, batch, torch.tensor([9] * (rows - 1) + [position], dtype=dtype))[
+            -1
+        ].item()
+
+    row, found = scores(1, 5000), set()
+    options = dict(zip(("k", "top_p", "min_p"), rule, strict=True), temperature=0.8, top_p_among="vocabulary")
+    for seed, position in product([7, -(2**63), 2**63 - 1], range(4)):
+        found.add(expected := sample(row, seed=[seed], position=position, **options).tokens.item())
+        for others in ([], [(1, 1, 0)], [(5, 0.5, 0.1), (TOP_K_ALL, 1, 0)]):
+            assert last_token(others, seed, position) == expected
+    assert len(found) > 6
+
+
+@pytest.mark.parametrize("ks", [[TOP_K_ALL] * 3, [9, 1, 50]])
+def test_the_deterministic_mode_keeps_the_bits_of_its_log_probabilities(samplers, monkeypatch, ks):
+    for each in samplers:
+        each.enable_deterministic = True
+    draw = partial(sampled, ks=ks, top_ps=[1] * 3, min_ps=[0] * 3, sampling_seeds=torch.full((3,), 42))
+    # An unfiltered row's support would exceed what SGLang returns.
+    monkeypatch.setattr(samplers[0], "sampling_mask_max_tokens", 5000)
+    tokens, supports, log_probabilities = draw(samplers[0])
+    assert [len(each) for each in supports] == [min(k, 5000) for k in ks]
+    logits = (3 * scores(3, 5000)).div_(torch.tensor([[0.7], [1.0], [1.3]]))
+    assert log_probabilities.equal(torch.nn.functional.log_softmax(logits, dim=-1)[range(3), tokens])
+
+
+@pytest.mark.parametrize("k", [9, TOP_K_ALL])
+def test_on_policy_training_goes_to_the_original(samplers, monkeypatch, k):
     # Theirs hashes in a compiled kernel.
     monkeypatch.setattr(sampler, "multinomial_with_seed", lambda logs, seeds, positions: seeds[:, None])
+    for each in samplers:
+        each.rl_on_policy_target, each.use_log_softmax_logprob, each.enable_deterministic = "fsdp", True, True
+    batch = batch_of([k] * 3, [1] * 3, [0] * 3, sampling_seeds=torch.arange(3))
     with logged() as lines:
-        ours, theirs = (
-            sampled(each, [9] * 3, [1] * 3, [0] * 3, sampling_seeds=torch.arange(3))[0] for each in samplers
-        )
+        ours, theirs = (tokens_of(each, scores(3, 5000), batch, torch.arange(3)) for each in samplers)
     assert ours.equal(theirs)
-    assert lines == ["the sampler is left to the original: a draw with a seed depends on the rank of each token"]
+    assert lines == [
+        "the sampler is left to the original: a trainer must reproduce its numbers, for --rl-on-policy-target"
+    ]
+
+
+def test_the_check_takes_a_seeded_batch_without_a_filter(samplers, monkeypatch):
+    monkeypatch.setattr(sampler, "multinomial_with_seed", lambda logs, seeds, positions: seeds[:, None])
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    batch = batch_of([TOP_K_ALL] * 3, [1] * 3, [0] * 3, sampling_seeds=torch.arange(3))
+    with logged() as lines:
+        assert tokens_of(samplers[0], 4 * scores(3, 5000), batch, torch.arange(3)).tolist() == [0, 1, 2]
+    assert lines == ["the sampler: 0 of 1 checked calls have differed"]
+
+
+def seeded_text(server, prompt, rule):
+    """It is the same alone, and beside greedy, filtered and unseeded requests."""
+    texts = []
+    for others in ([], [{"temperature": 0}], [{"top_k": 5}, {"top_p": 0.3, "sampling_seed": 1}, {}]):
+        parameters = [{"max_new_tokens": 12, "ignore_eos": True, **each} for each in (*others, rule)]
+        texts.append(
+            server.generate(input_ids=[prompt] * len(parameters), sampling_params=parameters)[-1]["output_ids"]
+        )
+    assert texts == [texts[0]] * 3
+    return texts[0]
 
 
 def test_a_whole_server(tmp_path):
@@ -706,6 +768,15 @@ def test_a_whole_server(tmp_path):
                 assert all(kept_by_sglang(row, **rule)[token] > 0 for row, token in zip(steps, tokens, strict=True))
                 expected = (steps / rule.get("temperature", 1)).log_softmax(-1)[range(4), tokens]
                 assert [each[0] for each in logprobs] == pytest.approx(expected.tolist(), abs=1e-3)
+        for rule in ({}, {"top_p": 0.9}, {"top_k": 20, "temperature": 1.3}):
+            texts = {seed: seeded_text(server, prompt, {"sampling_seed": seed, **rule}) for seed in (7, 8)}
+            assert texts[7] != texts[8]
+            # Each token is the library's, for the position of the token before it.
+            steps = model(torch.tensor([prompt + texts[7]])).logits[0, len(prompt) - 1 : -1].detach()
+            positions = torch.arange(len(steps)) + len(prompt) - 1
+            options = {"k" if name == "top_k" else name: value for name, value in rule.items()}
+            drawn = sample(steps, seed=[7] * len(steps), position=positions, **options).tokens
+            assert drawn.tolist() == texts[7]
         lines = server.log.read_text().splitlines()
     assert not [line for line in lines if "Failed to" in line and "plugin" in line]
     said = [line.partition("cluster_topk: ")[2] for line in lines if "cluster_topk: " in line]

@@ -10,6 +10,7 @@ import torch
 from adapters import as_sets, by_expert, complaints, ints, logged, scores
 from torch.testing import assert_close
 
+from cluster_topk import sample
 from cluster_topk.integrations import _draw, _filter, _order, _replacement, sglang, vllm
 
 pytestmark = pytest.mark.only("torch-cuda")
@@ -67,6 +68,44 @@ def test_a_filter_and_a_draw(kind):
     assert_close(kept.cpu(), x.where(x >= x.topk(3).values[[0, 1], [0, 2]][:, None], -torch.inf))
     tokens = _draw.drawn(x.cuda(), 3, ks=ints(1, 1).cuda())
     assert tokens.tolist() == x.argmax(-1).tolist()
+
+
+@pytest.fixture(params=["eager", pytest.param("graph", marks=pytest.mark.real_gpu)])
+def repeatable(request):
+    """Turns a call into one that runs it again, or replays its graph."""
+
+    def captured(call):
+        call()
+        with torch.cuda.graph(graph := torch.cuda.CUDAGraph()):
+            result = call()
+        return lambda: graph.replay() or result
+
+    return captured if request.param == "graph" else lambda call: call
+
+
+@pytest.mark.parametrize("most_k", [50, None])
+def test_sglangs_seeded_draw_gives_the_tokens_of_the_cpu(kind, repeatable, most_k):
+    # The last row is padding, whose slot has a top-k of 1 and the seed 0.
+    x = torch.cat([scores(2, 9000), torch.zeros(1, 9000)])
+    rule = {"seed": torch.tensor([7, -3, 0]), "ks": ints(50, 20, 1), "top_p": torch.tensor([0.9, 1, 1])}
+    there = {name: each.cuda() for name, each in rule.items()}
+    logits, positions = x.cuda(), torch.zeros(3, dtype=torch.int32).cuda()
+    draw = repeatable(lambda: _draw.drawn(logits, most_k, position=positions, top_p_among="vocabulary", **there))
+    for position in (4, 5):
+        positions.copy_(ints(position, position, 0))
+        expected = sample(x, position=[position, position, 0], top_p_among="vocabulary", **rule).tokens
+        assert draw().tolist() == expected.tolist()
+
+
+def test_vllms_draw_has_new_tokens_each_time(kind, repeatable):
+    x = torch.cat([scores(3, 9000), torch.full((1, 9000), torch.nan)])
+    logits, k, p = x.cuda(), ints(1, 500, 9000, 9000).cuda(), torch.tensor([1, 1, 0.9, 1]).cuda()
+    draw, found = repeatable(lambda: vllm.flashinfer_sample(logits, k, p).result), []
+    for _ in range(2):
+        found.append(draw().tolist())
+        assert (found[-1][0], found[-1][3]) == (x[0].argmax(), 0)
+        assert found[-1][1] in x[1].topk(500).indices
+    assert found[0] != found[1]
 
 
 def test_a_check_compares_on_the_gpu_but_not_in_a_graph(kind, monkeypatch):

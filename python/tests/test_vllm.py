@@ -49,10 +49,11 @@ from vllm.models.qwen4_exp.nvidia.ops import qsa_indexer
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
 from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p_pytorch
 from vllm.v1.worker.gpu import model_runner
+from vllm.v1.worker.gpu.sample import sampler as gpu_sampler
 from vllm.v1.worker.gpu.sample import states
 
-from cluster_topk import select
-from cluster_topk.integrations import _filter, _indexer, _log, _order
+from cluster_topk import sample, select
+from cluster_topk.integrations import _draw, _filter, _indexer, _log, _order
 
 pytestmark = pytest.mark.only("torch")
 THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
@@ -91,14 +92,16 @@ def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
 
     monkeypatch.setenv("CLUSTER_TOPK", "sampler")
     monkeypatch.setattr(adapter, "_installed", set())
-    monkeypatch.setattr(sampler, "apply_top_k_top_p", changed)
+    names = "apply_top_k_top_p", "flashinfer_sample"
+    for name in names:
+        monkeypatch.setattr(sampler, name, changed)
     with logged() as lines:
         load()
         monkeypatch.setattr(vllm, "__version__", "0.37.0")
         load()
-    assert sampler.apply_top_k_top_p is changed
+    assert sampler.apply_top_k_top_p is sampler.flashinfer_sample is changed
     assert lines == [
-        "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)",
+        *(f"{name} is left to the original: its parameters are unknown, (logits, k, p, min_p=None)" for name in names),
         f"vllm 0.37.0 is left as it is: the adapter knows 0.36{TO_TRY}",
     ]
 
@@ -427,15 +430,98 @@ def test_the_check_ignores_the_tail_of_a_row_without_a_filter(monkeypatch):
     assert lines == ["apply_top_k_top_p: 0 of 1 checked calls have differed"]
 
 
-def test_their_warm_up_compiles_the_filter(monkeypatch):
+def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
     prepared = []
-    monkeypatch.setattr(_filter, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
-    # As with FlashInfer, the sampler itself does not reach the filter.
+    for module in (_filter, _draw):
+        monkeypatch.setattr(module, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
+    # The sampler itself reaches neither.
     runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
     runner.model.compute_logits.return_value = torch.zeros(1, 9).bfloat16()
     monkeypatch.setattr(model_runner, "InputBatch", MagicMock())
     model_runner.GPUModelRunner._dummy_sampler_run(runner, torch.zeros(1, 4))
-    assert prepared == [(("the sampler", torch.float32), torch.device("cpu"))]
+    assert prepared == [(what, torch.device("cpu")) for what in [("the sampler", torch.float32), ("the draw",)]]
+
+
+def test_no_draw_loads_a_kernel_after_the_warm_up():
+    import emulated
+
+    _draw.prepare_draw(emulated.empty((1,), "float32"), knows_most_k=False)
+    for rows, vocabulary in [(1, 32_000), (3, 262_144), (40, 128_256), (1024, 151_936)]:
+        logits = emulated.broadcast_to(emulated.empty((vocabulary,), "float32"), (rows, vocabulary))
+        ks, top_ps = emulated.empty((rows,), "int32"), emulated.empty((rows,), "float32")
+        for rule in ({"ks": ks}, {"top_p": top_ps}, {"ks": ks, "top_p": top_ps}):
+            # A capture refuses a kernel that is not loaded.
+            with emulated.graph():
+                sample(logits, seed=emulated.empty((rows,), "int64"), position=0, **rule)
+
+
+def drawn_by_their_sampler(logits, k, p, *, has_seed=False):
+    """Through their choice between FlashInfer and their own race."""
+    own = MagicMock(use_flashinfer=True, **{"apply_sampling_params.return_value": logits})
+    own._sample_random = partial(gpu_sampler.Sampler._sample_random, own)
+    own.sampling_states.get_top_k_top_p.return_value = k, p
+    own.sampling_states.any_greedy.return_value, own.sampling_states.any_explicit_seed.return_value = False, has_seed
+    return gpu_sampler.Sampler.sample(own, logits, *[None] * 7)[0]
+
+
+@pytest.mark.parametrize(("k", "p"), [(6, None), (None, 0.5), (30, 0.5), (100, 0.7), (6, 1.0)])
+def test_tokens_are_as_frequent_as_they_are_likely(k, p):
+    row, rows = scores(1, 100), 2000
+    k, p = k and torch.full((rows,), k, dtype=torch.int32), p and torch.full((rows,), p)
+    logits = row.repeat(rows, 1)
+    expected = apply_top_k_top_p_pytorch(logits.clone(), k, p).softmax(-1).sum(0)
+    torch.manual_seed(0)
+    first, second = (drawn_by_their_sampler(logits, k, p) for _ in range(2))
+    assert (first.dtype, first.shape, logits.equal(row.expand(rows, -1))) == (torch.int64, (rows,), True)
+    assert ((first.bincount(minlength=100) - expected).abs() <= 4 * expected.sqrt()).all()
+    # Each step has new random numbers, and the ranks of a server have the same.
+    torch.manual_seed(0)
+    assert (first.equal(second), first.equal(drawn_by_their_sampler(logits, k, p))) == (False, True)
+
+
+def test_a_row_without_any_token_gives_a_valid_one():
+    logits = torch.tensor([[-torch.inf] * 3, [torch.nan] * 3, [0, torch.nan, 99]])
+    assert drawn_by_their_sampler(logits, ints(2, 2, 3), None).tolist() == [0, 0, 2]
+
+
+def test_a_seeded_batch_keeps_their_race(monkeypatch):
+    monkeypatch.setattr(gpu_sampler, "gumbel_sample", lambda logits, *more, **options: logits.isfinite().sum(-1))
+    assert drawn_by_their_sampler(scores(2, 100), ints(7, 9), None, has_seed=True).tolist() == [7, 9]
+
+
+@pytest.fixture
+def flashinfer(monkeypatch):
+    """It draws the best token."""
+    names = "top_p_sampling_from_probs", "top_k_sampling_from_probs", "top_k_top_p_sampling_from_logits"
+    draws = dict.fromkeys(names, lambda x, *more, **options: x.argmax(-1).int())
+    monkeypatch.setitem(sys.modules, "flashinfer", SimpleNamespace(sampling=SimpleNamespace(**draws)))
+
+
+def test_a_draw_with_generators_goes_to_the_original(flashinfer):
+    with logged() as lines:
+        tokens = sampler.flashinfer_sample(scores(2, 100), ints(50, 50), None, {0: torch.Generator()})
+    assert tokens.tolist() == scores(2, 100).argmax(-1).tolist()
+    assert lines == ["flashinfer_sample is left to the original: its requests have generators"]
+
+
+KS, TOP_PS = ints(1, 50, 5000, 4500), torch.tensor([0.9, 0.5, 0.95, 1.0])
+
+
+@pytest.mark.parametrize(("k", "p"), [(KS, None), (None, TOP_PS), (KS, TOP_PS)])
+def test_the_check_of_the_draw(flashinfer, monkeypatch, k, p):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    for logits in (30 * scores(4, 5000), tied_scores(4, 5000)):
+        with logged() as lines:
+            assert sampler.flashinfer_sample(logits, k, p).tolist() == logits.argmax(-1).tolist()
+        assert lines == ["flashinfer_sample: 0 of 1 checked calls have differed"]
+    for owner, name, wrong in (
+        (_draw, "sample", lambda logits, **rule: sample(-logits, **rule)),
+        (_filter, "filter_logits", lambda logits, k, **rule: logits),
+    ):
+        with monkeypatch.context() as patch, logged() as lines:
+            patch.setattr(owner, name, wrong)
+            sampler.flashinfer_sample(scores(4, 5000), k, p)
+        assert complaints(lines)[0].startswith("flashinfer_sample differs in")
 
 
 def test_beside_their_triton_kernel_the_filter_keeps_exactly_k(monkeypatch):

@@ -1,4 +1,4 @@
-"""One token for each row of logits, by torch's random numbers."""
+"""One token for each row of logits, by the requests' seeds or by torch's random numbers."""
 
 from typing import Any
 
@@ -12,9 +12,11 @@ from ._log import compile_once, steps
 # A small bound of k is fastest, and each has its own kernels. Beyond the last nothing is sorted, and
 # neither with a top-p of the vocabulary.
 _BOUNDS = 64, 1024
+# Sums of float32 probabilities are no more exact. By so much a check lets a limit move.
+ROUNDING = 1e-5
 
 
-def prepare_draw(like: Any) -> None:
+def prepare_draw(like: Any, *, knows_most_k: bool = True) -> None:
     """Loads the kernels for float32 logits of the usual vocabularies, on the device of `like`."""
 
     def prepare() -> None:
@@ -24,7 +26,7 @@ def prepare_draw(like: Any) -> None:
         # Without a bound one kernel serves all shapes. With one, `sample` begins with this selection.
         sample(logits, None, seed=0, position=0)
         options: Any = {"nans": "last"}
-        for k in _BOUNDS:
+        for k in _BOUNDS if knows_most_k else ():
             sample(logits, k, seed=0, position=0)
             wanted = True, framework.allocate(like, (1, k), "int32", None), False, False, False, False, False
             _native.prepare_select(framework, (logits, k, -1, True, True, options), wanted, shapes)
@@ -33,11 +35,12 @@ def prepare_draw(like: Any) -> None:
 
 
 def drawn(logits: Tensor, most_k: int | None, **rule: Any) -> Tensor:
-    """`sample`, for `ks` of at most `most_k`."""
+    """`sample`, for `ks` of at most `most_k`. A `rule` without a seed gets new ones."""
     rows, vocabulary = logits.shape
     if "ks" in rule:
         rule["max_k"] = next((bound for bound in _BOUNDS if (most_k or vocabulary) <= bound <= vocabulary), None)
-    # The ranks of a server seed that generator alike, and must draw the same tokens.
-    seeds = torch.randint(2**62, (rows,), device=logits.device)
+    if "seed" not in rule:
+        # The ranks of a server seed that generator alike, and must draw the same tokens.
+        rule |= {"seed": torch.randint(2**62, (rows,), device=logits.device), "position": 0}
     # A row without any token gives -1, by which a server would index its embeddings.
-    return sample(logits, seed=seeds, position=0, **rule).tokens.clamp_(min=0)
+    return sample(logits, **rule).tokens.clamp_(min=0)

@@ -1,4 +1,4 @@
-"""SGLang's sampler, with our draw for the batches that have a filter."""
+"""SGLang's sampler, with our draw for the batches that have a filter or seeds."""
 
 from contextlib import suppress
 from typing import Any
@@ -8,13 +8,11 @@ from sglang.srt.layers import sampler as theirs
 from torch import Tensor
 
 from ._comparison import Keys
-from ._draw import drawn, prepare_draw
+from ._draw import ROUNDING, drawn, prepare_draw
 from ._filter import filtered, prepare_filter
 from ._log import warn_once
 from ._replacement import REFUSALS, Served, expect, fits, serve
 
-# Sums of float32 probabilities are no more exact. By so much a check lets a limit move.
-_ROUNDING = 1e-5
 # Their top-p does not depend on the other filters.
 _TOP_P_AMONG = "vocabulary"
 
@@ -34,7 +32,7 @@ def register() -> bool:
 class Sampler(theirs.Sampler):
     def __init__(self) -> None:
         super().__init__()
-        # The first request with a filter may come at any time.
+        # The first request with a filter or a seed may come at any time.
         if torch.cuda.is_initialized():
             # What fails here fails again in the first call, which says why.
             with suppress(*REFUSALS):
@@ -44,7 +42,8 @@ class Sampler(theirs.Sampler):
     def forward(self, logits_output: Any, sampling_info: Any, *args: Any, **kwargs: Any) -> Any:
         original = theirs.Sampler.forward
         arguments = self, logits_output, sampling_info, *args
-        if sampling_info.facts.all_greedy or not sampling_info.facts.truncates:
+        facts = sampling_info.facts
+        if facts.all_greedy or not (facts.truncates or sampling_info.sampling_seeds is not None):
             return original(*arguments, **kwargs)
         return serve("the sampler", _forward, original, *arguments, **kwargs)
 
@@ -63,7 +62,7 @@ def _forward(
     logits = logits_output.next_token_logits
     batch = sampling_info
     facts = batch.facts
-    expect(batch.sampling_seeds is None, "a draw with a seed depends on the rank of each token")
+    expect(self.rl_on_policy_target is None, "a trainer must reproduce its numbers, for --rl-on-policy-target")
     if return_logprob:
         whole = logits if logprob_logits is None else logprob_logits
         logprobs = (whole if theirs.SGLANG_RETURN_ORIGINAL_LOGPROB else whole / batch.temperatures).log_softmax(-1)
@@ -76,7 +75,9 @@ def _forward(
     if facts.need_min_p:
         rule["min_p"] = batch.min_ps
 
-    tokens = drawn(logits, facts.max_top_k, top_p_among=_TOP_P_AMONG, **rule)
+    # In a batch with seeds every row has one: SGLang makes up those that the requests lack.
+    seeds = {} if batch.sampling_seeds is None else {"seed": batch.sampling_seeds, "position": positions}
+    tokens = drawn(logits, facts.max_top_k, top_p_among=_TOP_P_AMONG, **rule, **seeds)
     if return_logprob:
         wanted = top_logprobs_nums, token_ids_logprobs
         self.output_logprob_processor.compute_logprobs(logprobs, *wanted, tokens).write_output_to(logits_output)
@@ -108,7 +109,7 @@ def _reference(logits: Tensor, batch: Any, ours: Keys) -> Keys:
     """What their filter keeps. A token within rounding of a limit, also of a top-p of 1, counts as ours has decided."""
     fewest = _probabilities(logits, batch).sort(descending=True).values
     most = fewest.clone()
-    for each, factor in ((fewest, 1 - _ROUNDING), (most, 1 + _ROUNDING)):
+    for each, factor in ((fewest, 1 - ROUNDING), (most, 1 + ROUNDING)):
         limits = batch.top_ks, batch.top_ps * factor, batch.min_ps / factor, batch.facts.need_min_p
         theirs.top_k_top_p_min_p_filter_sorted_probs_torch(each, *limits)
     return Keys(ours.exact.clamp(fewest, most))

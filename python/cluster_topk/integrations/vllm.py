@@ -12,6 +12,8 @@ import torch
 from torch import Tensor
 
 from . import _log, _order
+from ._comparison import Keys
+from ._draw import ROUNDING, drawn, prepare_draw
 from ._filter import filtered, prepare_filter, survivors
 from ._indexer import keys_at, select_into
 from ._replacement import (
@@ -77,9 +79,10 @@ def _replace_indexer() -> bool:
 
 
 def _replace_sampler() -> bool:
-    if apply_top_k_top_p in _installed:
+    functions = apply_top_k_top_p, flashinfer_sample
+    if not _installed.isdisjoint(functions):
         return True
-    # Their warm-up gives its filters to FlashInfer, but tells this function of the device.
+    # Their warm-up reaches at most one of the two, but tells this function of the device.
     owner = pkgutil.resolve_name(_SAMPLER)
     reserve = owner.maybe_reserve_topk_topp_workspace
 
@@ -88,9 +91,10 @@ def _replace_sampler() -> bool:
         reserve(vllm_config, device, vocab_size)
         # What fails here fails again in the first call, which says why.
         with suppress(*REFUSALS):
-            prepare_filter(torch.empty(0, dtype=torch.float32, device=device))
+            prepare_filter(like := torch.empty(0, dtype=torch.float32, device=device))
+            prepare_draw(like, knows_most_k=False)
 
-    if is_replaced := _replace(_SAMPLER, apply_top_k_top_p):
+    if is_replaced := _replace(_SAMPLER, *functions):
         _rebind(owner, reserve.__name__, warm_up)
     return is_replaced
 
@@ -154,6 +158,38 @@ def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Ser
     is_exact = theirs.HAS_TRITON and theirs.topk_topp_triton.is_supported(logits.shape[-1])
     out = None if is_checking() else logits
     return Served(filtered(logits, ks=k, top_p=1.0 if p is None else p, keep_ties=not is_exact, out=out), survivors)
+
+
+# Its batches have no greedy or seeded request. Their temperatures and min-p have been applied.
+def flashinfer_sample(
+    logits: Tensor,
+    k: Tensor | None,
+    p: Tensor | None,
+    generators: dict[int, torch.Generator] = {},  # noqa: B006  As the original.
+) -> Served:
+    expect(not generators, "its requests have generators")
+    rule = {"ks": k, "top_p": p}
+
+    def keys(tokens: Tensor) -> Keys:
+        kept = filtered(logits, **rule)
+        # A token from elsewhere spoils its row.
+        is_among = kept.gather(1, tokens.long()[:, None]) > -torch.inf
+        return Keys(kept.where(is_among, -torch.inf).double().sort(descending=True).values)
+
+    return Served(drawn(logits, None, **rule), keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
+
+
+def _kept_by_vllm(logits: Tensor, k: Tensor | None, p: Tensor | None, ours: Keys) -> Keys:
+    """The sorted logits that their filter keeps. One within rounding of top-p counts as ours has decided."""
+    ordered = logits.double().sort(descending=True).values
+    if k is not None:
+        # Their function would also keep the ties of the k-th.
+        ordered[torch.arange(ordered.shape[1], device=k.device) >= k[:, None]] = -torch.inf
+    if p is None:
+        return Keys(ordered)
+    top_p = sys.modules[_SAMPLER].apply_top_k_top_p_pytorch
+    fewest, most = (top_p(ordered.clone(), None, p.double() + slack) for slack in (-ROUNDING, ROUNDING))
+    return Keys(ours.exact.clamp(*(each.sort(descending=True).values for each in (fewest, most))))
 
 
 def topk_softmax(
