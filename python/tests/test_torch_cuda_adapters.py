@@ -70,7 +70,7 @@ def test_a_filter_and_a_draw(kind):
     assert tokens.tolist() == x.argmax(-1).tolist()
 
 
-@pytest.fixture(params=["eager", pytest.param("graph", marks=pytest.mark.real_gpu)])
+@pytest.fixture(params=["eager", pytest.param("graph", marks=pytest.mark.real_gpu("it captures kernels of torch"))])
 def repeatable(request):
     """Turns a call into one that runs it again, or replays its graph."""
 
