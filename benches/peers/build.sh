@@ -38,6 +38,15 @@ tvm_ffi() {
     cp "$to/tvm-ffi/tvm_ffi/lib/libtvm_ffi.so" "$to/bin"
 }
 
+# The compiler of FlashInfer's kernels in Python, and their sources.
+cute_dsl() {
+    headers gvr "flashinfer-python==$gvr" flashinfer/topk_varlen/kernels
+    install cute-dsl nvidia-cutlass-dsl{,-libs-base,-libs-core,-libs-cu13}==4.9.1 apache-tvm-ffi==0.1.16 'cuda-bindings==13.0.*' \
+        cuda-pathfinder numpy packaging typing-extensions
+    tvm_ffi
+    dsl=$to/cute-dsl/nvidia_cutlass_dsl
+}
+
 cccl=1.2.1 flashinfer=0.7.4 gvr=0.7.8 raft=26.10 sglang=1.0.1 vllm=0.36.0
 install cuda 'nvidia-cuda-nvcc==13.0.*' 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-runtime==13.0.*' 'nvidia-nvvm==13.0.*'
 headers cccl "cuda-cccl==$cccl" cuda/cccl/headers/include manylinux_2_26_x86_64
@@ -113,12 +122,16 @@ recipe() {
         own=(-DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$to/curand/nvidia/cu13/include")
         step nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" -o "$binary" flashinfer_sample.cu
         ;;
+    flashinfer-sampled)
+        cute_dsl
+        PYTHONPATH=$to/cute-dsl:$dsl/dsl_packages:$to/gvr LD_LIBRARY_PATH=$cuda/lib \
+            step python3 -B -W ignore sampled_export.py "$to/objects/sampled.o"
+        step nvcc "${sm_90a[@]}" -DVERSION="\"sampled_topk_sm90 of FlashInfer $gvr\"" "${with_tvm[@]}" "${beside[@]}" -Xlinker -znoexecstack \
+            -o "$binary" flashinfer_sampled.cu "$to/objects/sampled.o" "$dsl/cu13/lib/libcuda_dialect_runtime_static.a"
+        ;;
     gvr)
-        headers gvr "flashinfer-python==$gvr" flashinfer/topk_varlen/kernels
-        install cute-dsl nvidia-cutlass-dsl{,-libs-base,-libs-core,-libs-cu13}==4.9.1 apache-tvm-ffi==0.1.16 'cuda-bindings==13.0.*' \
-            cuda-pathfinder numpy packaging typing-extensions
-        tvm_ffi
-        dsl=$to/cute-dsl/nvidia_cutlass_dsl kernels=$to/objects/gvr-$gvr
+        cute_dsl
+        kernels=$to/objects/gvr-$gvr
         # Its kernels are made for a shape.
         mapfile -t shapes < <(for set in indexer prefill packed; do echo "--$set" && shapes_of "${set^^}"; done)
         PYTHONPATH=$to/cute-dsl:$dsl/dsl_packages:$to/gvr/flashinfer/topk_varlen/kernels LD_LIBRARY_PATH=$cuda/lib \

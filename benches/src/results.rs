@@ -222,14 +222,14 @@ pub(crate) fn described(text: &str, field: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// The library that [`Name::who`] stands for. Both programs of CUB give `CUB`.
+/// The library that [`Name::who`] stands for. A library may have several programs.
 #[must_use]
 pub fn library(who: &str) -> &str {
     match who {
         "ours" => "cluster-topk",
         "cub" | "cub-single" => "CUB",
         "deepselect" => "DeepSelect",
-        "flashinfer" => "FlashInfer",
+        "flashinfer" | "flashinfer-sampled" => "FlashInfer",
         "gvr" => "GVR V2",
         "raft" => "RAFT",
         "sglang" => "SGLang",

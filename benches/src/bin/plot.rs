@@ -193,6 +193,7 @@ fn colour(who: &str) -> RGBColor {
         "cub-single" => RGBColor(152, 200, 60),
         "deepselect" => RGBColor(23, 190, 207),
         "flashinfer" => RGBColor(148, 103, 189),
+        "flashinfer-sampled" => RGBColor(197, 176, 213),
         "gvr" => BLACK,
         "raft" => RGBColor(140, 86, 75),
         "sglang" => RGBColor(31, 100, 200),

@@ -8,13 +8,14 @@ use std::path::Path;
 use std::process::Command;
 
 /// What `benches/peers/build.sh` builds. The scripts run where torch is installed.
-const PEERS: [&str; 13] = [
+const PEERS: [&str; 14] = [
     "cub",
     "cub-single",
     "deepselect",
     "flashinfer",
     "flashinfer-route",
     "flashinfer-sample",
+    "flashinfer-sampled",
     "gvr",
     "raft",
     "sglang",
