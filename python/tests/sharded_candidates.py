@@ -184,6 +184,10 @@ def other_dimensions(mesh):
     for k in (None, 9):
         draw = partial(sample, k=k, seed=1, position=0)
         assert_same(draw(row).tokens.full_tensor(), draw(whole.flatten()).tokens)
+    # An axis of one rank divides no rows, so one seed will do.
+    draw = partial(sample, k=9, seed=1, position=0)
+    x = distribute_tensor(whole[..., 0], mesh_of(((0, 1, 2, 3),)), [Shard(0), Shard(1)])
+    assert_same(draw(x).tokens.full_tensor(), draw(whole[..., 0]).tokens)
     pending = DTensor.from_local(torch.arange(100.0) + 100 * mesh.get_local_rank(1), mesh, [Partial(), Shard(0)])
     assert [each.full_tensor().tolist() for each in topk(pending, 2)] == [[398, 396], [199, 198]]
 

@@ -707,6 +707,10 @@ def test_the_deterministic_mode_keeps_the_bits_of_its_log_probabilities(samplers
     assert [len(each) for each in supports] == [min(k, 5000) for k in ks]
     logits = (3 * scores(3, 5000)).div_(torch.tensor([[0.7], [1.0], [1.3]]))
     assert log_probabilities.equal(torch.nn.functional.log_softmax(logits, dim=-1)[range(3), tokens])
+    # Both then draw the best token.
+    monkeypatch.setattr(sampler, "multinomial_with_seed", lambda logs, seeds, positions: logs.argmax(-1, keepdim=True))
+    ours, theirs = (draw(each, top_ps=[1e-6] * 3)[2] for each in samplers)
+    assert ours.equal(theirs)
 
 
 @pytest.mark.parametrize("k", [9, TOP_K_ALL])

@@ -91,6 +91,8 @@ def test_compiled_exported_and_mapped(kind, tmp_path):
         in_a_loop = [list(each) for each in zip(*map(expected, items), strict=True)]
         assert kind.lists(torch.vmap(Draws(), (0, None))(items, shared)) == in_a_loop
         assert kind.lists(torch.vmap(Draws())(items, shared.expand(3, -1))) == in_a_loop
+    with pytest.raises(ValueError, match=r"ids has the shape \[\]"):
+        torch.vmap(lambda x, ids: sample(x, ids=ids, **DRAW).tokens)(kind.put(logits(50, 50)), shared)
     # With a seed for each row the batch is one call.
     seeds = kind.put(np.arange(4))
     found = torch.vmap(lambda x: sample(x, ids=shared, seed=seeds, position=0).tokens)(batch)

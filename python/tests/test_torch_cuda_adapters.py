@@ -3,6 +3,8 @@
 The servers' own code would need its kernels for these, so their tests pass tensors on the CPU.
 """
 
+import runpy
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -83,18 +85,32 @@ def repeatable(request):
     return captured if request.param == "graph" else lambda call: call
 
 
-@pytest.mark.parametrize("most_k", [50, None])
-def test_sglangs_seeded_draw_gives_the_tokens_of_the_cpu(kind, repeatable, most_k):
-    # The last row is padding, whose slot has a top-k of 1 and the seed 0.
-    x = torch.cat([scores(2, 9000), torch.zeros(1, 9000)])
-    rule = {"seed": torch.tensor([7, -3, 0]), "ks": ints(50, 20, 1), "top_p": torch.tensor([0.9, 1, 1])}
-    there = {name: each.cuda() for name, each in rule.items()}
-    logits, positions = x.cuda(), torch.zeros(3, dtype=torch.int32).cuda()
-    draw = repeatable(lambda: _draw.drawn(logits, most_k, position=positions, top_p_among="vocabulary", **there))
-    for position in (4, 5):
-        positions.copy_(ints(position, position, 0))
-        expected = sample(x, position=[position, position, 0], top_p_among="vocabulary", **rule).tokens
-        assert draw().tolist() == expected.tolist()
+@pytest.fixture
+def sglangs_forward(monkeypatch):
+    """The adapter's function, beside a stand-in for the module of SGLang whose class it extends."""
+    layers = SimpleNamespace(sampler=SimpleNamespace(Sampler=object))
+    monkeypatch.setitem(sys.modules, "sglang.srt.layers", layers)
+    return runpy.run_module("cluster_topk.integrations._sglang_sampler")["_forward"]
+
+
+@pytest.mark.parametrize(("ks", "most_k"), [((50, 20, 1), 50), ((2**30, 20, 1), None), (None, None)])
+def test_sglangs_seeded_draw_gives_the_tokens_of_the_cpu(kind, repeatable, sglangs_forward, ks, most_k):
+    x, seeds, temperatures = scores(3, 9000), torch.tensor([7, -3, 0]), torch.tensor([0.8, 1.3, 1])
+    rule = {} if ks is None else {"ks": ints(*ks), "top_p": torch.tensor([0.9, 1, 1])}
+    batch = SimpleNamespace(
+        facts=SimpleNamespace(need_top_k=bool(rule), need_top_p=bool(rule), need_min_p=False, max_top_k=most_k),
+        sampling_seeds=seeds.cuda(),
+        temperatures=temperatures[:, None].cuda(),
+        sampling_mask_batch_indices=None,
+        **({"top_ks": rule["ks"].cuda(), "top_ps": rule["top_p"].cuda()} if rule else {}),
+    )
+    own = SimpleNamespace(rl_on_policy_target=None, _sync_token_ids_across_tp=lambda tokens, batch: None)
+    output, positions = SimpleNamespace(next_token_logits=x.cuda()), ints(0, 0, 0).cuda()
+    draw = repeatable(lambda: sglangs_forward(own, output, batch, False, [], [], positions).result)
+    for position in ([4, 9, 0], [5, 10, 1]):
+        positions.copy_(ints(*position))
+        expected = sample(x, seed=seeds, position=position, temperature=temperatures, top_p_among="vocabulary", **rule)
+        assert draw().tolist() == expected.tokens.tolist()
 
 
 def test_vllms_draw_has_new_tokens_each_time(kind, repeatable):

@@ -436,6 +436,7 @@ def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
         monkeypatch.setattr(module, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
     # The sampler itself reaches neither.
     runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
+    runner.vllm_config.parallel_config.enable_batch_sharded_sampling = False
     runner.model.compute_logits.return_value = torch.zeros(1, 9).bfloat16()
     monkeypatch.setattr(model_runner, "InputBatch", MagicMock())
     model_runner.GPUModelRunner._dummy_sampler_run(runner, torch.zeros(1, 4))
@@ -484,6 +485,45 @@ def test_a_row_without_any_token_gives_a_valid_one():
     assert drawn_by_their_sampler(logits, ints(2, 2, 3), None).tolist() == [0, 0, 2]
 
 
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_ranks_that_draw_other_rows_have_other_random_numbers(monkeypatch, is_sharded):
+    from cluster_topk.integrations import vllm as adapter
+
+    def tokens_of(rank):
+        parallel = SimpleNamespace(rank=rank, enable_batch_sharded_sampling=is_sharded)
+        config = SimpleNamespace(parallel_config=parallel, speculative_config=None)
+        model_runner.maybe_reserve_topk_topp_workspace(config, torch.device("cpu"), 5000)
+        torch.manual_seed(0)
+        return drawn_by_their_sampler(torch.zeros(4, 5000), None, torch.full((4,), 0.9))
+
+    monkeypatch.setattr(adapter, "_position", 0)
+    assert (tokens_of(0) == tokens_of(1)).tolist() == [not is_sharded] * 4
+
+
+def test_no_rank_alone_leaves_the_draw_to_the_original(flashinfer, monkeypatch):
+    def draw(error):
+        with monkeypatch.context() as patch:
+            patch.setattr(_draw, "sample", MagicMock(side_effect=error, wraps=sample))
+            return sampler.flashinfer_sample(scores(2, 100), ints(1, 1), None).tolist()
+
+    monkeypatch.setattr(torch.distributed, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.distributed, "get_world_size", lambda: 2)
+    best = scores(2, 100).argmax(-1).tolist()
+    with logged() as lines:
+        with pytest.raises(torch.cuda.OutOfMemoryError):
+            draw(torch.cuda.OutOfMemoryError())
+        assert draw(RuntimeError("the driver is too old")) == draw(None) == draw(TypeError("it is new")) == best
+        with pytest.raises(RuntimeError, match="a launch has failed"):
+            draw(RuntimeError("a launch has failed"))
+    assert len(complaints(lines)) == 2
+
+
+def test_a_batch_without_a_filter_is_not_announced():
+    with logged() as lines:
+        sampler.apply_top_k_top_p(scores(2, 100), None, None)
+    assert not lines
+
+
 def test_a_seeded_batch_keeps_their_race(monkeypatch):
     monkeypatch.setattr(gpu_sampler, "gumbel_sample", lambda logits, *more, **options: logits.isfinite().sum(-1))
     assert drawn_by_their_sampler(scores(2, 100), ints(7, 9), None, has_seed=True).tolist() == [7, 9]
@@ -510,10 +550,15 @@ KS, TOP_PS = ints(1, 50, 5000, 4500), torch.tensor([0.9, 0.5, 0.95, 1.0])
 @pytest.mark.parametrize(("k", "p"), [(KS, None), (None, TOP_PS), (KS, TOP_PS)])
 def test_the_check_of_the_draw(flashinfer, monkeypatch, k, p):
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
-    for logits in (30 * scores(4, 5000), tied_scores(4, 5000)):
+    for logits in (
+        30 * scores(4, 5000),
+        tied_scores(4, 5000),
+        scores(4, 5000).masked_fill(scores(4, 5000) < -3, torch.nan),
+    ):
         with logged() as lines:
-            assert sampler.flashinfer_sample(logits, k, p).tolist() == logits.argmax(-1).tolist()
+            sampler.flashinfer_sample(logits, k, p)
         assert lines == ["flashinfer_sample: 0 of 1 checked calls have differed"]
+    assert sampler.flashinfer_sample(scores(4, 5000), k, p).tolist() == scores(4, 5000).argmax(-1).tolist()
     for owner, name, wrong in (
         (_draw, "sample", lambda logits, **rule: sample(-logits, **rule)),
         (_filter, "filter_logits", lambda logits, k, **rule: logits),

@@ -236,7 +236,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// go by their column, and so does a mask.
     ///
     /// So a draw from the best `k` of a row, as a selection or a [merge](crate::merging) returns them, equals the
-    /// whole row's with that `k`, bit for bit. The exceptions are shares of the [vocabulary](Among::Vocabulary),
+    /// whole row's with that `k`, bit for bit, if NaNs came [last](NanOrder::Last), the requirement was the
+    /// default, and the shards were merged in their order. The exceptions are shares of the [vocabulary](Among::Vocabulary),
     /// which is now only these columns.
     ///
     /// The ids of a row should differ. They are from 0 to 2^31 − 2, and −1 marks an empty place, whatever its

@@ -40,7 +40,7 @@ def drawn(logits: Tensor, most_k: int | None, **rule: Any) -> Tensor:
     if "ks" in rule:
         rule["max_k"] = next((bound for bound in _BOUNDS if (most_k or vocabulary) <= bound <= vocabulary), None)
     if "seed" not in rule:
-        # The ranks of a server seed that generator alike, and must draw the same tokens.
-        rule |= {"seed": torch.randint(2**62, (rows,), device=logits.device), "position": 0}
+        # The ranks of a server seed that generator alike, so for the same rows they draw the same tokens.
+        rule = {"seed": torch.randint(2**62, (rows,), device=logits.device), "position": 0, **rule}
     # A row without any token gives -1, by which a server would index its embeddings.
     return sample(logits, **rule).tokens.clamp_(min=0)

@@ -40,12 +40,28 @@ class Served:
     keys: Callable[[Any], Keys]
     # The original's keys, if its result does not tell them. It is given ours.
     reference: Callable[[Keys], Keys] | None = None
+    # A call that had nothing to do does not show the operator that a part runs.
+    is_idle: bool = False
 
 
 def indexer(ours: _Function) -> _Function:
     """Marks a function of ours whose results repeat, so that the log warns of their loss if the original runs."""
     vars(ours)["is_indexer"] = True
     return ours
+
+
+def draw(ours: _Function) -> _Function:
+    """Marks a function of ours that draws other tokens than the original, so that all ranks must take the same one."""
+    vars(ours)["is_draw"] = True
+    return ours
+
+
+def _would_part_the_ranks(name: str, ours: Callable[..., Served], refusal: Exception) -> bool:
+    """Whether the others may go on with ours. They share what is wrong with a call, or with the GPU from the start."""
+    if not (hasattr(ours, "is_draw") and isinstance(refusal, RuntimeError) and torch.distributed.is_initialized()):
+        return False
+    is_own = isinstance(refusal, torch.cuda.OutOfMemoryError) or _log.is_announced(name)
+    return is_own and bool(torch.distributed.get_world_size() > 1)
 
 
 def _caveat(is_indexer: bool) -> str:
@@ -79,14 +95,17 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
     """Calls ours, or the original if ours refuses. In a check it calls both, and returns the original's result."""
     try:
         if not is_checking():
-            result = ours(*args, **kwargs).result
-            _announce(name)
-            return result
+            served = ours(*args, **kwargs)
+            if not served.is_idle:
+                _announce(name)
+            return served.result
         tensors = [each for each in (*args, *kwargs.values()) if isinstance(each, torch.Tensor)]
         for tensor in tensors:
             expect(not is_recorded(tensor), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
         checked = None if _is_within_original.get() else timed(tensors, ours, *args, **kwargs)
     except REFUSALS as refusal:
+        if _would_part_the_ranks(name, ours, refusal):
+            raise
         # torch's compiler cannot format an exception.
         leave_to_original(name, ours, refusal.args[0] if refusal.args else type(refusal))
         checked = None

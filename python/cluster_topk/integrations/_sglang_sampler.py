@@ -11,7 +11,7 @@ from ._comparison import Keys
 from ._draw import ROUNDING, drawn, prepare_draw
 from ._filter import filtered, prepare_filter
 from ._log import warn_once
-from ._replacement import REFUSALS, Served, expect, fits, serve
+from ._replacement import REFUSALS, Served, draw, expect, fits, serve
 
 # Their top-p does not depend on the other filters.
 _TOP_P_AMONG = "vocabulary"
@@ -48,6 +48,7 @@ class Sampler(theirs.Sampler):
         return serve("the sampler", _forward, original, *arguments, **kwargs)
 
 
+@draw
 def _forward(
     self: Any,
     logits_output: Any,

@@ -19,6 +19,7 @@ from ._indexer import keys_at, select_into
 from ._replacement import (
     REFUSALS,
     Served,
+    draw,
     expect,
     fits,
     indexer,
@@ -35,6 +36,8 @@ _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
 _installed: set[Callable[..., Served]] = set()
+# The position of all draws. Where each rank draws other rows, it keeps their random numbers apart.
+_position = 0
 
 
 def install(parts: Sequence[str]) -> None:
@@ -88,7 +91,10 @@ def _replace_sampler() -> bool:
 
     @functools.wraps(reserve)
     def warm_up(vllm_config: Any, device: torch.device, vocab_size: int) -> None:
+        global _position
         reserve(vllm_config, device, vocab_size)
+        parallel = vllm_config.parallel_config
+        _position = parallel.rank if parallel.enable_batch_sharded_sampling else 0
         # What fails here fails again in the first call, which says why.
         with suppress(*REFUSALS):
             prepare_filter(like := torch.empty(0, dtype=torch.float32, device=device))
@@ -152,7 +158,7 @@ def _topk(
 
 def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Served:
     if k is None and p is None:
-        return Served(logits, survivors)
+        return Served(logits, survivors, is_idle=True)
     # Their Triton kernel keeps exactly k tokens. Their other code keeps the ties of the k-th.
     theirs = sys.modules[_SAMPLER]
     is_exact = theirs.HAS_TRITON and theirs.topk_topp_triton.is_supported(logits.shape[-1])
@@ -161,6 +167,7 @@ def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Ser
 
 
 # Its batches have no greedy or seeded request. Their temperatures and min-p have been applied.
+@draw
 def flashinfer_sample(
     logits: Tensor,
     k: Tensor | None,
@@ -176,12 +183,12 @@ def flashinfer_sample(
         is_among = kept.gather(1, tokens.long()[:, None]) > -torch.inf
         return Keys(kept.where(is_among, -torch.inf).double().sort(descending=True).values)
 
-    return Served(drawn(logits, None, **rule), keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
+    return Served(drawn(logits, None, position=_position, **rule), keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
 
 
 def _kept_by_vllm(logits: Tensor, k: Tensor | None, p: Tensor | None, ours: Keys) -> Keys:
     """The sorted logits that their filter keeps. One within rounding of top-p counts as ours has decided."""
-    ordered = logits.double().sort(descending=True).values
+    ordered = logits.double().masked_fill(logits.isnan(), -torch.inf).sort(descending=True).values
     if k is not None:
         # Their function would also keep the ties of the k-th.
         ordered[torch.arange(ordered.shape[1], device=k.device) >= k[:, None]] = -torch.inf

@@ -15,12 +15,10 @@ pub fn at_the_edge_of_top_p(kind: Kind, length: usize, min_p: f32, share: f64) -
     let case = Batch { kind, length, rules: &[0; STEPS.len()] }.case();
     let mut candidates = case.candidates(0, false);
     candidates.retain(|&(_, weight)| weight >= min_p.into());
-    let weight = |tokens: &[(i32, f64)]| tokens.iter().map(|(_, weight)| weight).sum::<f64>();
     let before = |seed| weight(&candidates[..leader(&candidates, seed)]) / weight(&candidates);
     let seed = (0..).find(|&seed| (share..0.995).contains(&before(seed))).unwrap();
-    let top_p = |step| f32::from_bits((before(seed) as f32).to_bits().wrapping_add_signed(step));
     Case {
-        top_ps: STEPS.map(top_p).into(),
+        top_ps: around(before(seed)).into(),
         min_ps: vec![min_p; STEPS.len()],
         seeds: vec![seed; STEPS.len()],
         ..case
@@ -34,6 +32,53 @@ pub fn at_the_edge_of_top_k(kind: Kind, length: usize, k: usize) -> Case {
     let candidates = case.candidates(0, false);
     let seed = (0..).find(|&seed| leader(&candidates[..=k], seed) == k).unwrap();
     Case { ks: vec![k as i32, k as i32 + 1], top_ps: vec![0.9999; 2], seeds: vec![seed; 2], ..case }
+}
+
+/// So many rows, in each of which only `count` tokens are possible, and about equally likely.
+fn of_few_tokens(rows: usize, length: usize, count: usize) -> Case {
+    let mut case = Batch { kind: Kind::Flat, length, rules: &vec![0; rows] }.case();
+    for row in case.logits.chunks_mut(length + 1) {
+        row[..length].fill(f32::NEG_INFINITY);
+        (0..count).for_each(|rank| row[rank * 7919 % length] = rank as f32 / -4096.0);
+    }
+    case
+}
+
+/// A row whose top-p of 0.7 removes so many `leaders`, one after the other.
+#[must_use]
+pub fn with_removed_leaders(length: usize, leaders: usize) -> Case {
+    let case = of_few_tokens(1, length, 60);
+    let candidates = case.candidates(0, false);
+    let loses = |&seed: &u64| {
+        (0..leaders)
+            .try_fold(60, |racing, _| Some(leader(&candidates[..racing], seed)).filter(|&rank| rank > 42))
+            .is_some()
+    };
+    Case { seeds: Vec::from_iter((0..).find(loses)), top_ps: vec![0.7], ..case }
+}
+
+/// Rows whose first leader is removed, and whose second lies at the edge: of top-p, or in the last two of top-k.
+#[must_use]
+pub fn with_a_second_leader_at_the_edge(length: usize) -> Case {
+    let (rows, rank) = (STEPS.len() + 2, 9);
+    let case = of_few_tokens(rows, length, 12).among_vocabulary();
+    let candidates = case.candidates(0, false);
+    let is_second = |&seed: &u64| leader(&candidates, seed) == 10 && leader(&candidates[..10], seed) == rank;
+    let share = weight(&candidates[..rank]) / weight(&candidates);
+    Case {
+        top_ps: around(share).into_iter().chain([0.9999; 2]).collect(),
+        ks: [-1; STEPS.len()].into_iter().chain([rank as i32, rank as i32 + 1]).collect(),
+        seeds: vec![(0..).find(is_second).unwrap(); rows],
+        ..case
+    }
+}
+
+fn weight(tokens: &[(i32, f64)]) -> f64 {
+    tokens.iter().map(|(_, weight)| weight).sum()
+}
+
+fn around(share: f64) -> [f32; STEPS.len()] {
+    STEPS.map(|step| f32::from_bits((share as f32).to_bits().wrapping_add_signed(step)))
 }
 
 /// The rank of the first in the race.

@@ -138,6 +138,9 @@ def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
 
 
 def _ids_for_each_row(ids: Tensor | None, logits: Tensor) -> Tensor | None:
+    if ids is not None and ids.dim() == 1:
+        # The call would take the batch for the ids of one row.
+        raise ValueError(f"ids has the shape []: it must be [{logits.shape[-1]}], or that of logits")
     if ids is None or ids.dim() != 2:
         return ids
     return lined_up(ids, logits).expand(*logits.shape[:-1], -1)

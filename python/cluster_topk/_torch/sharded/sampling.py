@@ -31,7 +31,10 @@ def sample(draw: _Draw, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     rows = SplitRows(logits, dim) if is_split else rows_of(logits, dim)
 
     seed = arguments["seed"]
-    if rows.are_divided and (not is_array(seed) or (isinstance(seed, Tensor) and seed.dim() == 0)):
+    is_divided = any(
+        not each.is_replicate() and logits.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.of_rows)
+    )
+    if is_divided and (not is_array(seed) or (isinstance(seed, Tensor) and seed.dim() == 0)):
         raise ValueError(
             "seed is one number, which also counts the rows, but those of logits are divided among the ranks: "
             f"pass an array of seeds with the shape {rows.shape}"

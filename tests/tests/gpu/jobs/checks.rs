@@ -8,6 +8,7 @@ use crate::hostile::are_changing;
 use cluster_topk::Gpu;
 use cluster_topk_tests::checked_draws::{
     assert_as_sorted, at_the_edge_of_top_k, at_the_edge_of_top_p, unweighed,
+    with_a_second_leader_at_the_edge, with_removed_leaders,
 };
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
@@ -17,6 +18,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::checks_at_the_edge_of_top_p", |device| edge_of_top_p(device.runner.gpu()));
     tests.add("small::checks_at_the_edge_of_top_k", |device| edge_of_top_k(device.runner.gpu()));
     tests.add("small::checks_give_stored_tokens", |device| stored_tokens(device.runner.gpu()));
+    tests.add("small::checks_of_later_leaders", |device| later_leaders(device.runner.gpu()));
     tests.add("small::checks_of_many_races", |device| many_races(device.runner.gpu()));
 }
 
@@ -63,6 +65,16 @@ fn many_races(gpu: &Gpu) {
         let case = Batch { kind, length: 16_500, rules: &vec![0; rows] }.case();
         compare(engine, Case { seeds: (0..rows as u64).collect(), top_ps: vec![0.7; rows], ..case });
     }
+}
+
+/// The fifth race is the last before a search. The pass that removes a leader also checks the next.
+fn later_leaders(gpu: &Gpu) {
+    let engines = engines(gpu);
+    for (engine, leaders) in engines.iter().zip([4, 5, 5]) {
+        compare(engine, with_removed_leaders(16_500, leaders));
+    }
+    let case = with_a_second_leader_at_the_edge(16_500);
+    assert_as_sorted(&case, |case| drawn(&engines[1], case, |logit| logit).0);
 }
 
 fn compare(gpu: &Gpu, case: Case) {
