@@ -95,13 +95,18 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     }
 }
 
-/// The ids of `k` columns for each query. That of the column −1 is negative, and so is one that is too large.
+/// The ids of `k` columns for each query of a checked chunk, so none is too large.
 fn ids_of_columns(map: &IdMap<'_, HostMemory>, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
-    let (mut ids, offset) = (filled(NO_ID, columns.len())?, map.offset(0));
+    let offset = map.offset(0);
+    let id =
+        |query, column: i32| if column < 0 { NO_ID } else { map.id(offset, query, column.into()) as i64 };
+    // Rows may have a single item, so one loop over all is much faster.
+    if matches!(map, IdMap::Offsets(_)) {
+        return collected(columns.iter().map(|&column| id(0, column)));
+    }
+    let mut ids = filled(NO_ID, columns.len())?;
     for (query, (ids, columns)) in ids.chunks_mut(k).zip(columns.chunks(k)).enumerate() {
-        for (id, &column) in ids.iter_mut().zip(columns).filter(|&(_, &column)| column >= 0) {
-            *id = map.id(offset, query, column.into()).try_into().unwrap_or(NO_ID);
-        }
+        ids.iter_mut().zip(columns).for_each(|(to, &column)| *to = id(query, column));
     }
     Ok(ids)
 }
