@@ -6,6 +6,8 @@ from .._torch.probes import holds
 from .scalars import MOST_K, any_integer, are_several, wrong_class
 
 Among = Literal["survivors", "vocabulary"]
+# The parameters of sampling that are no integers.
+FLOATS = ("temperature", "min_p", "top_p")
 
 
 def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:

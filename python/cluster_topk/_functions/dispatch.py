@@ -1,23 +1,17 @@
 """The way of a job to the native module."""
 
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from .. import _native
 from .._frameworks import way_of
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
+from .lazy import gradient
 from .numbers import check_job, has_list
+from .topk import select
 
 # The other jobs are functions of the native module.
 _WRAPPED = {"sparsify": run_sparsify, "topk_packed": run_topk_packed}
-
-
-@cache
-def gradient() -> Any:
-    """The module for the way "gradient". It imports torch, and an import in every call would show in its time."""
-    from .._torch import gradient
-
-    return gradient
 
 
 def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
@@ -37,7 +31,10 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
             framework.expect_readable(first_name, first)
         from .._torch import sharded
 
-        return getattr(sharded, job)(partial(run, job, first_name), first, arguments)
+        plain = partial(run, job, first_name)
+        if job == "route":
+            return sharded.route(plain, first, arguments)
+        return sharded.sample(plain, select, first, arguments)
     if way == "operator":
         from . import operators
 

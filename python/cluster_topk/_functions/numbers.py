@@ -9,11 +9,11 @@ from typing import Any
 from .. import _native
 from .._arguments.lists import Described, leaves_of, shape_of
 from .._arguments.masks import has_words
+from .._arguments.parameters import FLOATS
 from .._arguments.scalars import is_bool, is_integer, is_readable, plain_integer
 from .._frameworks import Framework
 from .._torch.probes import is_compiling, is_plain_tensor_on_cpu, is_symbol, is_tensor
 
-FLOATS = ("temperature", "min_p", "top_p")
 _INTEGERS = ("k", "dim", "next_n", "max_length", "page_size", "size")
 _ARRAYS = (
     *("lengths", "starts", "offsets", "begins", "ends", "ks"),

@@ -2,12 +2,11 @@
 
 from typing import Any, overload
 
-from .._arguments.parameters import Among, filter_arguments, top_k_arguments
+from .._arguments.parameters import FLOATS, Among, filter_arguments, top_k_arguments
 from .._arguments.scalars import flag
 from .._jobs import Sampled, Scored
 from .._torch.probes import is_tensor
 from .dispatch import run
-from .numbers import FLOATS
 
 
 @overload

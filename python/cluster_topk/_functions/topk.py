@@ -11,7 +11,7 @@ from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
 from .._torch.probes import is_tensor
-from .dispatch import gradient
+from .lazy import gradient
 from .numbers import check_selection, has_list
 
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ def topk(
     elif way == "sharded":
         from .._torch import sharded
 
-        return TopK(*sharded.select(topk, x, k, dim, largest, sorted, {"out": out}, options))
+        return TopK(*sharded.select(topk, select, x, k, dim, largest, sorted, {"out": out}, options))
     else:
         from . import operators
 
@@ -297,7 +297,7 @@ def select(
         from .._torch import sharded
 
         outputs = dict(zip(_RESULTS, wanted, strict=True))
-        return Selected(*sharded.select(select, x, k, dim, largest, sorted, outputs, options))
+        return Selected(*sharded.select(select, select, x, k, dim, largest, sorted, outputs, options))
     else:
         from . import operators
 

@@ -6,9 +6,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from ..._arguments.parameters import FLOATS
 from ..._arguments.scalars import is_integer
-from ..._functions.numbers import FLOATS
-from ..._functions.topk import select
 from ..calls.operands import from_front, is_array
 from ..probes import holds, is_compiling
 from .arguments import own_option, rows_of, tensor_of
@@ -20,9 +19,10 @@ from .strided import is_strided, outside_the_graph
 _Draw = Callable[[Tensor, dict[str, Any]], Any]
 
 
-def sample(draw: _Draw, logits: Any, arguments: dict[str, Any]) -> list[Any]:
+def sample(draw: _Draw, select: Callable[..., Any], logits: Any, arguments: dict[str, Any]) -> list[Any]:
+    """`select` finds the candidates of a shard."""
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(sample, draw, logits, arguments))
+        return list(outside_the_graph(sample, draw, select, logits, arguments))
     dim = from_front(logits, -1)
     is_race = _has_only_a_temperature(logits, arguments)
     k = 1 if is_race else _bound_of_candidates(arguments)
@@ -43,7 +43,10 @@ def sample(draw: _Draw, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     keys = rows.keys
     if isinstance(rows, SplitRows):
         first_id = own["id_offset"] + rows.start
-        candidates = _winners(draw, keys, {**own, "id_offset": first_id}) if is_race else _best(keys, k, first_id)
+        if is_race:
+            candidates = _winners(draw, keys, {**own, "id_offset": first_id})
+        else:
+            candidates = select(keys, k, nans="last", index_offsets=first_id, index_dtype=torch.int32)[:2]
         keys, ids = rows.exchanged(*candidates)
         own = {**own, "ids": ids, "id_offset": 0}
     return [rows.joined(part, has_items=part.dim() == keys.dim()) for part in draw(keys, own)]
@@ -77,11 +80,6 @@ def _own_argument(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
     given = tensor_of(rows, name, value, "float32" if name in FLOATS else "int64")
     is_shared = given.dim() < (2 if name == "ids" else 1)
     return rows.whole(given) if is_shared else rows.own(name, given)
-
-
-def _best(shard: Tensor, k: int, first_id: int) -> tuple[Tensor, Tensor]:
-    found = select(shard, k, nans="last", index_offsets=first_id, index_dtype=torch.int32)
-    return found.values, found.indices
 
 
 def _winners(draw: _Draw, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:

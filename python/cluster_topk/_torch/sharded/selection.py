@@ -6,7 +6,6 @@ from typing import Any
 import torch
 
 from ..._arguments.scalars import integer
-from ..._functions.topk import select as select_plain
 from ..calls.operands import from_front
 from ..calls.repeating import repeating
 from ..calls.selection import RESULTS
@@ -34,6 +33,7 @@ def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
 
 def select(
     function: Callable[..., Any],
+    select_plain: Callable[..., Any],
     x: Any,
     k: int,
     dim: int,
@@ -42,9 +42,12 @@ def select(
     outputs: dict[str, Any],
     options: Any,
 ) -> list[Any]:
-    """`function` is `topk` or `select`, and `outputs` are its keywords for the results."""
+    """`function` is `topk` or `select`, and `outputs` are its keywords for the results.
+
+    `select_plain` is `select`, which finds the candidates of a shard.
+    """
     if is_compiling() and is_strided(x.placements):
-        return list(outside_the_graph(select, function, x, k, dim, largest, sorted, outputs, options))
+        return list(outside_the_graph(select, function, select_plain, x, k, dim, largest, sorted, outputs, options))
     refuse_given_results(outputs)
     dim = from_front(x, integer("dim", dim))
     # The local call refuses one below 1.
