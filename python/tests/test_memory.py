@@ -181,7 +181,7 @@ def test_short_rows_of_more_keys_than_a_row_may_have(kind):
 
 
 WITH_LITTLE_FREE = """
-import os, resource, numpy as np
+import os, resource, threading, numpy as np
 from cluster_topk import *
 rng = np.random.default_rng(0)
 def normal(*shape):
@@ -210,25 +210,31 @@ calls = [
     lambda: merge(parts, ids, 10, largest=True),
     lambda: Accumulator(5000).add(logits),
 ]
-for number, call in enumerate(calls):
-    for free in [*range(0, 2**21, 2**18), *range(2**21, 2**25, 2**22)]:
-        if os.fork() == 0:
-            now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
-            resource.setrlimit(resource.RLIMIT_AS, (now + free, resource.RLIM_INFINITY))
-            try:
-                call()
-            except MemoryError:
-                pass
-            os._exit(0)
-        if status := os.wait()[1]:
-            print(f"call {number} with {free} bytes free ended with {status}")
+def try_all():
+    for number, call in enumerate(calls):
+        for free in [*range(0, 2**21, 2**18), *range(2**21, 2**25, 2**22)]:
+            if os.fork() == 0:
+                now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+                resource.setrlimit(resource.RLIMIT_AS, (now + free, resource.RLIM_INFINITY))
+                try:
+                    call()
+                except MemoryError:
+                    pass
+                os._exit(0)
+            if status := os.wait()[1]:
+                print(f"call {number} with {free} bytes free ended with {status}")
+    print("done")
+# The main thread's stack could not grow under the cap, and an unoptimised build outgrows its first 128 KiB.
+threading.excepthook = lambda _: os._exit(1)
+threading.Thread(target=try_all).start()
 """
 
 
 @pytest.mark.only("numpy")
 def test_a_call_with_little_memory_free_has_results_or_a_memory_error(kind):
-    # Otherwise the heap would keep what the inputs were made with.
-    assert not run(WITH_LITTLE_FREE, MALLOC_MMAP_THRESHOLD_="65536", RUST_BACKTRACE="0", RAYON_NUM_THREADS="1")
+    # Otherwise the heap would keep what the inputs were made with, and the thread would have a heap with room to spare.
+    heap = {"MALLOC_MMAP_THRESHOLD_": "65536", "MALLOC_ARENA_MAX": "1"}
+    assert run(WITH_LITTLE_FREE, **heap, RUST_BACKTRACE="0", RAYON_NUM_THREADS="1") == "done\n"
 
 
 STARTING_THREADS = """

@@ -157,9 +157,10 @@ sample(long[:99], top_p=0.5, **draw)
 size = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
 resource.setrlimit(resource.RLIMIT_AS, (size + (48 << 20),) * 2)
 print(filter_logits(np.empty((2**31 - 1, 0), "float32")).shape, sample(long, **draw).tokens >= 0)
+print(sample(long, top_p=0.5, **draw).tokens >= 0)
 print(filter_logits(long, 1, top_p=0.5, keep_ties=True, out=out[:, 0]).max())
 for call in (
-    lambda: sample(long, top_p=0.5, **draw),
+    lambda: sample(long, top_p=0.01, **draw),
     lambda: filter_logits(long, top_p=0.5, out=out[:, 0]),
     lambda: sample(many, **draw),
     lambda: filter_logits(many, out=out),
@@ -171,7 +172,7 @@ for call in (
     except MemoryError:
         print("refused")
 """
-    assert run(program, MALLOC_ARENA_MAX="1") == "(2147483647, 0) True\n0.0\n" + 6 * "refused\n"
+    assert run(program, MALLOC_ARENA_MAX="1") == "(2147483647, 0) True\nTrue\n0.0\n" + 6 * "refused\n"
 
 
 def test_no_framework_is_imported():

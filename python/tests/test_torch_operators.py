@@ -104,13 +104,15 @@ def test_a_k_above_the_vocabulary(kind, how):
         sizes = {"x": {1: torch.export.Dim("vocabulary", min=3, max=1000)}}
         heads = torch.export.export(Heads(), (distinct(kind, 2, 9),), dynamic_shapes=sizes).module()
     else:
-        heads = torch.vmap(Heads(), randomness="different")
+        heads = torch.vmap(Heads(), randomness="same")
     for vocabulary in (4, 9):
         x = distinct(kind, 2, vocabulary) / 8
         tokens, survivors, probabilities, *filtered = heads(x)
         best, indices = x.topk(min(vocabulary, 6))
         padding = 0, 6 - best.shape[1]
-        assert_equal([tokens], [sample(x, best.shape[1], **DRAW).tokens])
+        # The items of `vmap` draw as in a loop.
+        calls = x.split(1) if how == "vmap" else [x]
+        assert_equal([tokens], [torch.cat([sample(rows, best.shape[1], **DRAW).tokens for rows in calls])])
         assert_equal([survivors], [torch.nn.functional.pad(indices.int(), padding, value=-1)])
         assert_close(probabilities, torch.nn.functional.pad(best.softmax(-1), padding))
         assert_equal(filtered, [x.where(x >= best[:, -1:], -torch.inf)] * 2)

@@ -282,7 +282,7 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
     let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
     let with_peer = Vec::from_iter(table.lines().filter(|line| line.ends_with("| 7.0 |")));
     assert_matches!(with_peer[..], [line] if line.contains(", route |"), "{table}");
-    assert_eq!(table.lines().filter(|line| line.starts_with('|')).count(), 2 + 5, "{table}");
+    assert_eq!(table.lines().filter(|line| line.starts_with('|')).count(), 2 + 6, "{table}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ const LIBRARY: &[&[&str]] = &[
     &["call"],
     &["segments", "validate", "plan"],
     &["cpu", "gpu"],
-    &["env"],
+    &["env", "ids"],
     &["request", "rows"],
     &["job"],
     &["composite", "entry", "graph", "routing", "sharded", "tune"],

@@ -1,9 +1,9 @@
 //! Draws from a whole row without sorting it:
 //!
-//! 1. [The first pass](LongRace::first_pass) finds the best logit, and in most rows the favourites. A greedy
+//! 1. The first pass (`LongRace::first_pass`) finds the best logit, and in most rows the favourites. A greedy
 //!    row ends there.
-//! 2. If the leader of a race is likely to survive, the race comes first, and a [check] follows.
-//! 3. Otherwise, or if the check cannot tell, top-k and top-p are [a selection each](DrawRule::survivors), and
+//! 2. If the leader of a race is likely to survive, the race comes first, and a `check` follows.
+//! 3. Otherwise, or if the check cannot tell, top-k and top-p are a selection each (`survivors`), and
 //!    the survivors race. A row without these filters has only the race.
 //!
 //! So a call without top-k, top-p and the log-probability reads the row once, and most others twice.
