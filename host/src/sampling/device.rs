@@ -2,6 +2,7 @@
 //! kernel that searches whole rows.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
+use super::ids::DrawMarks;
 use super::parameter::Place;
 use super::{Candidates, MOST_SORTED, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
 use crate::call::{Call, Form};
@@ -9,7 +10,7 @@ use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels};
-use crate::ids::{IdTable, Marks, mark_kernel};
+use crate::ids::{IdTable, mark_kernel};
 use crate::job::job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -24,8 +25,7 @@ use cluster_topk_abi::plan::KernelName;
 
 /// What comes before a draw from sorted candidates, on parts of the workspace.
 struct Sorting<'i, K: Logit> {
-    /// If there are ids: the marks of the selection, and those of a log-softmax that must ignore the caller's mask.
-    marks: [Option<Marks<Part<u32>>>; 2],
+    marks: Option<DrawMarks<Part<u32>>>,
     selection: Call<'i, 'static, K, DeviceMemory>,
     /// The addresses of its logits and columns.
     outputs: [u64; 2],
@@ -102,13 +102,13 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
 
     fn sorting(&self, gpu: &Gpu, shape: Shape, scratch: &mut Scratch) -> Result<Sorting<'i, K>, Error> {
         let Shape { rows, length, max_k } = shape;
-        let ids = self.ids.of_columns.filter(|_| rows > 0 && length > 0);
-        let mut marks = |has_mask| {
-            ids.map(|ids| ids.room_for_marks(has_mask, [rows, length], |count| scratch.take(count)))
+        let marks = match self.ids.of_columns {
+            Some(ids) if rows > 0 && length > 0 => Some(self.draw_marks(|mask| {
+                Ok(ids.room_for_marks(mask.is_some(), [rows, length], |count| scratch.take(count)))
+            })?),
+            _ => None,
         };
-        let has_mask = self.candidates.mask.is_some();
-        let marks = [marks(has_mask), if has_mask && self.wants_log_softmax() { marks(false) } else { None }];
-        let mask = marks[0].map(|marks| marks.mask()).or(self.candidates.mask);
+        let mask = marks.map(|marks| marks.allowed.mask()).or(self.candidates.mask);
         let all = rows.saturating_mul(max_k);
         let (logits, columns) = (scratch.take::<K>(all), scratch.take::<i32>(all));
         let selection =
@@ -122,7 +122,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let mut scratch = Scratch::NONE;
         let Sorting { marks, selection: first, .. } = self.sorting(gpu, shape, &mut scratch)?;
         let log_softmax = self.log_softmax(gpu, shape).map(|sum| sum.kernel);
-        let kernels = [marks[0].map(|_| mark_kernel::<K>()), Some(Self::SORTED), log_softmax];
+        let kernels = [marks.map(|_| mark_kernel::<K>()), Some(Self::SORTED), log_softmax];
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
@@ -241,7 +241,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let mut scratch = launch.scratch(&mut workspace)?;
         let sorting = search.is_none().then(|| self.sorting(gpu, shape, &mut scratch)).transpose()?;
         let (marks, [logits, candidates]) =
-            sorting.as_ref().map_or(([None; 2], [0; 2]), |sorting| (sorting.marks, sorting.outputs));
+            sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.marks, sorting.outputs));
         let ids = match &self.ids.of_columns {
             Some(ids) => ids.lower(&mut launch, [rows, length])?,
             None => IdTable::ABSENT,
@@ -270,7 +270,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: masked(unmasked, marks[0].map_or(given, |marks| marks.lowered())),
+            vocabulary: masked(unmasked, marks.map_or(given, |marks| marks.allowed.lowered())),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -286,10 +286,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             writes_logit: log_softmax.is_some().into(),
         };
         launch.begin(&scratch)?;
-        for (marks, given) in marks.into_iter().flatten().zip([given, Eligibility::ALL]) {
+        if let Some(marks) = marks {
             launch.turn_to(mark_kernel::<K>())?;
             // SAFETY: `checked` has found the ids and the mask long enough.
-            unsafe { marks.write(&launch, ids, given) }?;
+            unsafe { marks.allowed.write(&launch, ids, given) }?;
+            if let Some(unmasked) = marks.unmasked {
+                // SAFETY: as above.
+                unsafe { unmasked.write(&launch, ids, Eligibility::ALL) }?;
+            }
             launch.turn_to(Self::SORTED)?;
         }
         if let Some(Sorting { selection, .. }) = sorting {
@@ -308,7 +312,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         if let Some(sum) = log_softmax {
             launch.turn_to(sum.kernel)?;
             let vocabulary =
-                marks[1].or(marks[0]).map_or(unmasked, |marks| masked(unmasked, marks.lowered()));
+                marks.map_or(unmasked, |marks| masked(unmasked, marks.of_log_softmax().lowered()));
             // SAFETY: as above, behind the draw.
             unsafe {
                 sum.launch(&launch, DrawParams { vocabulary, threads: DrawParams::THREADS, ..params })

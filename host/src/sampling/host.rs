@@ -1,12 +1,12 @@
 //! Sampling from logits in host memory.
 
 use super::best::Best;
+use super::ids::DrawMarks;
 use super::rule::RowRule;
 use super::{Among, Candidates, Sampling, Shape, Survivors};
 use crate::cpu::{Row, Scratch, Sorted, Winner, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
-use crate::ids::Marks;
 use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
@@ -30,8 +30,6 @@ impl Drawn {
 
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
-type BothMarks = [Option<Marks<Vec<u32>>>; 2];
-
 impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
     /// not sorted.
@@ -42,7 +40,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
         let best = self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?)?;
-        best.plan(&env.engine, self.with_marks(&self.marks(shape)?)[0])
+        best.plan(&env.engine, self.with_marks(self.marks(shape)?.as_ref())[0])
     }
 
     /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and
@@ -56,7 +54,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         let rules = self.rule.of_rows(rows, max_k)?;
         let marks = self.marks(shape)?;
-        let [allowed, all] = self.with_marks(&marks);
+        let [allowed, all] = self.with_marks(marks.as_ref());
         let mut best = self.best(shape, &rules)?.selected(&env.engine, allowed, length)?;
         if let Some(ids) = self.ids.of_columns {
             best = best.with_ids(ids, length);
@@ -103,28 +101,27 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Best::new(rules, length, self.must_sort())
     }
 
-    /// Checks the ids. If some places are empty: the marks of the selection, and those of a log-softmax that must
-    /// ignore the caller's mask.
-    fn marks(&self, Shape { rows, length, .. }: Shape) -> Result<BothMarks, Error> {
-        let (dimensions, mask) = ([rows, length], self.candidates.mask);
+    /// Checks the ids, and gives their marks if some places are empty.
+    fn marks(&self, Shape { rows, length, .. }: Shape) -> Result<Option<DrawMarks<Vec<u32>>>, Error> {
+        let dimensions = [rows, length];
         self.ids.check_each(dimensions)?;
         let Some(ids) = self.ids.of_columns.filter(|ids| ids.have_empty_places(dimensions)) else {
-            return Ok([None, None]);
+            return Ok(None);
         };
         // The rows of the mask must be checked before they are read.
         HostShape::resolve(&self.candidates.selection(0, &mut [], &mut []))?;
-        let unmasked = (mask.is_some() && self.wants_log_softmax()).then(|| ids.marks(None, dimensions));
-        Ok([Some(ids.marks(mask, dimensions)?), unmasked.transpose()?])
+        self.draw_marks(|mask| ids.marks(mask, dimensions)).map(Some)
     }
 
     /// The rows that are drawn from, and those of a log-softmax.
-    fn with_marks<'s>(&self, marks: &'s BothMarks) -> [Candidates<'s, K, HostMemory>; 2]
+    fn with_marks<'s>(&self, marks: Option<&'s DrawMarks<Vec<u32>>>) -> [Candidates<'s, K, HostMemory>; 2]
     where
         'i: 's,
     {
         let Candidates { logits, mask } = self.candidates.shortened();
-        let [allowed, all] = marks.each_ref().map(|marks| marks.as_ref().map(|marks| marks.mask()));
-        [allowed.or(mask), all.or(allowed)].map(|mask| Candidates { logits, mask })
+        let allowed = marks.map(|marks| marks.allowed.mask()).or(mask);
+        let all = marks.map(|marks| marks.of_log_softmax().mask());
+        [allowed, all].map(|mask| Candidates { logits, mask })
     }
 
     fn draw(

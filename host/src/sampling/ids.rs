@@ -1,8 +1,11 @@
 //! The ids of tokens, where they are not the numbers of their columns.
 
+use super::Sampling;
 use crate::error::{ArgumentName, Error};
-use crate::ids::{IdRows, NO_ID};
+use crate::ids::{IdRows, Marks, NO_ID};
+use crate::logit::Logit;
 use crate::memory::{HostMemory, Memory};
+use crate::table::Mask;
 
 /// The last column of the longest row has it.
 const MOST: i64 = i32::MAX as i64 - 1;
@@ -36,5 +39,33 @@ impl Ids<'_, HostMemory> {
         let mut ids = self.of_columns.into_iter().flat_map(|ids| ids.distinct(dimensions)).flatten();
         ids.find(|id| !valid.contains(id))
             .map_or(Ok(()), |&id| expect_id(i128::from(id) + if id < 0 { 0 } else { self.offset as i128 }))
+    }
+}
+
+/// The marks of a draw whose columns have ids.
+#[derive(Clone, Copy)]
+pub(super) struct DrawMarks<W> {
+    /// Those of the selection and the draw.
+    pub(super) allowed: Marks<W>,
+    /// Those of a log-softmax that must ignore the caller's mask.
+    pub(super) unmasked: Option<Marks<W>>,
+}
+
+impl<W> DrawMarks<W> {
+    pub(super) fn of_log_softmax(&self) -> &Marks<W> {
+        self.unmasked.as_ref().unwrap_or(&self.allowed)
+    }
+}
+
+impl<'i, K: Logit, M: Memory> Sampling<'i, '_, K, M> {
+    /// `under` gives the marks of the ids under a mask.
+    pub(super) fn draw_marks<W>(
+        &self,
+        mut under: impl FnMut(Option<Mask<'i, M>>) -> Result<Marks<W>, Error>,
+    ) -> Result<DrawMarks<W>, Error> {
+        let mask = self.candidates.mask;
+        let allowed = under(mask)?;
+        let unmasked = (mask.is_some() && self.wants_log_softmax()).then(|| under(None)).transpose()?;
+        Ok(DrawMarks { allowed, unmasked })
     }
 }
