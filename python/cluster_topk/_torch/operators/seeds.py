@@ -33,7 +33,8 @@ def seeds_of_items(logits: Tensor, seeds: Tensor | None, number: int, are_indepe
     else:
         return seeds
     # The `vmap` whose rule this is must not see the generator's call. An outer one with the default would refuse it.
-    is_refused = "Error" in _outer_randomness() and "Different" not in _outer_randomness()
+    around = _outer_randomness()
+    is_refused = "Error" in around and "Different" not in around
     outer = private.WITHOUT_TRANSFORMS.get() if is_refused else nullcontext
     with private.EXCLUDING_KEYS.get()(torch.DispatchKeySet(torch.DispatchKey.FuncTorchVmapMode)), outer():
         random = torch.randint(2**63 - 1, shape, device=logits.device)
