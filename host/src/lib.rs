@@ -61,6 +61,7 @@ mod cpu;
 mod entry;
 pub mod env;
 mod error;
+mod float_mode;
 #[cfg(feature = "gpu")]
 pub mod gpu;
 #[cfg(feature = "gpu")]
@@ -104,6 +105,8 @@ pub use entry::{
 };
 pub use env::Env;
 pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPoolError};
+#[doc(hidden)]
+pub use float_mode::in_default_float_mode;
 #[cfg(feature = "gpu")]
 pub use gpu::{Gpu, tuning};
 pub use half;

@@ -1,6 +1,7 @@
 //! Arguments that are no arrays. Plain numbers and flags are read here. `_arguments/scalars.py` converts or
 //! refuses all others, as it does for the calls that do not get here first.
 
+use cluster_topk::in_default_float_mode;
 use pyo3::exceptions::{PyKeyError, PyTypeError, PyValueError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -47,6 +48,12 @@ impl<'py> Argument<'py> {
             return Ok(number);
         }
         self.checked_by("number")?.extract()
+    }
+
+    /// The nearest `f32`.
+    pub(crate) fn single(&self) -> PyResult<f32> {
+        let double = self.float()?;
+        Ok(in_default_float_mode(|| double as f32))
     }
 
     pub(crate) fn flag(&self) -> PyResult<bool> {

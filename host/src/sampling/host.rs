@@ -7,6 +7,7 @@ use super::{Among, Candidates, Sampling, Shape, Survivors};
 use crate::cpu::{Row, Scratch, Sorted, Winner, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::float_mode::in_default_float_mode;
 use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
@@ -39,7 +40,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
-        let best = self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?)?;
+        let best = in_default_float_mode(|| self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?))?;
         best.plan(&env.engine, self.with_marks(self.marks(shape)?.as_ref())[0])
     }
 
@@ -50,19 +51,23 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     ///
     /// [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for a `k` or an id, and those of
     /// [`Request::run`](crate::Request::run). Nothing is written then.
-    pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        in_default_float_mode(|| self.run_on(&env.engine))
+    }
+
+    fn run_on(mut self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         let rules = self.rule.of_rows(rows, max_k)?;
         let marks = self.marks(shape)?;
         let [allowed, all] = self.with_marks(marks.as_ref());
-        let mut best = self.best(shape, &rules)?.selected(&env.engine, allowed, length)?;
+        let mut best = self.best(shape, &rules)?.selected(engine, allowed, length)?;
         if let Some(ids) = self.ids.of_columns {
             best = best.with_ids(ids, length);
         }
 
         let reads_all = self.wants_log_softmax() || self.rule.needs_vocabulary();
         let work = if reads_all { (rows * length) as u64 } else { best.work(&rules, length) };
-        let (cpu, mut drawn, refused) = (env.engine.cpu(), filled(Drawn::NOTHING, rows)?, OnceLock::new());
+        let (cpu, mut drawn, refused) = (engine.cpu(), filled(Drawn::NOTHING, rows)?, OnceLock::new());
         cpu.share(&mut drawn, work, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
             let mut scratch = Scratch::default();
             for (row, drawn) in (first..).zip(drawn) {

@@ -5,6 +5,7 @@ use super::parameter::{IntoParameter, Parameter};
 use crate::args::{Lowered, Source};
 use crate::cpu::collected;
 use crate::error::{BufferName, Error};
+use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
 use crate::validate::filters::{RANGES, Range, within};
@@ -60,7 +61,9 @@ impl<'i, M: Memory> Rule<'i, M> {
         let max_k = top_k(bound, length);
         for (parameter, buffer, range) in self.floats() {
             parameter.covers(buffer, rows)?;
-            parameter.immediate().map_or(Ok(()), |value| within(range, None, value))?;
+            parameter
+                .immediate()
+                .map_or(Ok(()), |value| in_default_float_mode(|| within(range, None, value)))?;
         }
         Ok(max_k)
     }

@@ -1,6 +1,7 @@
 //! The ranges of the filters of a draw.
 
 use crate::error::{ArgumentName, Error};
+use crate::float_mode::in_default_float_mode;
 
 /// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
 pub(crate) type Range = (ArgumentName, f32, &'static str);
@@ -18,8 +19,10 @@ pub(crate) const RANGES: [Range; 3] = [
 ///
 /// [`Error::BadParameter`].
 pub fn check_filters(parameters: [&[f32]; 3]) -> Result<(), Error> {
-    parameters.into_iter().zip(RANGES).try_for_each(|(each, range)| {
-        each.iter().enumerate().try_for_each(|(row, &value)| within(range, Some(row), value))
+    in_default_float_mode(|| {
+        parameters.into_iter().zip(RANGES).try_for_each(|(each, range)| {
+            each.iter().enumerate().try_for_each(|(row, &value)| within(range, Some(row), value))
+        })
     })
 }
 

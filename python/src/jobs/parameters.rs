@@ -46,8 +46,8 @@ impl Filters {
         let k = k.or(arguments.optional("max_k", |k| k.integer())?).unwrap_or(0);
         let candidates = DrawRule::top_k(k as i64, length as u32) as usize;
         let k = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
-        let single = |number: &Argument<'py>| Ok(number.float()? as f32);
-        let mut float = |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, single);
+        let mut float =
+            |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, Argument::single);
         let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, rows, Elements::INTEGERS))?;
         let top_p_among = among(arguments.get("top_p_among")?)?;

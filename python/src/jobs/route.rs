@@ -39,7 +39,7 @@ pub(crate) fn route<'py>(
         let scores = [("best_two", GroupScore::BestTwo), ("best", GroupScore::Best)];
         let (_, group_score) = arguments.get("group_score")?.choice(&scores, |(word, _)| word)?;
         let is_by_logits = arguments.get("select_by_logits")?.flag()?;
-        let scale = |name| arguments.optional(name, |scale| Ok(scale.float()? as f32));
+        let scale = |name| arguments.optional(name, |scale| scale.single());
         let (weight_sum, weight_factor) = (scale("weight_sum")?, scale("weight_factor")?);
         if weight_sum.is_some() && weight_factor.is_some() {
             return Err(PyValueError::new_err("weight_sum and weight_factor exclude each other"));

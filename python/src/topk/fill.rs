@@ -5,7 +5,7 @@ use super::options::Options;
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
 use cluster_topk::half::{bf16, f16};
-use cluster_topk::{Direction, KeyType};
+use cluster_topk::{Direction, KeyType, in_default_float_mode};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -81,12 +81,12 @@ impl<'py> Fill<'py> {
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
         let value = given.map_or(Ok(worst), Argument::float)?;
         // Rounded here, so that the framework writes the same as the engine.
-        match dtype {
+        in_default_float_mode(|| match dtype {
             KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
             KeyType::BF16 => Self::new::<_, f64>(py, bf16::from_f64(value)),
             KeyType::F32 => Self::new::<_, f64>(py, value as f32),
             _ => Self::new::<_, f64>(py, value),
-        }
+        })
     }
 
     /// `fill_index`; by default all bits are set.

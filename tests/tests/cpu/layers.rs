@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The modules of the library, each line above the ones before it. Modules of one line do not use each other.
 const LIBRARY: &[&[&str]] = &[
-    &["memory", "error", "requirement"],
+    &["memory", "error", "requirement", "float_mode"],
     &["key", "args", "payload"],
     &["table", "logit"],
     &["call"],

@@ -15,6 +15,7 @@ use crate::cpu::runtime::scratch::expect_free;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::error::Error;
+use crate::float_mode::in_default_float_mode;
 use crate::key::{Direction, KeyType};
 use crate::logit::widen;
 use crate::memory::HostMemory;
@@ -36,7 +37,7 @@ const SCORES_OF_A_TILE: usize = 16_384;
 /// It is inlined, so that only a program that routes compiles the selection for `f32`.
 #[inline]
 pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
-    route_by(Selector(super::run::<f32>), cpu, call)
+    in_default_float_mode(|| route_by(Selector(super::run::<f32>), cpu, call))
 }
 
 /// The bytes of a worker's tiles.

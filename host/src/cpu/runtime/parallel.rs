@@ -5,6 +5,7 @@
 
 use super::lent::Lent;
 use super::scratch::expect_free;
+use crate::float_mode::in_default_float_mode;
 use rayon::prelude::*;
 use std::error::Error as _;
 use std::io;
@@ -84,6 +85,7 @@ impl Pool {
             (0..others).for_each(|_| scope.spawn(|_| work()));
             work();
         }
+        let work = &|| in_default_float_mode(work);
         match self {
             Self::Own(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
             Self::Global => rayon::in_place_scope(|scope| share(scope, others, work)),
@@ -110,7 +112,7 @@ pub(crate) fn for_each_chunk<T: Send>(
     repeat(count, &|| {
         let next = chunks.lock().unwrap_or_else(PoisonError::into_inner).next();
         if let Some((number, chunk)) = next {
-            work(number, chunk);
+            in_default_float_mode(|| work(number, chunk));
         }
     });
 }

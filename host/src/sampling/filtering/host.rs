@@ -4,6 +4,7 @@ use super::{Filtering, Rows, Shape};
 use crate::cpu::{Search, Sorted, Vocabulary, collected, keep_survivors, read_strided, replace_masked};
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::float_mode::in_default_float_mode;
 use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
@@ -48,7 +49,9 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
-        let best = Best::new(&self.rule.of_rows(shape.rows, shape.max_k)?, shape.length, false)?;
+        let best = in_default_float_mode(|| {
+            Best::new(&self.rule.of_rows(shape.rows, shape.max_k)?, shape.length, false)
+        })?;
         with_candidates!(self, shape, all => best.plan(&env.engine, all))
     }
 
@@ -59,12 +62,16 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     /// Those of [`Sampling::run`](crate::sampling::Sampling::run), and [`Error::PitchTooSmall`]. Nothing is
     /// written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        in_default_float_mode(|| self.run_on(&env.engine))
+    }
+
+    fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
         let shape @ Shape { rows, length, pitch, written, .. } = self.checked()?;
         if written == 0 {
             return self.rule.check_buffers(rows);
         }
-        let (best, ends) = with_candidates!(self, shape, all => self.last_places(&env.engine, all, shape))?;
-        let (cpu, logits) = (env.engine.cpu(), self.logits);
+        let (best, ends) = with_candidates!(self, shape, all => self.last_places(engine, all, shape))?;
+        let (cpu, logits) = (engine.cpu(), self.logits);
         let mask = self.mask;
         let mut outs = collected(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]))?;
         cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {

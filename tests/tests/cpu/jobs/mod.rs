@@ -3,6 +3,8 @@
 mod checks;
 mod every_job;
 mod filtering;
+#[cfg(all(target_arch = "x86_64", target_os = "linux"))]
+mod float_modes;
 mod merging;
 mod race;
 mod routing;
