@@ -4,7 +4,7 @@
 //! 1. The candidates end at the first that is impossible, or too light for min-p.
 //! 2. A prefix sum of their weights tells where top-p ends them. If it is a share of the vocabulary, a pass
 //!    over the row has added that up.
-//! 3. Each survivor gets its entry in the race. The thread that has the least writes the token.
+//! 3. Each survivor gets its entry in the race. The first thread that has the least writes the token.
 
 use super::race::Leader;
 use super::slots::BlockSlot;
@@ -72,7 +72,7 @@ impl<'p, K: Scalar> Row<'p, K> {
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);
     let Row { rule, k, race, .. } = row;
-    let [for_vocabulary, for_admitted, for_survivors, for_winner, ..] = BlockSlot::all();
+    let [for_vocabulary, for_admitted, for_survivors, for_winner, for_writer, ..] = BlockSlot::all();
     let vocabulary = (params.is_top_p_of_vocabulary != 0 && rule.top_p < 1.0 && k > 1)
         .then(|| Logits::<K>::of(&params.vocabulary, params.is_bf16).units(rule, for_vocabulary));
     let [candidates, survivors, probabilities] =
@@ -110,7 +110,13 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let mut own = Leader::NONE;
     (first..surviving).for_each(|rank| own.meet(rule, race, logit(rank), token(rank)));
     let winner = for_winner.least_wide(params.threads, own.entry);
-    if own.entry == winner && (winner != Race::NO_ENTRY || thread::index() == 0) {
+    let mut writes = own.entry == winner;
+    // Columns with the same id can have the same entry, and without a survivor all threads have.
+    if (params.ids != 0) | (winner == Race::NO_ENTRY) {
+        let claim = if writes { thread::index() } else { u32::MAX };
+        writes = for_writer.least(params.threads, claim) == thread::index();
+    }
+    if writes {
         write(params, thread::block_index(), own, || rule.log_probability(own.logit, total));
     }
     if params.survivors != 0 {

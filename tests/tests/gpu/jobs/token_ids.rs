@@ -5,7 +5,7 @@ use super::whole_rows::engines;
 use super::{captured, download, env, upload, workspace};
 use crate::harness::Tests;
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, sample_all};
+use cluster_topk::sampling::{Among, Draw, sample_all};
 use cluster_topk::{Error, Gpu};
 use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, unweighed};
 use cluster_topk_tests::sampling::Case;
@@ -17,6 +17,28 @@ use std::assert_matches;
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_with_ids", |device| as_the_whole_row(device.runner.gpu()));
     tests.add("small::draws_with_shared_ids", |device| shared_ids(device.runner.gpu()));
+    tests.add("small::draws_with_repeated_ids", |device| repeated_ids(device.runner.gpu()));
+}
+
+/// At an infinite temperature, columns with the same id tie in the race. The most likely of them is drawn.
+fn repeated_ids(gpu: &Gpu) {
+    for length in [2, 40, 3000] {
+        let mut logits = vec![1.0; length + 1];
+        logits[length / 2] = 3.0;
+        let case = Case {
+            logits,
+            ids: Some(vec![7; length]),
+            temperatures: vec![f32::INFINITY],
+            among: Among::Vocabulary,
+            wants_survivors: false,
+            ..Case::with_tail(length - 1, 1.0, 0)
+        };
+        let expected = -(1.0 + (length - 1) as f64 * (-2f64).exp()).ln();
+        for (tokens, _, _, log_probabilities) in [drawn(gpu, &case, |x| x), case.on_cpu(|x| x)] {
+            assert_eq!(tokens, [7]);
+            assert!((f64::from(log_probabilities[0]) - expected).abs() < 1e-5, "{log_probabilities:?}");
+        }
+    }
 }
 
 /// Each kernel that draws: behind a sort, by teams, by blocks and by clusters.
