@@ -16,15 +16,15 @@ use half::bf16;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("small::ascending_in_every_kernel", |device| every_kernel(device, 1));
-    tests.add("ascending::in_every_kernel", |device| every_kernel(device, 48));
+    tests.add("small::ascending_in_every_kernel", |device| every_kernel(device, 1)).long();
+    tests.add("ascending::in_every_kernel", |device| every_kernel(device, 48)).rehearsed().lengthy();
     tests.add("small::ascending_ties", ties);
     tests.add("small::ascending_runs", runs);
     macro_rules! add_counting {
         ($test:ident) => {
             let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/ascending/", stringify!($test));
             let settings = [("EMULATED_PROFILE", folder), ("EMULATED_GPU", "H200")];
-            tests.add_on_emulated(concat!("work::ascending_", stringify!($test)), &settings, $test);
+            tests.add_on_emulated(concat!("work::ascending_", stringify!($test)), &settings, $test).long();
         };
     }
     add_counting!(instructions);

@@ -20,19 +20,25 @@ use cluster_topk_tests::request::{Direction, Order, Requirement, Tie};
 const LIMIT: usize = i32::MAX as usize;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("limits::sz5_two_to_the_31_minus_one_keys", |device| longest(device, LIMIT));
-    tests.add_skippable("limits::sz6_more_than_two_to_the_32_keys", |device| {
-        // 4,587,520,000 keys, and 4,400,000,000 bytes.
-        many::<u8>(device, 70_000, 65_536, [0, 1])?;
-        many::<f32>(device, 2200, 500_000, [0.0, 1.0])
-    });
-    tests.add_skippable("limits::more_than_two_to_the_24_clusters", |device| {
-        many_clusters(device, (1 << 24) + 64)
-    });
-    tests.add_skippable("limits::sizes_beyond", sizes);
+    tests
+        .add_skippable("limits::sz5_two_to_the_31_minus_one_keys", |device| longest(device, LIMIT))
+        .rehearsed();
+    tests
+        .add_skippable("limits::sz6_more_than_two_to_the_32_keys", |device| {
+            // 4,587,520,000 keys, and 4,400,000,000 bytes.
+            many::<u8>(device, 70_000, 65_536, [0, 1])?;
+            many::<f32>(device, 2200, 500_000, [0.0, 1.0])
+        })
+        .rehearsed();
+    tests
+        .add_skippable("limits::more_than_two_to_the_24_clusters", |device| {
+            many_clusters(device, (1 << 24) + 64)
+        })
+        .rehearsed();
+    tests.add_skippable("limits::sizes_beyond", sizes).rehearsed();
     tests.add_skippable("limits::numbers_beyond", numbers);
     // The same at sizes at which their answers are checked without a GPU, too.
-    tests.add_skippable("limits::sz5_with_few_keys", |device| longest(device, (1 << 20) - 1));
+    tests.add_skippable("limits::sz5_with_few_keys", |device| longest(device, (1 << 20) - 1)).rehearsed();
     tests.add_skippable("limits::sz6_with_few_keys", |device| {
         many::<u8>(device, 10, 1000, [0, 1])?;
         many::<f32>(device, 4, 5000, [0.0, 1.0])

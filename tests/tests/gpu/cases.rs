@@ -11,8 +11,8 @@ use cluster_topk_tests::runner::Runner;
 
 pub(crate) fn add(tests: &mut Tests) {
     macro_rules! add {
-        ($group:ident, $case:ident) => {
-            tests.add(concat!(stringify!($group), "::", stringify!($case)), cases::$group::$case)
+        ($group:ident, $case:ident $(, $size:ident)*) => {
+            tests.add(concat!(stringify!($group), "::", stringify!($case)), cases::$group::$case)$(.$size())*
         };
     }
     each_case!(add, add);

@@ -26,21 +26,29 @@ use std::collections::BTreeSet;
 pub(crate) const CHUNK: usize = 16 << 10;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("clusters::every_width_of_every_kernel", |device| every_width(device, 17));
-    tests.add_skippable("sanitized::every_width_of_every_kernel", |device| every_width(device, 9));
-    tests.add_skippable("clusters::short_segments_at_every_start", short_segments);
-    tests.add_skippable("clusters::trivial_segments_beside_long_ones", mixed_lengths);
-    tests.add_skippable("clusters::many_segments", many_segments);
-    tests.add_skippable("clusters::ties_across_blocks", |device| {
-        device.has_clusters()?;
-        macro_rules! ties {
-            ($name:ident, $t:ty) => {
-                ties_across_blocks::<$t>(device)
-            };
-        }
-        each_key_type!(ties);
-        Ok(())
-    });
+    tests
+        .add_skippable("clusters::every_width_of_every_kernel", |device| every_width(device, 17))
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("sanitized::every_width_of_every_kernel", |device| every_width(device, 9))
+        .rehearsed();
+    tests.add_skippable("clusters::short_segments_at_every_start", short_segments).rehearsed();
+    tests.add_skippable("clusters::trivial_segments_beside_long_ones", mixed_lengths).rehearsed();
+    tests.add_skippable("clusters::many_segments", many_segments).rehearsed();
+    tests
+        .add_skippable("clusters::ties_across_blocks", |device| {
+            device.has_clusters()?;
+            macro_rules! ties {
+                ($name:ident, $t:ty) => {
+                    ties_across_blocks::<$t>(device)
+                };
+            }
+            each_key_type!(ties);
+            Ok(())
+        })
+        .rehearsed()
+        .lengthy();
     tests.add_skippable("clusters::what_a_plan_says", plans);
 }
 

@@ -15,7 +15,10 @@ use half::f16;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::columns_at_the_edges_of_tiles", |device| at_the_edges(device.runner.gpu()));
     tests.add("small::columns_of_any_size", |device| of_any_size(device.runner.gpu(), 0..8, 40));
-    tests.add("columns::of_any_size", |device| of_any_size(device.runner.gpu(), 8..300, 700));
+    tests
+        .add("columns::of_any_size", |device| of_any_size(device.runner.gpu(), 8..300, 700))
+        .rehearsed()
+        .lengthy();
     tests.add("small::columns_in_one_launch", |device| in_one_launch(device.runner.gpu()));
     tests.add("small::columns_as_interleaved_rows", |device| interleaved_rows(device.runner.gpu()));
 }

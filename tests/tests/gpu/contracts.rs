@@ -23,18 +23,21 @@ use half::f16;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("sanitized::the_worked_example", worked_example);
     // On a GPU each group has a process, and one group of all these would outlast the others.
-    tests.add("contracts_1::ties_at_every_tile", |device| {
-        macro_rules! tied {
-            ($name:ident, $t:ty) => {
-                ties::<$t>(device)
-            };
-        }
-        each_key_type!(tied);
-    });
-    tests.add("contracts_2::many_long_segments", many_long_segments);
-    tests.add("contracts_2::as_many_items_as_there_are_keys", many_items);
-    tests.add("contracts_3::short_rows_a_hundred_times", repeated_short_rows);
-    tests.add("contracts_4::longer_rows_a_hundred_times", repeated_longer_rows);
+    tests
+        .add("contracts_1::ties_at_every_tile", |device| {
+            macro_rules! tied {
+                ($name:ident, $t:ty) => {
+                    ties::<$t>(device)
+                };
+            }
+            each_key_type!(tied);
+        })
+        .rehearsed()
+        .lengthy();
+    tests.add("contracts_2::many_long_segments", many_long_segments).rehearsed().lengthy();
+    tests.add("contracts_2::as_many_items_as_there_are_keys", many_items).rehearsed().lengthy();
+    tests.add("contracts_3::short_rows_a_hundred_times", repeated_short_rows).rehearsed();
+    tests.add("contracts_4::longer_rows_a_hundred_times", repeated_longer_rows).rehearsed();
 }
 
 fn sorted(mut selected: Vec<usize>) -> Vec<usize> {

@@ -3,6 +3,7 @@
 
 use super::device::Device;
 use super::emulated;
+use super::emulated::leaves_out_check;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
 use super::kernels::divided;
@@ -12,7 +13,6 @@ use cluster_topk::{Error, Gpu};
 use cluster_topk_abi::plan::{BlockSize, Family, Variant};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::normal;
-use cluster_topk_tests::runner::gpu::is_rehearsal;
 
 const ROWS: usize = 3;
 
@@ -23,19 +23,23 @@ type Engine = Env<Gpu, (NotGuaranteed, Unspecified, Unsorted)>;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("sanitized::dependent_launches", |device| chain(device, 3));
-    tests.add_skippable("dependent::calls_read_what_the_call_before_has_written", |device| {
-        chain(device, emulated::rounds(100))
-    });
+    tests
+        .add_skippable("dependent::calls_read_what_the_call_before_has_written", |device| {
+            chain(device, emulated::rounds(100))
+        })
+        .long();
     tests.add_skippable("sanitized::dependent_long_rows", |device| {
         streaming().into_iter().try_for_each(|variant| indexer(device, Some(variant), 40_000, 1))
     });
-    tests.add_skippable("dependent::an_indexer_reads_what_the_call_before_has_written", |device| {
-        let rounds = emulated::rounds(20);
-        [8192, 40_000, 140_000, 1 << 20]
-            .into_iter()
-            .try_for_each(|len| indexer(device, None, len, rounds))?;
-        streaming().into_iter().try_for_each(|variant| indexer(device, Some(variant), 140_000, rounds))
-    });
+    tests
+        .add_skippable("dependent::an_indexer_reads_what_the_call_before_has_written", |device| {
+            let rounds = emulated::rounds(20);
+            [8192, 40_000, 140_000, 1 << 20]
+                .into_iter()
+                .try_for_each(|len| indexer(device, None, len, rounds))?;
+            streaming().into_iter().try_for_each(|variant| indexer(device, Some(variant), 140_000, rounds))
+        })
+        .rehearsed();
 }
 
 /// A block, a cluster and a divided launch whose registers hold at most 16,384 keys.
@@ -113,7 +117,7 @@ fn indexer(device: &'static Device, variant: Option<Variant>, len: usize, rounds
         let rows = Segments::rows(&scores, ROWS, DeferredSequence::new(&lengths).bounds(0..=len));
         max_indices(rows, K, &mut out).workspace(&mut workspace).run(&selecting).expect("the call is fine");
         // `sanitized::dependent_long_rows` has these checks on the emulated driver.
-        if is_rehearsal() {
+        if leaves_out_check() {
             continue;
         }
         let written = stream.clone_dtoh(&scores).expect("the GPU failed");

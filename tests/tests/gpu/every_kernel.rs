@@ -24,17 +24,21 @@ use std::collections::BTreeSet;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::every_kernel", every_kernel);
     // The sanitizers run the tests of the group `sanitized` only.
-    tests.add("sanitized::every_kernel", every_kernel);
-    tests.add_on_emulated(
-        "every_kernel::on_132_multiprocessors",
-        &[("EMULATED_MULTIPROCESSORS", "132")],
-        || every_kernel(Device::get().unwrap()),
-    );
-    tests.add("small::many_short_segments", |device| {
-        many_short_segments::<i8>(device);
-        many_short_segments::<f16>(device);
-        many_short_segments::<f32>(device);
-    });
+    tests.add("sanitized::every_kernel", every_kernel).long();
+    tests
+        .add_on_emulated(
+            "every_kernel::on_132_multiprocessors",
+            &[("EMULATED_MULTIPROCESSORS", "132")],
+            || every_kernel(Device::get().unwrap()),
+        )
+        .long();
+    tests
+        .add("small::many_short_segments", |device| {
+            many_short_segments::<i8>(device);
+            many_short_segments::<f16>(device);
+            many_short_segments::<f32>(device);
+        })
+        .long();
 }
 
 /// So many segments that short ones share warps. The last warp has one.

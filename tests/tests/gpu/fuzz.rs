@@ -28,14 +28,14 @@ use rand_chacha::ChaCha12Rng;
 use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
-    tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
-    tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
-    tests.add("fuzz::fast", |device| fuzz(device, Recipe::of_fast_path, 0..1500));
-    tests.add("fuzz::prefill", |device| fuzz(device, Recipe::of_prefill, 0..2000));
-    tests.add("fuzz::network", |device| fuzz(device, Recipe::of_network, 0..3000));
+    tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000)).rehearsed().lengthy();
+    tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300)).rehearsed().lengthy();
+    tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000)).rehearsed().lengthy();
+    tests.add("fuzz::fast", |device| fuzz(device, Recipe::of_fast_path, 0..1500)).rehearsed().lengthy();
+    tests.add("fuzz::prefill", |device| fuzz(device, Recipe::of_prefill, 0..2000)).rehearsed();
+    tests.add("fuzz::network", |device| fuzz(device, Recipe::of_network, 0..3000)).rehearsed();
     let test = || fuzz(Device::get().unwrap(), Recipe::of_network, 0..300);
-    tests.add_on_emulated("fuzz::network_on_H200", &[("EMULATED_GPU", "H200")], test);
+    tests.add_on_emulated("fuzz::network_on_H200", &[("EMULATED_GPU", "H200")], test).long();
     tests.add("small::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
@@ -43,32 +43,36 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     // All its segments are empty, and its offset is the largest that the generator has for a page table.
     tests.add("small::a_seed_with_pages_and_no_keys", |device| fuzz(device, Recipe::of, 419_007..419_008));
-    tests.add("sanitized::fuzz", |device| fuzz(device, Recipe::of, 0..150));
+    tests.add("sanitized::fuzz", |device| fuzz(device, Recipe::of, 0..150)).rehearsed();
     for (first, (name, _)) in (0..).step_by(28).zip(emulated_driver::GPUS) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
-        tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests
+            .add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test)
+            .long_if(name != "L4");
     }
     // Few of those cases are draws.
     for (first, name) in (0..).step_by(100).zip(["H200", "L4"]) {
         let of_draw = |seed| Recipe { job: Job::Draw, ..Recipe::of_any_job(seed, &mut rng(seed)) };
         let test = move || fuzz(Device::get().unwrap(), of_draw, first..first + 24);
-        tests.add_on_emulated(&format!("fuzz::only_draws_on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests.add_on_emulated(&format!("fuzz::only_draws_on_{name}"), &[("EMULATED_GPU", name)], test).long();
     }
     // With and without clusters, each with much and with little shared memory. `cargo xtask fuzz` gives each
     // the same seeds.
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_indexer, first..first + 4);
-        tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test).long();
     }
     for (first, name) in (1..).step_by(100).zip(["H200", "A100", "GB10", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_ascending, first..first + 6);
-        tests.add_on_emulated(&format!("fuzz::ascending_on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests
+            .add_on_emulated(&format!("fuzz::ascending_on_{name}"), &[("EMULATED_GPU", name)], test)
+            .long_if(name != "GB10");
     }
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_fast_path, first..first + 12);
-        tests.add_on_emulated(&format!("fuzz::fast_on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests.add_on_emulated(&format!("fuzz::fast_on_{name}"), &[("EMULATED_GPU", name)], test).long();
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_prefill, first..first + 40);
-        tests.add_on_emulated(&format!("fuzz::prefill_on_{name}"), &[("EMULATED_GPU", name)], test);
+        tests.add_on_emulated(&format!("fuzz::prefill_on_{name}"), &[("EMULATED_GPU", name)], test).long();
     }
 }
 

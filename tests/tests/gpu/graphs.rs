@@ -1,6 +1,7 @@
 //! Calls captured into CUDA graphs.
 
 use super::device::{Device, SERVED, untracked};
+use super::emulated::leaves_out_check;
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaContext, CudaGraph, CudaSlice, CudaStream};
@@ -14,47 +15,57 @@ use cluster_topk_tests::generators::{normal, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::request::{Form, Number, Request, Requirement};
 use cluster_topk_tests::runner::cpu::CpuRunner;
-use cluster_topk_tests::runner::gpu::{GpuRunner, is_rehearsal};
+use cluster_topk_tests::runner::gpu::GpuRunner;
 use cluster_topk_tests::runner::{Outputs, PayloadOut};
 use rand::RngExt;
 use std::sync::Arc;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("graphs::replay_with_new_keys_sizes_and_k", |device| {
-        for length in [60, 1000, 3000, 12_000] {
-            for count in [1, 40, 400] {
-                replayed(&device.runner, count, length, 6);
+    tests
+        .add("graphs::replay_with_new_keys_sizes_and_k", |device| {
+            for length in [60, 1000, 3000, 12_000] {
+                for count in [1, 40, 400] {
+                    replayed(&device.runner, count, length, 6);
+                }
             }
-        }
-    });
-    tests.add_skippable("graphs::replay_on_clusters", |device| {
-        device.has_clusters()?;
-        let few =
-            ClusterCaps { max_resident_chunks: Some(1), single_block_max_seg_size: 0, ..ClusterCaps::NONE };
-        for caps in [ClusterCaps::NONE, few] {
-            for (count, length) in [(40, 1000), (5, 12_000), (3, 100_000), (200, 10_000)] {
-                replayed(&device.runner.on_clusters(caps), count, length, 4);
+        })
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("graphs::replay_on_clusters", |device| {
+            device.has_clusters()?;
+            let few = ClusterCaps {
+                max_resident_chunks: Some(1),
+                single_block_max_seg_size: 0,
+                ..ClusterCaps::NONE
+            };
+            for caps in [ClusterCaps::NONE, few] {
+                for (count, length) in [(40, 1000), (5, 12_000), (3, 100_000), (200, 10_000)] {
+                    replayed(&device.runner.on_clusters(caps), count, length, 4);
+                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        })
+        .rehearsed();
     tests.add("sanitized::graph", |device| replayed(&device.runner, 5, 1000, 3));
     tests.add_skippable("sanitized::graph_on_clusters", |device| {
         device.has_clusters()?;
         replayed(&device.runner.on_clusters(ClusterCaps::NONE), 3, 30_000, 2);
         Ok(())
     });
-    tests.add_skippable("graphs::replay_of_sorted_calls_on_clusters", |device| {
-        device.has_clusters()?;
-        // Sorted by the kernel that selects, by a second one, and by one that holds more than its shared
-        // memory.
-        for (count, length) in [(40, 1000), (20, 4000), (3, 20_000), (2, 100_000)] {
-            replayed_sorted(device, count, length, 4);
-        }
-        Ok(())
-    });
-    tests.add("graphs::two_graphs_replayed_at_once", two_graphs);
-    tests.add("graphs::prepare_all_serves_every_call_of_its_type", |_| all_prepared());
+    tests
+        .add_skippable("graphs::replay_of_sorted_calls_on_clusters", |device| {
+            device.has_clusters()?;
+            // Sorted by the kernel that selects, by a second one, and by one that holds more than its shared
+            // memory.
+            for (count, length) in [(40, 1000), (20, 4000), (3, 20_000), (2, 100_000)] {
+                replayed_sorted(device, count, length, 4);
+            }
+            Ok(())
+        })
+        .rehearsed();
+    tests.add("graphs::two_graphs_replayed_at_once", two_graphs).rehearsed();
+    tests.add("graphs::prepare_all_serves_every_call_of_its_type", |_| all_prepared()).long();
     tests.add("graphs::an_unprepared_call_is_refused", |_| unprepared(|runner| runner));
     tests.add_skippable("graphs::an_unprepared_call_on_clusters_is_refused", |device| {
         device.has_clusters()?;
@@ -174,8 +185,7 @@ impl Batch {
 
     /// Waits for the answer and checks it.
     pub(crate) fn check(&self, stream: &Arc<CudaStream>, Filled { request, keys }: &Filled) {
-        if is_rehearsal() {
-            run(&CpuRunner::default(), request, keys);
+        if leaves_out_check() {
             return;
         }
         let out = Outputs::of_keys_and_indices(

@@ -19,14 +19,16 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::grid_options_of_floats", |device| with_items::<f32>(device.runner.gpu(), 0..7));
-    tests.add("small::grid_options_of_every_key", |device| {
-        let gpu = device.runner.gpu();
-        with_items::<f32>(gpu, 7..21);
-        with_items::<bf16>(gpu, 21..35);
-        with_items::<f16>(gpu, 35..42);
-        with_items::<i16>(gpu, 42..49);
-        with_items::<i32>(gpu, 49..56);
-    });
+    tests
+        .add("small::grid_options_of_every_key", |device| {
+            let gpu = device.runner.gpu();
+            with_items::<f32>(gpu, 7..21);
+            with_items::<bf16>(gpu, 21..35);
+            with_items::<f16>(gpu, 35..42);
+            with_items::<i16>(gpu, 42..49);
+            with_items::<i32>(gpu, 49..56);
+        })
+        .long();
     tests.add("small::grid_options_of_unequal_rows", |device| of_unequal_rows(device.runner.gpu()));
     tests.add("small::grid_options_without_items", |device| the_kth_key_alone(device.runner.gpu()));
 }

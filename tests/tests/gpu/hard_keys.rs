@@ -55,20 +55,22 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
 
 pub(crate) fn add(tests: &mut Tests) {
     let settings = [("EMULATED_PROFILE", FOLDER), ("EMULATED_MULTIPROCESSORS", "132")];
-    tests.add_on_emulated("hard_keys::cost_little_more", &settings, || {
-        fs::create_dir_all(FOLDER).unwrap();
-        for &(call, names, most) in CASES {
-            let random = work(call, "random");
-            let hard = names.iter().map(|&name| (name, work(call, name)));
-            for (name, [instructions, read, barriers]) in hard.chain([("random", random)]) {
-                let found = [instructions / random[0], read, barriers];
-                assert!(
-                    found.iter().zip(most).all(|(&found, most)| found <= most),
-                    "{call:?}, {name}: {found:?}"
-                );
+    tests
+        .add_on_emulated("hard_keys::cost_little_more", &settings, || {
+            fs::create_dir_all(FOLDER).unwrap();
+            for &(call, names, most) in CASES {
+                let random = work(call, "random");
+                let hard = names.iter().map(|&name| (name, work(call, name)));
+                for (name, [instructions, read, barriers]) in hard.chain([("random", random)]) {
+                    let found = [instructions / random[0], read, barriers];
+                    assert!(
+                        found.iter().zip(most).all(|(&found, most)| found <= most),
+                        "{call:?}, {name}: {found:?}"
+                    );
+                }
             }
-        }
-    });
+        })
+        .long();
 }
 
 /// Key `index` of `len`, given a random number from 0 to 4.

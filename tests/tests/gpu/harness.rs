@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::emulated;
+use super::sanitizers::FOR_RACECHECK;
 use cluster_topk_tests::runner::gpu::is_rehearsal;
 use libtest_mimic::{Completion, Failed, Trial};
 use std::cell::RefCell;
@@ -16,29 +17,55 @@ pub(crate) type Outcome = Result<(), Skip>;
 #[derive(Debug)]
 pub(crate) struct Skip(pub(crate) String);
 
-/// The list of tests.
-pub(crate) struct Tests {
-    trials: Vec<Trial>,
-    require_gpu: bool,
-    /// Whether the emulated driver runs its lengthy tests.
-    has_time: bool,
+/// The tests of the program.
+#[derive(Default)]
+pub(crate) struct Tests(Vec<Test>);
+
+/// A test, and what becomes of it on the emulated driver. Unless it says otherwise, it runs its kernels there
+/// in every run.
+pub(crate) struct Test {
+    name: String,
+    body: Body,
+    time: Time,
+    is_rehearsed: bool,
+    /// Why it cannot run there.
+    obstacle: Option<&'static str>,
+}
+
+enum Body {
+    OnDevice(Box<dyn Fn(&'static Device) -> Outcome + Send + Sync>),
+    OnEmulated(Settings, Box<dyn Fn() + Send>),
+}
+
+/// Variables of the emulated driver, with their values.
+type Settings = Vec<(&'static str, &'static str)>;
+
+/// How long a test takes on the emulated driver.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Time {
+    Short,
+    Long,
+    Lengthy,
+}
+
+/// The program's own options.
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    pub(crate) require_gpu: bool,
+    pub(crate) only_lengthy: bool,
 }
 
 impl Tests {
-    pub(crate) const fn new(require_gpu: bool, has_time: bool) -> Self {
-        Self { trials: Vec::new(), require_gpu, has_time }
-    }
-
     /// Adds a test that takes the device.
     pub(crate) fn add(
         &mut self,
         name: impl Into<String>,
         test: impl Fn(&'static Device) + Send + Sync + 'static,
-    ) {
+    ) -> &mut Test {
         self.add_skippable(name, move |device| {
             test(device);
             Ok(())
-        });
+        })
     }
 
     /// Adds a test that takes the device and may find that it lacks something.
@@ -46,34 +73,8 @@ impl Tests {
         &mut self,
         name: impl Into<String>,
         test: impl Fn(&'static Device) -> Outcome + Send + Sync + 'static,
-    ) {
-        let (name, require_gpu) = (name.into(), self.require_gpu);
-        let (own, is_too_large) = (name.clone(), emulated::is_too_large(&name));
-        let is_put_off = emulated::is_lengthy(&name) && !self.has_time && !is_apart();
-        let obstacle = if is_put_off { Some("`--lengthy` runs it") } else { emulated::obstacle(&name) };
-        let obstacle = obstacle.filter(|_| emulated::is_used());
-        let is_long = emulated::is_used() && obstacle.is_none() && (is_too_large || emulated::is_long(&name));
-        let trial = Trial::ignorable_test(name, move || match Device::get() {
-            _ if let Some(reason) = obstacle => Ok(Completion::ignored_with(reason)),
-            _ if runs_tests_apart() => {
-                let mut command = emulated::command()?;
-                if is_too_large {
-                    emulated::rehearse(&mut command);
-                }
-                run_apart(&own, &mut command)
-            }
-            _ if is_rehearsal() && !emulated::is_used() => {
-                Err(Failed::from("a GPU's tests are no rehearsal"))
-            }
-            _ if !is_main_thread() => Err(Failed::from("tests that share a process must run in turn")),
-            Err(reason) if require_gpu => Err(Failed::from(reason)),
-            Err(reason) => Ok(Completion::ignored_with(reason)),
-            Ok(device) => match quietly(|| test(device))? {
-                Ok(()) => Ok(Completion::Completed),
-                Err(Skip(reason)) => Ok(Completion::ignored_with(reason)),
-            },
-        });
-        self.trials.push(trial.with_ignored_flag(is_long));
+    ) -> &mut Test {
+        self.push(name.into(), Body::OnDevice(Box::new(test)))
     }
 
     /// Adds a test that runs in a process of its own, on the emulated driver with these settings.
@@ -82,36 +83,115 @@ impl Tests {
         name: &str,
         settings: &[(&'static str, &'static str)],
         test: impl Fn() + Send + 'static,
-    ) {
-        let (own, settings) = (name.to_owned(), settings.to_vec());
-        let trial = Trial::ignorable_test(name, move || {
-            if is_apart() {
-                Ok(quietly(test).map(|()| Completion::Completed)?)
-            } else if !emulated_driver::is_available() {
-                // A gathered program, which is there to test a real GPU.
-                Ok(Completion::ignored_with("it needs the emulated driver"))
-            } else {
-                // It is written for the GPU of its settings, whichever one the environment describes.
-                let mut command = emulated::command()?;
-                for variable in emulated::GPU_VARIABLES {
-                    command.env_remove(variable);
-                }
-                run_apart(&own, command.envs(settings.iter().copied()))
-            }
-        });
-        // A run as another GPU would only repeat it.
-        let is_other_gpu = std::env::var_os("EMULATED_GPU").is_some();
-        self.trials.push(trial.with_ignored_flag(is_other_gpu || emulated::is_long(name)));
+    ) -> &mut Test {
+        self.push(name.into(), Body::OnEmulated(settings.to_vec(), Box::new(test)))
     }
 
-    /// The tests, and one which checks that the lists of [`emulated`] name them.
-    pub(crate) fn into_trials(mut self) -> Vec<Trial> {
-        let unknown = emulated::unknown_names(&Vec::from_iter(self.trials.iter().map(Trial::name)));
-        self.trials.push(Trial::test("emulated::the_lists_name_tests", move || {
-            if unknown.is_empty() { Ok(()) } else { Err(format!("no test is named by {unknown:?}").into()) }
-        }));
-        self.trials
+    fn push(&mut self, name: String, body: Body) -> &mut Test {
+        self.0.push_mut(Test { name, body, time: Time::Short, is_rehearsed: false, obstacle: None })
     }
+
+    /// The tests, and one which checks that racecheck's list names only tests.
+    pub(crate) fn into_trials(self, options: Options) -> Vec<Trial> {
+        let is_unknown = |name: &&&str| self.0.iter().all(|test| test.name != **name);
+        let unknown = Vec::from_iter(FOR_RACECHECK.iter().filter(is_unknown));
+        let chosen = self.0.into_iter().filter(|test| test.time == Time::Lengthy || !options.only_lengthy);
+        let mut trials = Vec::from_iter(chosen.map(|test| test.into_trial(options)));
+        trials.push(Trial::test("emulated::the_list_for_racecheck_names_tests", move || {
+            if unknown.is_empty() { Ok(()) } else { Err(format!("no test is named {unknown:?}").into()) }
+        }));
+        trials
+    }
+}
+
+impl Test {
+    /// Marks it as ignored, so that `--ignored` runs it.
+    pub(crate) fn long(&mut self) -> &mut Self {
+        self.long_if(true)
+    }
+
+    /// For a family of long tests, of which one should run in every run.
+    pub(crate) fn long_if(&mut self, is_long: bool) -> &mut Self {
+        self.time = self.time.max(if is_long { Time::Long } else { Time::Short });
+        self
+    }
+
+    /// It takes too long even for `--ignored`. Only `--lengthy` runs it.
+    pub(crate) fn lengthy(&mut self) -> &mut Self {
+        self.time = Time::Lengthy;
+        self
+    }
+
+    /// Its kernels would take too long, so it is only [rehearsed](is_rehearsal), under a name that says so. It
+    /// counts as long.
+    pub(crate) fn rehearsed(&mut self) -> &mut Self {
+        self.is_rehearsed = true;
+        self.long()
+    }
+
+    /// It is skipped for this reason.
+    pub(crate) fn needs_a_gpu(&mut self, reason: &'static str) -> &mut Self {
+        self.obstacle = Some(reason);
+        self
+    }
+
+    fn into_trial(self, options: Options) -> Trial {
+        let Self { name, body, time, is_rehearsed, obstacle } = self;
+        let test = match body {
+            Body::OnDevice(test) => test,
+            Body::OnEmulated(settings, test) => return on_emulated(name, time, settings, test),
+        };
+        let is_put_off = time == Time::Lengthy && !options.only_lengthy && !is_apart();
+        let obstacle = if is_put_off { Some("`--lengthy` runs it") } else { obstacle };
+        let obstacle = obstacle.filter(|_| emulated::is_used());
+        let is_ignored = emulated::is_used() && obstacle.is_none() && time != Time::Short;
+        let name = if is_rehearsed && emulated::is_used() { format!("rehearsal::{name}") } else { name };
+        let trial = Trial::ignorable_test(name.clone(), move || match Device::get() {
+            _ if let Some(reason) = obstacle => Ok(Completion::ignored_with(reason)),
+            _ if runs_tests_apart() => {
+                let mut command = emulated::command()?;
+                if is_rehearsed {
+                    emulated::rehearse(&mut command);
+                }
+                run_apart(&name, &mut command)
+            }
+            _ if is_rehearsal() && !emulated::is_used() => {
+                Err(Failed::from("a GPU's tests are no rehearsal"))
+            }
+            _ if !is_main_thread() => Err(Failed::from("tests that share a process must run in turn")),
+            Err(reason) if options.require_gpu => Err(Failed::from(reason)),
+            Err(reason) => Ok(Completion::ignored_with(reason)),
+            Ok(device) => match quietly(|| test(device))? {
+                Ok(()) if emulated::has_left_out_checks() => {
+                    Ok(Completion::ignored_with("its calls were launched, but only a GPU has their answers"))
+                }
+                Ok(()) => Ok(Completion::Completed),
+                Err(Skip(reason)) => Ok(Completion::ignored_with(reason)),
+            },
+        });
+        trial.with_ignored_flag(is_ignored)
+    }
+}
+
+fn on_emulated(name: String, time: Time, settings: Settings, test: Box<dyn Fn() + Send>) -> Trial {
+    let trial = Trial::ignorable_test(name.clone(), move || {
+        if is_apart() {
+            Ok(quietly(test).map(|()| Completion::Completed)?)
+        } else if !emulated_driver::is_available() {
+            // A gathered program, which is there to test a real GPU.
+            Ok(Completion::ignored_with("it needs the emulated driver"))
+        } else {
+            // It is written for the GPU of its settings, whichever one the environment describes.
+            let mut command = emulated::command()?;
+            for variable in emulated::GPU_VARIABLES {
+                command.env_remove(variable);
+            }
+            run_apart(&name, command.envs(settings))
+        }
+    });
+    // A run as another GPU would only repeat it.
+    let is_other_gpu = std::env::var_os("EMULATED_GPU").is_some();
+    trial.with_ignored_flag(is_other_gpu || time != Time::Short)
 }
 
 /// Marks the process of a single test.

@@ -36,17 +36,21 @@ pub(crate) fn add(tests: &mut Tests) {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutations.csv");
     let mutated = mutated_kernels().join("\n");
     let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", &*mutated.leak())];
-    tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file));
-    tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
+    tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file)).long();
+    tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change).long();
     tests.add_on_emulated("hostile::keys_change_in_each_family", &[(CHANGING, "1")], || {
         select::<f32>(Device::get().unwrap().runner.gpu(), 0..1);
     });
-    tests.add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
-        jobs::reach_every_step(Device::get().unwrap().runner.gpu());
-    });
-    tests.add_on_emulated("hostile::logits_change_in_short_rows", &[(CHANGING, "1")], || {
-        jobs::reach_every_team(Device::get().unwrap().runner.gpu());
-    });
+    tests
+        .add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
+            jobs::reach_every_step(Device::get().unwrap().runner.gpu());
+        })
+        .long();
+    tests
+        .add_on_emulated("hostile::logits_change_in_short_rows", &[(CHANGING, "1")], || {
+            jobs::reach_every_team(Device::get().unwrap().runner.gpu());
+        })
+        .long();
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {

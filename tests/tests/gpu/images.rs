@@ -45,16 +45,19 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     add_fallbacks(tests);
     add_errors(tests);
-    tests.add_skippable("images::a_gpu_runs_its_cubins", |device| {
-        let gpu = device.runner.gpu();
-        let is_forced = env::var_os(FORCED.0).is_some();
-        let capability = gpu.compute_capability();
-        if is_forced || ![(8, 0), (8, 6), (8, 9), (9, 0)].contains(&(capability.major, capability.minor)) {
-            return Err(Skip("this machine gets PTX, unless the build has further cubins".into()));
-        }
-        assert_matches!(select(gpu).0, Ok(KernelCode::Cubin { .. }), "{}", gpu.kernel_code());
-        Ok(())
-    });
+    tests
+        .add_skippable("images::a_gpu_runs_its_cubins", |device| {
+            let gpu = device.runner.gpu();
+            let is_forced = env::var_os(FORCED.0).is_some();
+            let capability = gpu.compute_capability();
+            if is_forced || ![(8, 0), (8, 6), (8, 9), (9, 0)].contains(&(capability.major, capability.minor))
+            {
+                return Err(Skip("this machine gets PTX, unless the build has further cubins".into()));
+            }
+            assert_matches!(select(gpu).0, Ok(KernelCode::Cubin { .. }), "{}", gpu.kernel_code());
+            Ok(())
+        })
+        .needs_a_gpu("the emulated driver runs no machine code");
     tests.add("small::a_group_by_the_fallback", a_group_by_the_fallback);
 }
 

@@ -15,27 +15,35 @@ use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("sanitized::large_k", |device| {
-        device.has_clusters()?;
-        let caps = |width| ClusterCaps {
-            max_cluster_width: Some(width),
-            max_resident_chunks: Some(2),
-            ..ClusterCaps::NONE
-        };
-        of_every_key(device, 30_011, &[caps(2)], false)
-    });
-    tests.add_skippable("large_k::every_key_and_arrangement", |device| {
-        device.has_clusters()?;
-        let caps = |width| ClusterCaps { max_cluster_width: Some(width), ..ClusterCaps::NONE };
-        of_every_key(device, 200_003, &[ClusterCaps::NONE, caps(8), caps(1)], true)
-    });
-    tests.add_skippable("large_k::millions", |device| {
-        device.has_clusters()?;
-        has_room(device, 64 << 20)?;
-        of::<f32>(device, 2 << 20, &[ClusterCaps::NONE], true);
-        of::<f32>(device, 5_000_001, &[ClusterCaps::NONE], false);
-        Ok(())
-    });
+    tests
+        .add_skippable("sanitized::large_k", |device| {
+            device.has_clusters()?;
+            let caps = |width| ClusterCaps {
+                max_cluster_width: Some(width),
+                max_resident_chunks: Some(2),
+                ..ClusterCaps::NONE
+            };
+            of_every_key(device, 30_011, &[caps(2)], false)
+        })
+        .rehearsed();
+    tests
+        .add_skippable("large_k::every_key_and_arrangement", |device| {
+            device.has_clusters()?;
+            let caps = |width| ClusterCaps { max_cluster_width: Some(width), ..ClusterCaps::NONE };
+            of_every_key(device, 200_003, &[ClusterCaps::NONE, caps(8), caps(1)], true)
+        })
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("large_k::millions", |device| {
+            device.has_clusters()?;
+            has_room(device, 64 << 20)?;
+            of::<f32>(device, 2 << 20, &[ClusterCaps::NONE], true);
+            of::<f32>(device, 5_000_001, &[ClusterCaps::NONE], false);
+            Ok(())
+        })
+        .rehearsed()
+        .lengthy();
 }
 
 fn of_every_key(device: &Device, len: usize, caps: &[ClusterCaps], all: bool) -> Outcome {

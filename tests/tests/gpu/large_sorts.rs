@@ -35,7 +35,7 @@ pub(crate) fn add(tests: &mut Tests) {
         beyond_a_block(&on(3), &keys::<f32>(&mut rng(0), Distribution::Boundary, 18_000), 17_000);
         beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
     });
-    tests.add("small::sorts_in_two_launches", in_two_launches);
+    tests.add("small::sorts_in_two_launches", in_two_launches).long();
     tests.add("small::sorts_whose_sample_misleads", |device| {
         let gpu = device.runner.gpu().clone().with_max_multiprocessors(1).unwrap();
         for gpu in [Family::ClusterRadix, Family::SampledCooperative]

@@ -25,21 +25,39 @@ use std::sync::Arc;
 const MI: usize = 1 << 20;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("limits::millions_of_f32", |device| millions::<f32>(device, &[1, 2, 16]));
-    tests.add_skippable("limits::millions_of_u8", |device| millions::<u8>(device, &[1, 16]));
-    tests.add_skippable("limits::millions_of_f16", |device| millions::<f16>(device, &[2, 16]));
-    tests.add_skippable("limits::millions_of_u64", |device| millions::<u64>(device, &[1, 16]));
-    tests.add_skippable("limits::every_width_with_few_stages", every_width);
-    tests.add_skippable("limits::every_start", every_start);
-    tests.add_skippable("limits::keys_apart", keys_apart);
-    tests.add_skippable("limits::portable", |device| portable(device, MI, &PAIRS));
-    tests.add_skippable("sanitized::portable", |device| {
-        portable(device, 3 * CHUNK, &[Pair::NotGuaranteed, Pair::Smaller, Pair::Larger])
-    });
-    tests.add_skippable("sanitized::more_chunks_than_stages", |device| overflow(device, Streaming::Never));
-    tests.add_skippable("sanitized::chunks_through_stages", |device| overflow(device, Streaming::Always));
-    tests.add_skippable("limits::a_billion_f32", |device| planted(device, 1 << 30));
-    tests.add_skippable("limits::a_million_planted_f32", |device| planted(device, MI));
+    tests
+        .add_skippable("limits::millions_of_f32", |device| millions::<f32>(device, &[1, 2, 16]))
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("limits::millions_of_u8", |device| millions::<u8>(device, &[1, 16]))
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("limits::millions_of_f16", |device| millions::<f16>(device, &[2, 16]))
+        .rehearsed()
+        .lengthy();
+    tests
+        .add_skippable("limits::millions_of_u64", |device| millions::<u64>(device, &[1, 16]))
+        .rehearsed()
+        .lengthy();
+    tests.add_skippable("limits::every_width_with_few_stages", every_width).rehearsed();
+    tests.add_skippable("limits::every_start", every_start).rehearsed().lengthy();
+    tests.add_skippable("limits::keys_apart", keys_apart).rehearsed().lengthy();
+    tests.add_skippable("limits::portable", |device| portable(device, MI, &PAIRS)).rehearsed().lengthy();
+    tests
+        .add_skippable("sanitized::portable", |device| {
+            portable(device, 3 * CHUNK, &[Pair::NotGuaranteed, Pair::Smaller, Pair::Larger])
+        })
+        .rehearsed();
+    tests
+        .add_skippable("sanitized::more_chunks_than_stages", |device| overflow(device, Streaming::Never))
+        .rehearsed();
+    tests
+        .add_skippable("sanitized::chunks_through_stages", |device| overflow(device, Streaming::Always))
+        .rehearsed();
+    tests.add_skippable("limits::a_billion_f32", |device| planted(device, 1 << 30)).rehearsed();
+    tests.add_skippable("limits::a_million_planted_f32", |device| planted(device, MI)).rehearsed();
 }
 
 /// Skips where the device lacks the room for `bytes`, and on a GPU for 1 GiB more.

@@ -16,13 +16,18 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::long_rows", |device| in_small_blocks(device.runner.gpu(), 0..KINDS));
-    tests.add("sanitized::long_rows", |device| in_every_launch(device, device.runner.gpu(), 0..2));
+    tests
+        .add("sanitized::long_rows", |device| in_every_launch(device, device.runner.gpu(), 0..2))
+        .rehearsed();
     // On a GPU each group has a process, and one group of all these would outlast the others by far.
     for (part, seeds) in (1..).zip([2..2 * KINDS, 2 * KINDS..4 * KINDS, 4 * KINDS..6 * KINDS]) {
         let name = format!("long_rows_{part}::in_every_launch");
-        tests.add(name, move |device| in_every_launch(device, device.runner.gpu(), seeds.clone()));
+        tests
+            .add(name, move |device| in_every_launch(device, device.runner.gpu(), seeds.clone()))
+            .rehearsed()
+            .lengthy();
     }
-    tests.add_skippable("long_rows_4::under_dependent_launch", under_dependent_launch);
+    tests.add_skippable("long_rows_4::under_dependent_launch", under_dependent_launch).rehearsed().lengthy();
     tests.add("small::skewed_scores", |device| skewed(device.runner.gpu()));
     tests.add("small::a_nan_with_its_sign_behind_the_sample", nan_behind_the_sample);
     tests.add("small::a_nan_with_its_sign_is_lost_if_fma_keeps_it", nan_with_another_fma);

@@ -77,7 +77,7 @@ mod work;
 mod workspace;
 mod wrong_numbers;
 
-use harness::Tests;
+use harness::{Options, Tests};
 use libtest_mimic::Arguments;
 use std::process::ExitCode;
 
@@ -97,8 +97,8 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         });
     }
-    let lengthy = take(&mut arguments, "--lengthy");
-    let mut tests = Tests::new(require_gpu, lengthy);
+    let only_lengthy = take(&mut arguments, "--lengthy");
+    let mut tests = Tests::default();
     sanitizers::add(&mut tests);
     matrix::add(&mut tests);
     every_kernel::add(&mut tests);
@@ -156,11 +156,8 @@ fn main() -> ExitCode {
     if !harness::runs_tests_apart() {
         arguments.test_threads = Some(1);
     }
-    let mut trials = tests.into_trials();
-    if lengthy {
-        arguments.include_ignored = true;
-        trials.retain(|trial| emulated::is_lengthy(trial.name()));
-    }
+    let mut trials = tests.into_trials(Options { require_gpu, only_lengthy });
+    arguments.include_ignored |= only_lengthy;
     let matches =
         |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };
     trials.retain(|trial| filters.is_empty() || filters.iter().any(|filter| matches(trial.name(), filter)));

@@ -29,19 +29,26 @@ impl CaseVisitor for OnTheGpu<'_> {
 }
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("matrix::cover", |device| covered(device, 1));
-    tests.add_skippable("matrix::cover_on_clusters", |device| covered_on_clusters(device, 1));
-    tests.add("sanitized::every_tenth_case_of_the_cover", |device| covered(device, 10));
-    tests.add_skippable("sanitized::every_tenth_case_of_the_cover_on_clusters", |device| {
-        covered_on_clusters(device, 10)
-    });
-    tests.add("matrix::cover_on_the_grid", |device| covered_on_the_grid(device, 1));
-    tests.add("sanitized::every_tenth_case_of_the_cover_on_the_grid", |device| {
-        covered_on_the_grid(device, 10)
-    });
-    tests.add("matrix::cover_as_of_sm_80", |device| {
-        cases(&Matrix::default(), 2, |_| Some(device.runner.as_of_sm_80()), &device.runner);
-    });
+    tests.add("matrix::cover", |device| covered(device, 1)).rehearsed().lengthy();
+    tests
+        .add_skippable("matrix::cover_on_clusters", |device| covered_on_clusters(device, 1))
+        .rehearsed()
+        .lengthy();
+    tests.add("sanitized::every_tenth_case_of_the_cover", |device| covered(device, 10)).rehearsed();
+    tests
+        .add_skippable("sanitized::every_tenth_case_of_the_cover_on_clusters", |device| {
+            covered_on_clusters(device, 10)
+        })
+        .rehearsed();
+    tests.add("matrix::cover_on_the_grid", |device| covered_on_the_grid(device, 1)).rehearsed();
+    tests
+        .add("sanitized::every_tenth_case_of_the_cover_on_the_grid", |device| covered_on_the_grid(device, 10))
+        .rehearsed();
+    tests
+        .add("matrix::cover_as_of_sm_80", |device| {
+            cases(&Matrix::default(), 2, |_| Some(device.runner.as_of_sm_80()), &device.runner);
+        })
+        .rehearsed();
     // As many as the emulated driver runs in seconds.
     tests.add("small::cases", |device| covered(device, 100));
     tests.add("small::cases_on_the_grid", |device| covered_on_the_grid(device, 600));

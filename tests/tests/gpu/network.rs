@@ -17,13 +17,15 @@ const LENGTHS: [usize; 18] = [1, 2, 3, 4, 5, 8, 13, 16, 17, 32, 33, 63, 64, 100,
 
 pub(crate) fn add(tests: &mut Tests) {
     for group in ["small", "sanitized"] {
-        tests.add(format!("{group}::rows_sorted_whole"), |device| {
-            every_length::<f32>(device, 0..6);
-            every_length::<i32>(device, 6..9);
-            every_length::<bf16>(device, 9..12);
-            every_length::<f16>(device, 12..13);
-            every_length::<i8>(device, 13..15);
-        });
+        tests
+            .add(format!("{group}::rows_sorted_whole"), |device| {
+                every_length::<f32>(device, 0..6);
+                every_length::<i32>(device, 6..9);
+                every_length::<bf16>(device, 9..12);
+                every_length::<f16>(device, 12..13);
+                every_length::<i8>(device, 13..15);
+            })
+            .long_if(group == "sanitized");
     }
     tests.add("small::empty_rows_are_filled_by_the_network", |device| {
         let form = Form::Rows { count: 600, size: Number::plain(0), pitch: Some(1) };

@@ -16,10 +16,10 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("small::options_in_every_kernel", |device| every_kernel(device, 5));
-    tests.add("options::in_every_kernel", |device| every_kernel(device, 150));
-    tests.add("small::rows_by_length", |device| by_length(device, 6));
-    tests.add("options::rows_by_length", |device| by_length(device, 200));
+    tests.add("small::options_in_every_kernel", |device| every_kernel(device, 5)).long();
+    tests.add("options::in_every_kernel", |device| every_kernel(device, 150)).rehearsed().lengthy();
+    tests.add("small::rows_by_length", |device| by_length(device, 6)).long();
+    tests.add("options::rows_by_length", |device| by_length(device, 200)).rehearsed().lengthy();
 }
 
 /// A case that a selecting kernel serves.

@@ -23,56 +23,72 @@ use std::assert_matches;
 const CAPACITY: usize = 16_384;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("order::few_items_of_long_segments", |device| {
-        for (seed, k) in (0..).zip([1, 2, 64, 1000, 2048]) {
-            rows::<f32>(device, seed, 16_385, k, 5, Distribution::Bits, all());
-            rows::<u64>(device, seed, 40_000, k, 2, Distribution::Boundary, all());
-            rows::<half::bf16>(device, seed + 1, 131_072, k, 2, Distribution::Clustered, all());
-        }
-    });
-    tests.add("order::around_what_shared_memory_holds", |device| {
-        for (seed, k) in
-            (0..).zip([4096, 4097, CAPACITY / 2, CAPACITY / 2 + 1, CAPACITY - 1, CAPACITY, CAPACITY + 1])
-        {
-            rows::<f32>(device, seed, 20_000, k, 3, Distribution::Bits, all());
-            rows::<f64>(device, seed, 20_000, k, 3, Distribution::LastBits, all());
-            rows::<u8>(device, seed, 20_000, k, 3, Distribution::Bits, all());
-        }
-    });
-    tests.add("order::many_items_of_long_segments", |device| {
-        for (seed, k) in (0..).zip([10_000, 100_000, 131_071, 131_072]) {
-            rows::<f32>(device, seed, 131_072, k, 2, Distribution::Bits, all());
-            rows::<i64>(device, seed, 131_072, k, 2, Distribution::Outliers, all());
-            rows::<u16>(device, seed, 131_072, k, 2, Distribution::Bits, all());
-        }
-        rows::<u32>(device, 9, 3_000_000, 1_000_000, 1, Distribution::Bits, all());
-    });
-    tests.add("order::ties_of_every_type", |device| {
-        macro_rules! tied {
-            ($name:ident, $t:ty) => {
-                for (seed, distribution) in (0..).zip(Distribution::TIES) {
-                    let k = [64, 2048, 5000, 20_000][seed as usize % 4];
-                    rows::<$t>(device, seed, 30_000, k, 2, distribution, all());
-                }
-            };
-        }
-        each_key_type!(tied);
-    });
-    tests.add_skippable("order::a_k_of_each_segment", ks_of_segments);
-    tests.add("order::normal_keys_of_many_segments", many_segments);
-    tests.add("sanitized::sorted_long_segments", |device| {
-        rows::<f32>(device, 3, 20_000, 64, 2, Distribution::Boundary, all());
-        rows::<f32>(device, 4, 20_000, 6000, 2, Distribution::Bits, all());
-    });
-    tests.add_skippable("sanitized::sorted_through_stages", |device| through_stages::<f32>(device, 20_000));
-    tests.add_skippable("order::through_stages", |device| {
-        through_stages::<f32>(device, 300_000)?;
-        through_stages::<u64>(device, 100_001)?;
-        through_stages::<half::bf16>(device, 500_007)?;
-        through_stages::<i8>(device, 1_000_000)
-    });
+    tests
+        .add("order::few_items_of_long_segments", |device| {
+            for (seed, k) in (0..).zip([1, 2, 64, 1000, 2048]) {
+                rows::<f32>(device, seed, 16_385, k, 5, Distribution::Bits, all());
+                rows::<u64>(device, seed, 40_000, k, 2, Distribution::Boundary, all());
+                rows::<half::bf16>(device, seed + 1, 131_072, k, 2, Distribution::Clustered, all());
+            }
+        })
+        .rehearsed();
+    tests
+        .add("order::around_what_shared_memory_holds", |device| {
+            for (seed, k) in
+                (0..).zip([4096, 4097, CAPACITY / 2, CAPACITY / 2 + 1, CAPACITY - 1, CAPACITY, CAPACITY + 1])
+            {
+                rows::<f32>(device, seed, 20_000, k, 3, Distribution::Bits, all());
+                rows::<f64>(device, seed, 20_000, k, 3, Distribution::LastBits, all());
+                rows::<u8>(device, seed, 20_000, k, 3, Distribution::Bits, all());
+            }
+        })
+        .rehearsed();
+    tests
+        .add("order::many_items_of_long_segments", |device| {
+            for (seed, k) in (0..).zip([10_000, 100_000, 131_071, 131_072]) {
+                rows::<f32>(device, seed, 131_072, k, 2, Distribution::Bits, all());
+                rows::<i64>(device, seed, 131_072, k, 2, Distribution::Outliers, all());
+                rows::<u16>(device, seed, 131_072, k, 2, Distribution::Bits, all());
+            }
+            rows::<u32>(device, 9, 3_000_000, 1_000_000, 1, Distribution::Bits, all());
+        })
+        .rehearsed()
+        .lengthy();
+    tests
+        .add("order::ties_of_every_type", |device| {
+            macro_rules! tied {
+                ($name:ident, $t:ty) => {
+                    for (seed, distribution) in (0..).zip(Distribution::TIES) {
+                        let k = [64, 2048, 5000, 20_000][seed as usize % 4];
+                        rows::<$t>(device, seed, 30_000, k, 2, distribution, all());
+                    }
+                };
+            }
+            each_key_type!(tied);
+        })
+        .rehearsed()
+        .lengthy();
+    tests.add_skippable("order::a_k_of_each_segment", ks_of_segments).rehearsed();
+    tests.add("order::normal_keys_of_many_segments", many_segments).rehearsed();
+    tests
+        .add("sanitized::sorted_long_segments", |device| {
+            rows::<f32>(device, 3, 20_000, 64, 2, Distribution::Boundary, all());
+            rows::<f32>(device, 4, 20_000, 6000, 2, Distribution::Bits, all());
+        })
+        .long();
+    tests
+        .add_skippable("sanitized::sorted_through_stages", |device| through_stages::<f32>(device, 20_000))
+        .long();
+    tests
+        .add_skippable("order::through_stages", |device| {
+            through_stages::<f32>(device, 300_000)?;
+            through_stages::<u64>(device, 100_001)?;
+            through_stages::<half::bf16>(device, 500_007)?;
+            through_stages::<i8>(device, 1_000_000)
+        })
+        .rehearsed();
     tests.add_skippable("order::what_a_plan_says", plans);
-    tests.add("order::host_buffers", |_| host_buffers());
+    tests.add("order::host_buffers", |_| host_buffers()).long();
 }
 
 /// Rows of more chunks than stages, which all pass through these, of few and many items, sorted by the

@@ -22,20 +22,24 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::partition_of_floats", |device| much_of_a_row::<f32>(device.runner.gpu(), 0..6));
-    tests.add("small::partitions_of_every_key", |device| {
-        let gpu = device.runner.gpu();
-        much_of_a_row::<f32>(gpu, 6..22);
-        much_of_a_row::<bf16>(gpu, 22..33);
-        much_of_a_row::<i8>(gpu, 33..44);
-        much_of_a_row::<f64>(gpu, 44..55);
-        much_of_a_row::<i64>(gpu, 55..66);
-    });
-    tests.add("small::partitions_and_filters_of_any_k", |device| either_form(device.runner.gpu()));
-    tests.add("small::partitions_after_wrong_samples", |device| {
-        wrong_guesses(device.runner.gpu());
-        wrong_bounds::<f32>(device.runner.gpu());
-        wrong_bounds::<f16>(device.runner.gpu());
-    });
+    tests
+        .add("small::partitions_of_every_key", |device| {
+            let gpu = device.runner.gpu();
+            much_of_a_row::<f32>(gpu, 6..22);
+            much_of_a_row::<bf16>(gpu, 22..33);
+            much_of_a_row::<i8>(gpu, 33..44);
+            much_of_a_row::<f64>(gpu, 44..55);
+            much_of_a_row::<i64>(gpu, 55..66);
+        })
+        .long();
+    tests.add("small::partitions_and_filters_of_any_k", |device| either_form(device.runner.gpu())).long();
+    tests
+        .add("small::partitions_after_wrong_samples", |device| {
+            wrong_guesses(device.runner.gpu());
+            wrong_bounds::<f32>(device.runner.gpu());
+            wrong_bounds::<f16>(device.runner.gpu());
+        })
+        .long();
     tests.add_skippable("workspace::a_job_takes_kernels_that_fit", |device| {
         device.has_clusters()?;
         a_job_with_less_workspace(device.runner.gpu());

@@ -21,14 +21,19 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::prefill", |device| in_each_size(device.runner.gpu(), 0..KINDS_OF_PREFILL, 3));
-    tests.add("sanitized::prefill", |device| in_each_size(device.runner.gpu(), 6..12, 3));
-    tests.add("prefill::many_rows", |device| in_each_size(device.runner.gpu(), 12..24, 200));
+    tests.add("sanitized::prefill", |device| in_each_size(device.runner.gpu(), 6..12, 3)).long();
+    tests
+        .add("prefill::many_rows", |device| in_each_size(device.runner.gpu(), 12..24, 200))
+        .rehearsed()
+        .lengthy();
     tests.add("small::prefill_of_tiny_rows", |device| tiny_rows(device.runner.gpu()));
     tests.add("small::prefill_of_sorted_rows", |device| sorted_rows(device.runner.gpu()));
     tests.add("small::prefill_of_the_longest_row", |device| longest_row(device.runner.gpu()));
     tests.add("small::prefill_cuts_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
     tests.add("small::prefill_in_a_graph", in_a_graph);
-    tests.add_skippable("prefill::starts_above_4_gib", |device| far_starts(device, (1 << 30) + 3));
+    tests
+        .add_skippable("prefill::starts_above_4_gib", |device| far_starts(device, (1 << 30) + 3))
+        .rehearsed();
     tests.add_skippable("prefill::starts_below_4_gib", |device| far_starts(device, 40_003));
 }
 

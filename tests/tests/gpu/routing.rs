@@ -12,7 +12,7 @@ use cluster_topk_tests::routing::Case;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("routing::few_tokens", |_| random(0..60));
     tests.add("routing::vanishing_sums", |device| check(device.runner.gpu(), &Case::of_vanishing_sums().0));
-    tests.add("routing::many_routers", |_| random(60..3000));
+    tests.add("routing::many_routers", |_| random(60..3000)).lengthy();
     tests.add("routing::captured_and_refused", |_| captured_and_refused());
     // In a process of its own, where no other test has loaded a kernel.
     let one_multiprocessor = [("EMULATED_MULTIPROCESSORS", "1")];

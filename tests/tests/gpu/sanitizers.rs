@@ -27,7 +27,7 @@ pub(crate) const FOR_RACECHECK: &[&str] = &[
 ];
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("sanitized::long_rows_of_servers", long_rows_of_servers);
+    tests.add("sanitized::long_rows_of_servers", long_rows_of_servers).long();
 }
 
 /// The lengths of an indexer's rows.

@@ -20,9 +20,9 @@ pub(crate) fn add(tests: &mut Tests) {
         rows_of_the_best_bits::<f32>(device);
     });
     tests.add("small::many_items_in_any_order", many_items_in_any_order);
-    tests.add("small::fast_rows", |device| fast_rows(device, 0..4));
-    tests.add("sanitized::fast_rows", |device| fast_rows(device, 4..8));
-    tests.add("serving::fast_rows", |device| fast_rows(device, 8..200));
+    tests.add("small::fast_rows", |device| fast_rows(device, 0..4)).long();
+    tests.add("sanitized::fast_rows", |device| fast_rows(device, 4..8)).long();
+    tests.add("serving::fast_rows", |device| fast_rows(device, 8..200)).rehearsed().lengthy();
 }
 
 /// In each kernel, with keys that are loaded early and late.

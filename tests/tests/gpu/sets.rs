@@ -24,18 +24,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add_skippable("sets::the_same_a_thousand_times_beside_copies", |device| {
-        device.has_clusters()?;
-        beside_others(device.stream().context(), || {
-            the_same(device, emulated::rounds(1000) as usize, emulated::rounds(200) as usize)
-        });
-        Ok(())
-    });
-    tests.add_skippable("sanitized::the_same_set_every_time", |device| {
-        device.has_clusters()?;
-        the_same(device, 1, 0);
-        Ok(())
-    });
+    tests
+        .add_skippable("sets::the_same_a_thousand_times_beside_copies", |device| {
+            device.has_clusters()?;
+            beside_others(device.stream().context(), || {
+                the_same(device, emulated::rounds(1000) as usize, emulated::rounds(200) as usize)
+            });
+            Ok(())
+        })
+        .rehearsed();
+    tests
+        .add_skippable("sanitized::the_same_set_every_time", |device| {
+            device.has_clusters()?;
+            the_same(device, 1, 0);
+            Ok(())
+        })
+        .rehearsed();
 }
 
 /// Runs `test` while another stream copies 128 MiB and looks for the largest key of each of many rows of it,

@@ -18,25 +18,30 @@ const PITCH: usize = 37;
 const ROUNDS: u64 = 20;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
-    tests.add("sanitized::skewed_segments", |device| every_width(device, 0..2, 1 << 16));
+    tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20)).rehearsed().lengthy();
+    tests.add("sanitized::skewed_segments", |device| every_width(device, 0..2, 1 << 16)).long();
     tests.add("small::skewed_segments", by_every_estimate);
-    tests.add("skewed::a_run_of_ties_at_many_positions", |device| {
-        for (rows, len) in [(40, 1 << 21), (64, 1 << 19), (300, 1 << 18)] {
-            moving_run(&device.runner, rows, len, 2000 + rows * PITCH);
-        }
-    });
+    tests
+        .add("skewed::a_run_of_ties_at_many_positions", |device| {
+            for (rows, len) in [(40, 1 << 21), (64, 1 << 19), (300, 1 << 18)] {
+                moving_run(&device.runner, rows, len, 2000 + rows * PITCH);
+            }
+        })
+        .rehearsed()
+        .lengthy();
     tests.add("small::a_run_of_ties_at_many_positions", |device| {
         moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
     });
     // An abandoned convergence barrier can leave slots of such a row unwritten, in most rounds but not in
     // all.
-    tests.add("sanitized::all_candidates_are_ties", |device| {
-        let round = || all_candidates_are_ties(device);
-        let rounds = emulated::rounds(ROUNDS);
-        let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
-        assert_eq!(failed, 0, "of {rounds} rounds");
-    });
+    tests
+        .add("sanitized::all_candidates_are_ties", |device| {
+            let round = || all_candidates_are_ties(device);
+            let rounds = emulated::rounds(ROUNDS);
+            let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
+            assert_eq!(failed, 0, "of {rounds} rounds");
+        })
+        .rehearsed();
     // So can a race, which racecheck and the emulated driver find in one.
     tests.add("sanitized::a_round_of_ties", all_candidates_are_ties);
 }

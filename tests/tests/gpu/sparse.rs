@@ -39,32 +39,36 @@ pub(crate) fn add(tests: &mut Tests) {
         request.run(&env).unwrap();
         assert_eq!(download(&gpu, &best), [-3; 100]);
     });
-    tests.add("small::sparse_and_packed_rows", |device| {
-        let gpu = device.runner.gpu();
-        let shapes = [(3, 40, 7), (40, 300, 200), (1, 3000, 5000), (2, 0, 3), (5, 9, 0)];
-        for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
-            let shape = Shape { segments, row, k };
-            jobs::<f32>(gpu, seed, shape);
-            jobs::<f16>(gpu, seed + 1, shape);
-            jobs::<i8>(gpu, seed + 2, shape);
-            jobs::<i64>(gpu, seed + 3, shape);
-        }
-        of_two_tiles(gpu);
-    });
-    tests.add("small::sparse_and_packed_rows_under_a_mask", |device| {
-        let gpu = device.runner.gpu();
-        let shapes = [(3, 40, 7), (12, 300, 200), (2, 0, 3), (5, 9, 0), (6, 70, 70)];
-        for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
-            for form in [FormKind::Rows, FormKind::Ragged] {
+    tests
+        .add("small::sparse_and_packed_rows", |device| {
+            let gpu = device.runner.gpu();
+            let shapes = [(3, 40, 7), (40, 300, 200), (1, 3000, 5000), (2, 0, 3), (5, 9, 0)];
+            for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
                 let shape = Shape { segments, row, k };
-                job::<f32>(gpu, &Case::of_sparse_jobs(seed, form, shape).masked());
-                job::<f16>(gpu, &Case::of_sparse_jobs(seed + 1, form, shape).masked());
-                job::<i8>(gpu, &Case::of_sparse_jobs(seed + 2, form, shape).masked());
-                job::<i64>(gpu, &Case::of_sparse_jobs(seed + 3, form, shape).masked());
+                jobs::<f32>(gpu, seed, shape);
+                jobs::<f16>(gpu, seed + 1, shape);
+                jobs::<i8>(gpu, seed + 2, shape);
+                jobs::<i64>(gpu, seed + 3, shape);
             }
-        }
-        under_a_long_mask(gpu);
-    });
+            of_two_tiles(gpu);
+        })
+        .long();
+    tests
+        .add("small::sparse_and_packed_rows_under_a_mask", |device| {
+            let gpu = device.runner.gpu();
+            let shapes = [(3, 40, 7), (12, 300, 200), (2, 0, 3), (5, 9, 0), (6, 70, 70)];
+            for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
+                for form in [FormKind::Rows, FormKind::Ragged] {
+                    let shape = Shape { segments, row, k };
+                    job::<f32>(gpu, &Case::of_sparse_jobs(seed, form, shape).masked());
+                    job::<f16>(gpu, &Case::of_sparse_jobs(seed + 1, form, shape).masked());
+                    job::<i8>(gpu, &Case::of_sparse_jobs(seed + 2, form, shape).masked());
+                    job::<i64>(gpu, &Case::of_sparse_jobs(seed + 3, form, shape).masked());
+                }
+            }
+            under_a_long_mask(gpu);
+        })
+        .long();
     tests.add("small::packed_rows_with_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
     tests.add("small::sparse_rows_in_a_graph", |device| in_a_graph(device.runner.gpu()));
     tests.add("small::a_workspace_for_packed_rows", |device| packed_workspace(device.runner.gpu()));

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::split_rows_in_trouble", |device| in_trouble(device.runner.gpu(), 0..2));
-    tests.add("small::many_split_rows_in_trouble", |device| in_trouble(device.runner.gpu(), 2..12));
+    tests.add("small::many_split_rows_in_trouble", |device| in_trouble(device.runner.gpu(), 2..12)).long();
     tests.add("small::split_rows_with_all_candidates_in_one_block", in_one_block);
 }
 

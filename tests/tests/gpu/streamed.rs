@@ -23,14 +23,16 @@ pub(crate) fn add(tests: &mut Tests) {
         ($name:literal, $test:expr) => {
             let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/streamed/", $name);
             let settings = [("EMULATED_PROFILE", folder), ("EMULATED_GPU", "H200")];
-            tests.add_on_emulated(concat!("streamed::", $name), &settings, $test);
+            tests.add_on_emulated(concat!("streamed::", $name), &settings, $test).long();
         };
     }
     add!("instructions_of_f32", || instructions(|score| score, NanOrder::Largest, SHAPES));
     add!("instructions_of_bf16", || instructions(bf16::from_f32, NanOrder::Largest, some_shapes()));
     add!("instructions_by_sign", || instructions(|score| score, NanOrder::BySignAndPayload, some_shapes()));
     let settings = [("EMULATED_MULTIPROCESSORS", "8")];
-    tests.add_on_emulated("streamed::changing_lengths_spoil_no_other_call", &settings, changing_lengths);
+    tests
+        .add_on_emulated("streamed::changing_lengths_spoil_no_other_call", &settings, changing_lengths)
+        .long();
 }
 
 /// The launch, rows, their pitch, one in how many is long, and the most instructions, barriers and dependent

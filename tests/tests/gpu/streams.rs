@@ -16,24 +16,30 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("streams::four_streams_and_threads", |device| {
-        let context = device.stream().context();
-        at_once(&[0; 4].map(|_| context.new_stream().expect("a stream can be made")));
-    });
+    tests
+        .add("streams::four_streams_and_threads", |device| {
+            let context = device.stream().context();
+            at_once(&[0; 4].map(|_| context.new_stream().expect("a stream can be made")));
+        })
+        .rehearsed();
     tests.add("streams::four_threads_on_one_engine", four_threads_on_one_engine);
-    tests.add("streams::the_first_calls_of_eight_threads", |_| {
-        // Modules are loaded once, by whoever comes first.
-        let context = CudaContext::new_non_primary(0, 0).expect("a second context can be made");
-        let stream = untracked(&context);
-        let streams = [0; 8].map(|_| stream.context().new_stream().expect("a stream can be made"));
-        at_once(&streams);
-    });
-    tests.add("streams::buffers_dropped_after_the_call", dropped);
+    tests
+        .add("streams::the_first_calls_of_eight_threads", |_| {
+            // Modules are loaded once, by whoever comes first.
+            let context = CudaContext::new_non_primary(0, 0).expect("a second context can be made");
+            let stream = untracked(&context);
+            let streams = [0; 8].map(|_| stream.context().new_stream().expect("a stream can be made"));
+            at_once(&streams);
+        })
+        .rehearsed();
+    tests.add("streams::buffers_dropped_after_the_call", dropped).long();
     tests.add("streams::buffers_of_another_stream", other_stream);
     tests.add_skippable("streams::la1_every_gpu_works_on_its_own_buffers", every_gpu);
-    tests.add_on_emulated("streams::la1_on_two_emulated_gpus", &[("EMULATED_DEVICES", "2")], || {
-        every_gpu(Device::get().unwrap()).unwrap();
-    });
+    tests
+        .add_on_emulated("streams::la1_on_two_emulated_gpus", &[("EMULATED_DEVICES", "2")], || {
+            every_gpu(Device::get().unwrap()).unwrap();
+        })
+        .long();
 }
 
 /// Enqueues 50 calls with different data on each stream from a thread of its own, then checks all answers.

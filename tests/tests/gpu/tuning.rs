@@ -22,10 +22,12 @@ const K: usize = 50;
 pub(crate) fn add(tests: &mut Tests) {
     macro_rules! add {
         ($test:ident, $times:literal) => {
-            tests.add_on_emulated(concat!("tuning::", stringify!($test)), &[], || {
-                dictate($times);
-                $test();
-            });
+            tests
+                .add_on_emulated(concat!("tuning::", stringify!($test)), &[], || {
+                    dictate($times);
+                    $test();
+                })
+                .long_if(stringify!($test) != "the_fastest_wins");
         };
     }
     add!(the_fastest_wins, "A=5 B=7 *=10");
@@ -49,11 +51,13 @@ pub(crate) fn add(tests: &mut Tests) {
     for (suffix, capability) in [("", "90"), ("_without_clusters", "89")] {
         let name = format!("tuning::every_variant_is_right{suffix}");
         let settings = [("EMULATED_TIMES", "*=10"), ("EMULATED_CAPABILITY", capability)];
-        tests.add_on_emulated(&name, &settings, || every_variant_is_right(&gpu()));
+        tests.add_on_emulated(&name, &settings, || every_variant_is_right(&gpu())).long();
     }
-    tests.add("tuning::on_a_gpu_every_variant_is_right", |device: &'static Device| {
-        every_variant_is_right(device.runner.gpu());
-    });
+    tests
+        .add("tuning::on_a_gpu_every_variant_is_right", |device: &'static Device| {
+            every_variant_is_right(device.runner.gpu());
+        })
+        .needs_a_gpu("the emulated driver measures no time");
     tests.add("small::no_tuning_during_a_capture", not_during_a_capture);
 }
 

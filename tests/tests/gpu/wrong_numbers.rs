@@ -2,6 +2,7 @@
 //! row is answered as if its numbers had been clamped to their bounds and to the buffers.
 
 use super::device::{Device, SERVED};
+use super::emulated::leaves_out_check;
 use super::harness::Tests;
 use cluster_topk_tests::check::check_layout;
 use cluster_topk_tests::each_key_type;
@@ -10,7 +11,6 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, Segment};
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Bound, Form, IndexType, Int, Number, Request, Written};
-use cluster_topk_tests::runner::gpu::is_rehearsal;
 use cluster_topk_tests::runner::{Inputs, Outputs, values_for};
 
 const ABSURD: [i128; 8] = [
@@ -32,25 +32,31 @@ const OUTPUTS: [Written; 4] = [
 ];
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("wrong_numbers::sizes", |device| sizes(device, &[40, 700, 3000]));
-    tests.add("wrong_numbers::offsets", |device| offsets(device, &[64, 1024, 4096]));
-    tests.add("wrong_numbers::begins_and_ends", |device| begins_and_ends(device, &[64, 1024, 4096]));
-    tests.add("wrong_numbers::k", |device| ks(device, &[40, 700, 3000]));
-    tests.add("wrong_numbers::of_every_key_type", |device| {
-        macro_rules! all {
-            ($name:ident, $t:ty) => {
-                small::<$t>(device)
-            };
-        }
-        each_key_type!(all);
-    });
+    tests.add("wrong_numbers::sizes", |device| sizes(device, &[40, 700, 3000])).rehearsed();
+    tests.add("wrong_numbers::offsets", |device| offsets(device, &[64, 1024, 4096])).rehearsed();
+    tests
+        .add("wrong_numbers::begins_and_ends", |device| begins_and_ends(device, &[64, 1024, 4096]))
+        .rehearsed();
+    tests.add("wrong_numbers::k", |device| ks(device, &[40, 700, 3000])).rehearsed();
+    tests
+        .add("wrong_numbers::of_every_key_type", |device| {
+            macro_rules! all {
+                ($name:ident, $t:ty) => {
+                    small::<$t>(device)
+                };
+            }
+            each_key_type!(all);
+        })
+        .rehearsed();
     tests.add("small::wrong_numbers", small::<f32>);
-    tests.add("small::wrong_numbers_of_each_kind", |device| each_kind(device, &[40]));
-    tests.add("sanitized::wrong_numbers", |device| {
-        small::<f32>(device);
-        small::<u8>(device);
-        each_kind(device, &[100, 1500]);
-    });
+    tests.add("small::wrong_numbers_of_each_kind", |device| each_kind(device, &[40])).long();
+    tests
+        .add("sanitized::wrong_numbers", |device| {
+            small::<f32>(device);
+            small::<u8>(device);
+            each_kind(device, &[100, 1500]);
+        })
+        .rehearsed();
 }
 
 fn each_kind(device: &Device, lengths: &[usize]) {
@@ -118,7 +124,7 @@ fn run<K: TestKey>(device: &Device, request: &Request, keys: &[K]) {
         K::call_gpu(runner, &request, Inputs { keys, values: &values }, &mut out)
             .expect("the host cannot see it");
         // The CPU engine would refuse these numbers. `small::wrong_numbers_of_each_kind` has such answers.
-        if is_rehearsal() {
+        if leaves_out_check() {
             continue;
         }
         if let Err(mismatch) = check_layout(&request, &layout, keys, &out) {

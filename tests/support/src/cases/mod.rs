@@ -19,42 +19,42 @@ use half::{bf16, f16};
 use rand::RngExt;
 
 /// Calls a macro with the module and the name of each case: `$long` for those that would hold up the CPU's
-/// usual tests.
+/// usual tests. Further words name the methods of the GPU's `Test` that state its size on the emulated driver.
 #[macro_export]
 macro_rules! each_case {
     ($usual:ident, $long:ident) => {
-        $usual!(special, sf1_signed_zeros_tie);
-        $long!(special, sf1_signed_zeros_among_others);
-        $usual!(special, sf2_fewer_finite_keys_than_k);
-        $long!(special, fewer_other_keys_than_k_among_the_worst);
-        $usual!(special, sf3_nans_of_negative_sign);
-        $usual!(special, sf4_a_row_of_nan);
-        $long!(special, sf5_rows_mostly_nan);
-        $usual!(special, sf8_halves_keep_their_order);
-        $long!(special, sf8_every_16_bit_pattern_in_rows);
-        $usual!(special, sf10_nans_and_infinities_among_others);
-        $long!(special, boundary_keys);
-        $usual!(special, dt1_extremes_of_every_type);
-        $long!(special, dt1_special_values_of_every_type);
-        $usual!(special, dt2_the_sign_bit);
-        $usual!(ties, td1_which_of_the_equal_keys);
-        $usual!(ties, td2_the_same_set_every_time);
-        $long!(ties, td2_a_valid_answer_every_time);
-        $usual!(ties, td4_alone_or_in_a_batch);
-        $usual!(ties, td5_keys_values_and_indices_stay_together);
-        $long!(ties, td5_in_longer_segments);
-        $usual!(ties, ov1_more_candidates_than_a_buffer_holds);
-        $long!(ties, ov1_crowded_buckets_of_short_segments);
-        $usual!(ties, ov3_only_the_last_bits_differ);
-        $usual!(ties, ov5_mostly_zeros);
-        $usual!(ties, pf2_leading_bytes_equal);
-        $usual!(sizes, sz1_none_all_and_more_than_all);
-        $long!(sizes, sz2_either_side_of_powers_of_two);
-        $usual!(sizes, sz4_wide_rows);
-        $long!(sizes, many_segments);
-        $usual!(sizes, al1_only_the_requested_slots);
-        $usual!(sizes, al3_strides);
-        $usual!(sizes, vl1_trivial_rows_between_real_ones);
+        $usual!(special, sf1_signed_zeros_tie, rehearsed);
+        $long!(special, sf1_signed_zeros_among_others, rehearsed, lengthy);
+        $usual!(special, sf2_fewer_finite_keys_than_k, rehearsed);
+        $long!(special, fewer_other_keys_than_k_among_the_worst, rehearsed);
+        $usual!(special, sf3_nans_of_negative_sign, rehearsed);
+        $usual!(special, sf4_a_row_of_nan, rehearsed);
+        $long!(special, sf5_rows_mostly_nan, rehearsed, lengthy);
+        $usual!(special, sf8_halves_keep_their_order, rehearsed);
+        $long!(special, sf8_every_16_bit_pattern_in_rows, rehearsed, lengthy);
+        $usual!(special, sf10_nans_and_infinities_among_others, rehearsed);
+        $long!(special, boundary_keys, rehearsed, lengthy);
+        $usual!(special, dt1_extremes_of_every_type, rehearsed);
+        $long!(special, dt1_special_values_of_every_type, rehearsed);
+        $usual!(special, dt2_the_sign_bit, rehearsed);
+        $usual!(ties, td1_which_of_the_equal_keys, rehearsed);
+        $usual!(ties, td2_the_same_set_every_time, rehearsed);
+        $long!(ties, td2_a_valid_answer_every_time, rehearsed);
+        $usual!(ties, td4_alone_or_in_a_batch, rehearsed);
+        $usual!(ties, td5_keys_values_and_indices_stay_together, rehearsed);
+        $long!(ties, td5_in_longer_segments, rehearsed);
+        $usual!(ties, ov1_more_candidates_than_a_buffer_holds, rehearsed);
+        $long!(ties, ov1_crowded_buckets_of_short_segments, rehearsed);
+        $usual!(ties, ov3_only_the_last_bits_differ, rehearsed);
+        $usual!(ties, ov5_mostly_zeros, rehearsed);
+        $usual!(ties, pf2_leading_bytes_equal, rehearsed);
+        $usual!(sizes, sz1_none_all_and_more_than_all, rehearsed);
+        $long!(sizes, sz2_either_side_of_powers_of_two, rehearsed);
+        $usual!(sizes, sz4_wide_rows, rehearsed);
+        $long!(sizes, many_segments, rehearsed);
+        $usual!(sizes, al1_only_the_requested_slots, long);
+        $usual!(sizes, al3_strides, rehearsed);
+        $usual!(sizes, vl1_trivial_rows_between_real_ones, rehearsed);
         $usual!(sizes, vl3_negative_lengths);
     };
 }

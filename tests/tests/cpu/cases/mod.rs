@@ -37,7 +37,7 @@ use cluster_topk_tests::request::{Options, Order, Pair, Request, Requirement};
 use cluster_topk_tests::runner::Runner;
 use cluster_topk_tests::runner::cpu::CpuRunner;
 
-macro_rules! usual {
+macro_rules! case {
     ($group:ident, $case:ident $(, $attribute:meta)?) => {
         #[test]
         $(#[$attribute])?
@@ -46,9 +46,14 @@ macro_rules! usual {
         }
     };
 }
+macro_rules! usual {
+    ($group:ident, $case:ident $(, $on_emulated_driver:ident)*) => {
+        case!($group, $case);
+    };
+}
 macro_rules! long {
-    ($group:ident, $case:ident) => {
-        usual!($group, $case, ignore = "long: `cargo test-long` runs it");
+    ($group:ident, $case:ident $(, $on_emulated_driver:ident)*) => {
+        case!($group, $case, ignore = "long: `cargo test-long` runs it");
     };
 }
 each_case!(usual, long);

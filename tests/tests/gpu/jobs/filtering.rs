@@ -18,7 +18,7 @@ const LENGTHS: [usize; 2] = [2, 8200];
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::filters", |device| filters(device.runner.gpu()));
-    tests.add("small::many_filters", |device| random_filters(device.runner.gpu(), 3..21));
+    tests.add("small::many_filters", |device| random_filters(device.runner.gpu(), 3..21)).long();
     tests.add("small::filters_with_a_row_map", |device| {
         LENGTHS.into_iter().for_each(|length| filters_with_a_row_map(device.runner.gpu(), length));
     });

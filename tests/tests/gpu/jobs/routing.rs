@@ -19,7 +19,7 @@ const BEYOND_BLOCKS: usize = RouterBlock::MAX_K as usize + 1;
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
     tests.add("small::routers_by_blocks", |device| by_blocks(device.runner.gpu(), 0..96));
-    tests.add("routing::many_routers_by_blocks", |device| by_blocks(device.runner.gpu(), 96..6000));
+    tests.add("routing::many_routers_by_blocks", |device| by_blocks(device.runner.gpu(), 96..6000)).lengthy();
     tests.add("small::faint_scores", |device| faint_scores(device.runner.gpu()));
     tests.add("small::routes_with_flags_and_a_pitch", |device| {
         routes_with_flags_and_a_pitch(device.runner.gpu())

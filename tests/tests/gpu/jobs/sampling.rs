@@ -14,7 +14,7 @@ use std::assert_matches;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
-    tests.add("small::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
+    tests.add("small::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu())).long();
     tests.add("small::draws_among_the_vocabulary", |device| draws_among_the_vocabulary(device.runner.gpu()));
     tests.add("small::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
     tests.add("small::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));

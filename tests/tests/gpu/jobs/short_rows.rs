@@ -27,9 +27,11 @@ pub(super) fn add(tests: &mut Tests) {
     // A process of its own has loaded no kernel.
     for k in [100, 128] {
         let name = format!("gpus::short_rows_with_a_small_workspace_prepared_for_{k}");
-        tests.add_on_emulated(&name, &[("EMULATED_GPU", "H200")], move || {
-            with_the_workspace_of_a_larger_k(Device::get().unwrap().runner.gpu(), k);
-        });
+        tests
+            .add_on_emulated(&name, &[("EMULATED_GPU", "H200")], move || {
+                with_the_workspace_of_a_larger_k(Device::get().unwrap().runner.gpu(), k);
+            })
+            .long();
     }
 }
 

@@ -22,12 +22,14 @@ const LONG: usize = LENGTHS[1];
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::whole_rows_give_stored_results", some_of_each_kind);
-    tests.add("small::whole_rows_with_every_rule", |device| every_rule(device.runner.gpu()));
-    tests.add("small::whole_rows_with_random_rules", |device| random_rules(device.runner.gpu()));
-    tests.add("small::whole_rows_with_a_top_p_of_the_vocabulary", |device| {
-        among_the_vocabulary(device.runner.gpu())
-    });
-    tests.add("small::whole_rows_with_flat_logits", |device| flat_rows(device.runner.gpu()));
+    tests.add("small::whole_rows_with_every_rule", |device| every_rule(device.runner.gpu())).long();
+    tests.add("small::whole_rows_with_random_rules", |device| random_rules(device.runner.gpu())).long();
+    tests
+        .add("small::whole_rows_with_a_top_p_of_the_vocabulary", |device| {
+            among_the_vocabulary(device.runner.gpu())
+        })
+        .long();
+    tests.add("small::whole_rows_with_flat_logits", |device| flat_rows(device.runner.gpu())).long();
     tests.add("small::whole_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
     // The widest clusters; narrow ones; the least shared memory, with clusters and without.
     let gpus = [
@@ -37,11 +39,13 @@ pub(super) fn add(tests: &mut Tests) {
         ("RTX-3090", 1, Kind::Peaked),
     ];
     for (name, width, kind) in gpus {
-        tests.add_on_emulated(&format!("gpus::whole_rows_on_{name}"), &[("EMULATED_GPU", name)], move || {
-            let gpu = Device::get().unwrap().runner.gpu();
-            assert_eq!(width_for_one_row(gpu, LONG), width);
-            check_stored(gpu, Batch { kind, length: LONG, rules: &[0] }, &[Call::Draw, Call::Filter]);
-        });
+        tests
+            .add_on_emulated(&format!("gpus::whole_rows_on_{name}"), &[("EMULATED_GPU", name)], move || {
+                let gpu = Device::get().unwrap().runner.gpu();
+                assert_eq!(width_for_one_row(gpu, LONG), width);
+                check_stored(gpu, Batch { kind, length: LONG, rules: &[0] }, &[Call::Draw, Call::Filter]);
+            })
+            .long();
     }
 }
 

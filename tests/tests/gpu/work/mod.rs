@@ -26,7 +26,9 @@ pub(crate) fn add(tests: &mut Tests) {
         ($module:ident::$test:ident, $multiprocessors:literal) => {
             let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/work/", stringify!($test));
             let settings = [("EMULATED_PROFILE", folder), ("EMULATED_MULTIPROCESSORS", $multiprocessors)];
-            tests.add_on_emulated(concat!("work::", stringify!($test)), &settings, $module::$test);
+            tests
+                .add_on_emulated(concat!("work::", stringify!($test)), &settings, $module::$test)
+                .long_if(stringify!($test) != "the_fast_path");
         };
     }
     add!(options::options_cost_no_launch, "2");
