@@ -55,8 +55,8 @@ pub enum Rule {
     /// A thread exits without having waited for a `cp.async`. No other can, so the copy may outlast the
     /// block.
     CopyInFlight,
-    /// A block waits for another one of the grid, and the launch does not promise that both run at once.
-    NotCooperative,
+    /// All running blocks wait, while others cannot start until one of them exits.
+    NotResident,
     /// Threads wait for each other in loops, or the launch has run longer than it may.
     NoProgress,
     /// The device code panicked.

@@ -47,16 +47,22 @@ pub struct Options {
     pub patience: u64,
     /// Operations that the launch may take.
     pub max_operations: u64,
-    /// Whether all blocks run at once, as a cooperative launch promises. Otherwise no block may wait for one
-    /// of another cluster.
-    pub cooperative: bool,
+    /// The most blocks that run at once, as if other kernels held the rest of the GPU. A whole cluster always
+    /// runs. Fewer blocks may, unless a thread reads the [clock](crate::device::clock).
+    pub resident_blocks: u32,
 }
 
 impl Options {
     /// Under a schedule, without a mutation.
     #[must_use]
     pub const fn new(schedule: Schedule) -> Self {
-        Self { schedule, mutation: None, patience: 4_000_000, max_operations: u64::MAX, cooperative: false }
+        Self {
+            schedule,
+            mutation: None,
+            patience: 4_000_000,
+            max_operations: u64::MAX,
+            resident_blocks: u32::MAX,
+        }
     }
 }
 

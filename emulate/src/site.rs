@@ -58,7 +58,6 @@ ops! {
     LoadAcquire "load_acquire";
     StoreRelaxed "store_relaxed";
     StoreRelease "store_release";
-    WaitUntil "wait_until";
     Carve "carve";
     Map "at";
     BlockSync "block::sync", orders;

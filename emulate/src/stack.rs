@@ -42,7 +42,7 @@ pub(crate) fn trim_pool() {
 
 /// Replaces the stack's guard page by a guard region, so that neighbouring stacks share one mapping.
 ///
-/// A stack and its guard page are two mappings, and by default a process may have 65,530. A cooperative
+/// A stack and its guard page are two mappings, and by default a process may have 65,530. A large
 /// launch on an H200 has up to 270,336 threads. If Linux has no guard regions, the guard page stays.
 #[cfg(target_os = "linux")]
 fn merge_mappings(stack: &DefaultStack) {

@@ -160,3 +160,25 @@ fn a_loop_that_never_ends() {
     assert_eq!(fault.rule, Rule::NoProgress, "{fault}");
     assert!(fault.detail.contains("more than 1000 operations"), "{fault}");
 }
+
+/// Each block counts itself, and waits until all three have.
+#[test]
+fn a_wait_for_a_block_that_is_not_resident() {
+    use cluster_topk_emulate::device::LoadOrder;
+    use cluster_topk_emulate::{Memory, Options, Scope, Use, launch};
+    for (resident_blocks, schedule) in
+        (1..=3).flat_map(|blocks| common::schedules().map(move |one| (blocks, one)))
+    {
+        let mut memory = Memory::new();
+        let buffer = memory.add("counter", Use::Scratch, &[0; 4]);
+        let counter = memory.address(buffer);
+        let kernel = move || {
+            let _ = device::clock(1);
+            device::reduce_add(device::global(), counter, 4, 1, Scope::Device);
+            while device::atomic_load(device::global(), counter, 4, Scope::Device, LoadOrder::Relaxed) < 3 {}
+        };
+        let options = Options { patience: 10_000, resident_blocks, ..schedule.into() };
+        let rule = launch(&mut memory, blocks(3, 1), options, kernel).err().map(|fault| fault.rule);
+        assert_eq!(rule, (resident_blocks < 3).then_some(Rule::NotResident), "{schedule}");
+    }
+}

@@ -4,7 +4,6 @@ It lies outside the package `cluster_topk`, whose import would cost time and cou
 """
 
 import os
-import sys
 from collections.abc import Iterable
 
 # The first three are for the servers' adapters.
@@ -40,10 +39,7 @@ def _warn(text: str) -> None:
 
 
 def autoload() -> None:
-    """Patches `torch.topk` if `CLUSTER_TOPK` lists the part `topk`, and shows torch to a package that came first."""
-    # Another thread may still be importing that module, and then calls the function itself.
-    if watch_torch := getattr(sys.modules.get("cluster_topk._torch.ranks"), "watch_torch", None):
-        watch_torch()
+    """Patches `torch.topk` if `CLUSTER_TOPK` lists the part `topk`."""
     words = words_of(os.environ.get("CLUSTER_TOPK", ""))
     if text := new_complaint(words):
         _warn(text)

@@ -112,7 +112,7 @@ PATCHED_CALL = f"{PATCHED} torch.topk"
 
 PROGRAM_TURNS = 15
 
-# The last has a cooperative launch, which a limit makes the planner replace.
+# The last takes a cooperative kernel, whose launch a limit changes.
 NEW_SHAPES = [*EAGER_SHAPES, Shape("float32", 1, 16_777_216, 1024)]
 # More than the library keeps plans for.
 SHAPES_IN_TURN = 40

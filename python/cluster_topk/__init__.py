@@ -40,7 +40,6 @@ from ._jobs import Accumulator, Merged, Routed, Sampled, Scored
 from ._options import Options
 from ._sparse import Packed
 from ._topk import Selected, TopK
-from ._torch import ranks as _ranks
 from ._tuning import tuning
 
 __all__ = [  # noqa: RUF022 (this is the order of the reference)
@@ -73,7 +72,6 @@ __version__ = _VERSION
 __docformat__ = "google"
 
 _pickles.keep_names(globals())
-_ranks.watch_torch()
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_threads)

@@ -41,7 +41,6 @@ def top_k(
 
     On the CPU and on CUDA it is a custom call of XLA. On a GPU that runs on XLA's stream and waits for nothing, and XLA
     can record it in a CUDA graph. Its workspace is one of the program's temporary buffers, and no tuning table applies.
-    With more than one GPU it limits its cooperative launches, as `cluster_topk.set_cooperative_share` says.
     On other platforms it is `lax.top_k`, as it is for other dtypes than those below, in a program of `jax.export`, and
     under `compute_on("device_host")` in a GPU's program.
 
@@ -179,14 +178,6 @@ def _dividing_devices(context: Any) -> int:
     return getattr(axes, "num_devices", 1)
 
 
-def _gpu_count() -> int:
-    """The GPUs of all processes of the job. Where JAX has none, its other devices stand for them."""
-    try:
-        return int(jax.device_count("cuda"))
-    except RuntimeError:
-        return int(jax.device_count())
-
-
 def _sharding_rule(shapes: Sequence[Sequence[int]]) -> Any:
     """Tells Shardy, XLA's partitioner, which of the results share the leading dimensions of the operand, the first."""
     leading = shapes[0][:-1]
@@ -221,8 +212,6 @@ def _lower_to_custom_call(platform: str, context: Any, operand: Any, *, k: int, 
     *leading, length = shape
     results = list(context.avals_out)
     if platform == "cuda":
-        # Not at the import, where to count would start JAX's backends before `jax.distributed.initialize`.
-        _native.note_devices_of_jax(_gpu_count() > 1)
         per_row, per_device = _workspaces(dtype.name, leading, length, k, _dividing_devices(context))
         # XLA divides the leading dimensions of all results as it does those of the operand. It rounds up, so a 1 stays.
         if per_row:

@@ -1,8 +1,4 @@
-//! How many of a GPU's multiprocessors a cooperative launch may take, for all engines of the process.
-//!
-//! Such a launch waits until all its blocks fit on the GPU, while a kernel of NCCL keeps its multiprocessors
-//! until the other ranks have done their part. If each rank receives, selects and then sends, none gets to
-//! send.
+//! How many of a GPU's SMs a cooperative kernel may occupy, for all engines of the process.
 //!
 //! There is no lock, since torch's and XLA's threads read all this without the GIL, and a fork may come at
 //! any time.
@@ -14,7 +10,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use std::env;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const VARIABLE: &str = "CLUSTER_TOPK_COOPERATIVE_SHARE";
 
@@ -26,52 +22,31 @@ const NOT_SET: u64 = f64::NAN.to_bits();
 static OF_VARIABLE: LazyLock<Result<Option<Limit>, BadVariable>> = LazyLock::new(|| {
     let Some(text) = env::var_os(VARIABLE).filter(|text| !text.is_empty()) else { return Ok(None) };
     let text = text.to_string_lossy();
-    let share = text.trim().parse().ok().and_then(share_bits).map(Limit::Share);
+    let share = text.trim().parse().ok().and_then(share_bits).map(Limit);
     share
         .map(Some)
         .ok_or_else(|| BadVariable(format!("{VARIABLE} is '{text}': it must be a number from 0 to 1")))
 });
 
-static TORCH_HAS_RANKS: AtomicBool = AtomicBool::new(false);
-static JAX_HAS_DEVICES: AtomicBool = AtomicBool::new(false);
-
-/// A kernel of NCCL has a block for each channel (`ncclLaunchKernel`), and at most so many channels
-/// (`MAXCHANNELS` in `src/include/device.h` of NCCL 2.26.3).
-const MULTIPROCESSORS_OF_NCCL: u32 = 64;
-
+/// The bits of a share: a float from 0 to 1.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Limit {
-    /// The bits of a float from 0 to 1.
-    Share(u64),
-    /// The rule for a job of several ranks whose program has set no share: room for one kernel of NCCL on
-    /// any GPU, and for more on a large one.
-    BesideNccl,
-}
+pub(crate) struct Limit(u64);
 
 impl Limit {
-    const WHOLE: Self = Self::Share(1f64.to_bits());
+    const WHOLE: Self = Self(1f64.to_bits());
 
-    /// The function's, or else the variable's, or else the rule's.
+    /// The function's, or else the variable's, or else the whole GPU.
     pub(crate) fn in_force() -> Result<Self, BadVariable> {
-        let set = SET.load(Ordering::Relaxed);
-        if set != NOT_SET {
-            return Ok(Self::Share(set));
+        match SET.load(Ordering::Relaxed) {
+            NOT_SET => Ok(OF_VARIABLE.clone()?.unwrap_or(Self::WHOLE)),
+            set => Ok(Self(set)),
         }
-        let has_ranks = TORCH_HAS_RANKS.load(Ordering::Relaxed) || JAX_HAS_DEVICES.load(Ordering::Relaxed);
-        Ok(OF_VARIABLE.clone()?.unwrap_or(if has_ranks { Self::BesideNccl } else { Self::WHOLE }))
     }
 
     /// The engine under this limit. It must have none yet.
     pub(crate) fn applied_to(self, gpu: Gpu) -> Gpu {
-        let all = gpu.multiprocessors();
-        match self {
-            Self::Share(bits) => {
-                gpu.with_max_cooperative_multiprocessors((f64::from_bits(bits) * f64::from(all)) as u32)
-            }
-            Self::BesideNccl => gpu.with_max_cooperative_multiprocessors(
-                (all / 4).min(all.saturating_sub(MULTIPROCESSORS_OF_NCCL)),
-            ),
-        }
+        let most = f64::from_bits(self.0) * f64::from(gpu.multiprocessors());
+        gpu.with_max_cooperative_multiprocessors(most as u32)
     }
 }
 
@@ -97,13 +72,17 @@ impl From<BadVariable> for Error {
     }
 }
 
-/// Sets the share of all later calls, or with `None` leaves it to the variable and the rule. Returns what was
+/// Sets the share of all later calls, or with `None` leaves it to the variable. Returns what was
 /// set before.
 #[pyfunction]
 pub(crate) fn set_cooperative_share(share: Object<'_>) -> PyResult<Option<f64>> {
     let py = share.py();
     let bits = if share.is_none() { NOT_SET } else { checked(&Argument::new("share", share))? };
-    let before = with_kernels_reloaded(py, || SET.swap(bits, Ordering::Relaxed));
+    let before = SET.swap(bits, Ordering::Relaxed);
+    if before != bits {
+        // Under another limit the calls that are prepared may need other kernels.
+        topk::prepare_again(py);
+    }
     Ok((before != NOT_SET).then(|| f64::from_bits(before)))
 }
 
@@ -111,28 +90,4 @@ fn checked(argument: &Argument<'_>) -> PyResult<u64> {
     let number = argument.float()?;
     share_bits(number)
         .ok_or_else(|| PyValueError::new_err(format!("share is {number}: it must be from 0 to 1")))
-}
-
-/// Says whether torch's default group has more than one rank.
-#[pyfunction]
-pub(crate) fn note_ranks_of_torch(py: Python<'_>, are_several: bool) {
-    with_kernels_reloaded(py, || TORCH_HAS_RANKS.store(are_several, Ordering::Relaxed));
-}
-
-/// Says whether JAX has more than one device.
-#[pyfunction]
-pub(crate) fn note_devices_of_jax(py: Python<'_>, are_several: bool) {
-    with_kernels_reloaded(py, || JAX_HAS_DEVICES.store(are_several, Ordering::Relaxed));
-}
-
-/// Makes a change. Under another limit the calls that are prepared may need other kernels.
-fn with_kernels_reloaded<T>(py: Python<'_>, change: impl FnOnce() -> T) -> T {
-    // Without preparations no GPU may have been used yet, and the variable is still to be read.
-    let limit = || topk::has_preparations(py).then(|| Limit::in_force().ok());
-    let before = limit();
-    let result = change();
-    if limit() != before {
-        topk::prepare_again(py);
-    }
-    result
 }

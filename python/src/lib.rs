@@ -14,7 +14,7 @@
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
-//! | `cooperation` | the share of a GPU that a cooperative launch may take |
+//! | `cooperation` | the share of a GPU that a cooperative kernel may occupy |
 //! | `counters` | the zeroed counters of divided launches, for each stream and graph |
 //! | `graph` | what must live as long as a CUDA graph |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
@@ -58,7 +58,7 @@ mod _native {
     #[pymodule_export]
     use crate::aten::{aten_counts, aten_register, aten_unregister};
     #[pymodule_export]
-    use crate::cooperation::{note_devices_of_jax, note_ranks_of_torch, set_cooperative_share};
+    use crate::cooperation::set_cooperative_share;
     #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]

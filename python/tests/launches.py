@@ -11,25 +11,33 @@ from typing import Any
 
 from process import run
 
-# The structures are `CUlaunchAttribute` and `CUlaunchConfig`.
+# The structure is the front of `CUlaunchConfig`.
 SOURCE = """
 #include <dlfcn.h>
+#include <string.h>
 
-enum { COOPERATIVE = 2 };
-struct attribute { int id, gap, value[16]; };
-struct launch { unsigned grid[3], block[3], shared; void *stream; struct attribute *attributes; unsigned count; };
+struct launch { unsigned grid[3]; };
 
 unsigned cooperating_blocks;
+static void *cooperative[256];
+static unsigned count;
+
+int cuModuleGetFunction(void **function, void *module, const char *name) {
+    int (*real)(void **, void *, const char *) = dlsym(dlopen(DRIVER, RTLD_NOW), "cuModuleGetFunction");
+    int result = real(function, module, name);
+    if (strstr(name, "sampled_cooperative") || strstr(name, "sort_grid")) cooperative[count++ % 256] = *function;
+    return result;
+}
 
 int cuLaunchKernelEx(struct launch *launch, void *function, void *parameters, void *extra) {
-    for (unsigned i = 0; i < launch->count; i++)
-        if (launch->attributes[i].id == COOPERATIVE && launch->grid[0] > cooperating_blocks)
+    for (unsigned i = 0; i < 256; i++)
+        if (cooperative[i] == function && launch->grid[0] > 1 && launch->grid[0] > cooperating_blocks)
             cooperating_blocks = launch->grid[0];
     int (*real)(void *, void *, void *, void *) = dlsym(dlopen(DRIVER, RTLD_NOW), "cuLaunchKernelEx");
     return real(launch, function, parameters, extra);
 }
 """
-# It has 108 multiprocessors and no clusters, so only a cooperative launch shares a row with more than 4,096 items.
+# It has 108 multiprocessors and no clusters, so only a cooperative kernel shares a row with more than 4,096 items.
 A100 = {"EMULATED_GPU": "A100", "EMULATED_RUNS_KERNELS": "0"}
 LENGTH, K = 2**21, 5000
 
@@ -44,7 +52,7 @@ def watching_driver(folder: Path) -> str:
 
 
 def cooperating_blocks(call: Callable[[], object]) -> int:
-    """The blocks of the call's largest cooperative launch, or 0. For a process that has that library."""
+    """The most blocks that the call gives a cooperative kernel, or 0 if it gives none several. It needs that library."""
     most = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "cooperating_blocks")
     most.value = 0
     call()

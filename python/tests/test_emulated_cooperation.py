@@ -1,4 +1,4 @@
-"""The limit on cooperative launches: its function and its variable. The rule is in the tests of torch and JAX."""
+"""The limit on cooperative kernels: its function and its variable."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -75,10 +75,10 @@ def test_both_launches_of_a_sort_obey_the_share(a100: dict[str, str]) -> None:
     """With equal shares, 19 and 28 rows would leave many of 54 multiprocessors idle."""
     program = """
     set_cooperative_share(0.5)
-    x = emulated.empty((55, 2**19), "uint8")
-    seen = [cooperating_blocks(lambda: topk(x[:rows], 2**19, index_dtype="int32")) for rows in (19, 28, 55)]
+    x = emulated.empty((28, 2**19), "uint8")
+    seen = [cooperating_blocks(lambda: topk(x[:rows], 2**19, index_dtype="int32")) for rows in (19, 28)]
     """
-    assert seen_by(START + program, **a100) == [54, 54, 0]
+    assert seen_by(START + program, **a100) == [54, 54]
 
 
 @pytest.mark.parametrize(("text", "blocks"), [("0.25", 27), ("0", 0), (" 1 ", 108), ("", 108)])
@@ -175,7 +175,7 @@ def test_a_graph_keeps_what_it_has_captured(a100: dict[str, str]) -> None:
 
 
 def test_prepared_calls_can_be_captured_under_a_new_limit(a100: dict[str, str]) -> None:
-    """A cooperative launch has eight times the multiprocessors of a cluster, and that 16 times those of a block."""
+    """Under the share 0 a cluster takes the row, which needs another kernel."""
     program = """
     import emulated
     from cluster_topk import _frameworks, _native, set_cooperative_share
@@ -202,20 +202,12 @@ def test_a_tuning_table_counts_under_a_limit(tmp_path: Path) -> None:
     assert "at most 4 multiprocessors" in limited
 
 
-def test_several_ranks_and_every_share_below_1_leave_no_cluster_of_more_than_8_blocks() -> None:
+def test_no_cluster_has_more_than_8_blocks() -> None:
     program = r"""
     import emulated, io, re
-    from cluster_topk import _native, plan, set_cooperative_share
+    from cluster_topk import plan
 
-    def widest():
-        plans = [plan(emulated.empty((1, 151_936), "float32"), k, file=io.StringIO()) for k in (1, 50, 2048, 8192)]
-        return max(int(width) for width in re.findall(r"a cluster of (\d+)", "".join(plans)))
-
-    seen = [widest()]
-    _native.note_ranks_of_torch(True)
-    seen.append(widest())
-    for share in (0.1, 0.25, 0.999, 1):
-        set_cooperative_share(share)
-        seen.append(widest())
+    plans = [plan(emulated.empty((1, 151_936), "float32"), k, file=io.StringIO()) for k in (1, 50, 2048, 8192)]
+    seen = max(int(width) for width in re.findall(r"a cluster of (\d+)", "".join(plans)))
     """
-    assert seen_by(program, EMULATED_GPU="H200") == [16, 8, 8, 8, 8, 16]
+    assert seen_by(program, EMULATED_GPU="H200") == 8

@@ -348,13 +348,12 @@ def a100(library, tmp_path_factory):
     return {**A100, "XLA": library, "LD_LIBRARY_PATH": watching_driver(tmp_path_factory.mktemp("driver"))}
 
 
-@pytest.mark.parametrize(("devices", "blocks"), [(1, 108), (2, 27)])
-def test_several_devices_limit_a_cooperative_launch_unless_a_share_is_set(a100, devices, blocks):
-    assert seen_by(UNDER_LIMITS, **a100, JAX_NUM_CPU_DEVICES=str(devices)) == [blocks, 108, 27, 0]
+def test_with_several_devices_a_long_row_gets_the_whole_gpu_unless_a_share_is_set(a100):
+    assert seen_by(UNDER_LIMITS, **a100, JAX_NUM_CPU_DEVICES="2") == [108, 108, 27, 0]
 
 
 def test_a_call_is_initialised_again_under_a_new_limit(a100):
-    """Without a cooperative launch a cluster takes the row, which has 16 times the multiprocessors of a block."""
+    """Under the share 0 a cluster takes the row, which needs another kernel."""
     seen = seen_by(UNDER_LIMITS, **{**a100, "EMULATED_GPU": "H200"}, LENGTH=str(2**25))
     assert (seen[1], seen[3]) == (132, 0)
 

@@ -29,7 +29,7 @@ LAYERS = [
     ("_torch.ways",),
     ("_frameworks",),
     ("_arguments",),
-    ("_torch.probes", "_torch.ranks", "_torch.storage", "_torch.timing", "_torch.variable"),
+    ("_torch.probes", "_torch.storage", "_torch.timing", "_torch.variable"),
     ("_torch.private",),
     ("_helpers", "_native", "_options", "_torch"),
 ]

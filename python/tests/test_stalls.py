@@ -5,7 +5,7 @@ The lines that begin with `saw` tell what has happened; pytest shows them with `
 
 import io
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -14,26 +14,28 @@ from conftest import IS_CUDA_EMULATED, Kind
 from holder import Holder
 from process import run
 
-from cluster_topk import plan, set_cooperative_share, topk
+from cluster_topk import filter_logits, plan, route, sample, select, sparsify, topk
 
 pytestmark = [
     pytest.mark.only("torch-cuda", "cupy", "jax-cuda"),
     pytest.mark.skipif(IS_CUDA_EMULATED, reason="the emulated driver runs no two kernels at once"),
 ]
 LENGTH = 2**26
-# With so many items, only a cooperative launch gives a row more than 16 multiprocessors.
+# With so many items, a cooperative kernel spreads the row over the whole GPU.
 K = 8192
 # These are also sorted by one.
 LARGE_K = 2**18
-# NCCL has at most so many channels, and a block for each.
-MOST_HELD = 64
+# Every call must finish with so many SMs held. A cluster of 8 blocks may not with more.
+HELD = (2, 8, 32)
+# A cooperative kernel must also finish with only so many left.
+FEWEST_FREE = 4
 
 
 @pytest.fixture(scope="module")
 def holder() -> Holder:
     holder = Holder()
-    if holder.multiprocessors < 2 * MOST_HELD:
-        pytest.skip(f"half of {holder.multiprocessors} multiprocessors is less than is held")
+    if holder.multiprocessors < 4 * max(HELD):
+        pytest.skip(f"the limit for clusters is known only for GPUs with at least {4 * max(HELD)} SMs")
     return holder
 
 
@@ -41,12 +43,6 @@ def holder() -> Holder:
 def row() -> np.ndarray:
     """Every key is there once, so the largest are known without a selection."""
     return (np.arange(LENGTH, dtype=np.uint32) * np.uint32(2_654_435_761) % LENGTH).view(np.int32)
-
-
-@pytest.fixture(autouse=True)
-def by_default() -> Iterator[None]:
-    yield
-    set_cooperative_share(None)
 
 
 def put(kind: Kind, x: np.ndarray) -> Any:
@@ -74,19 +70,16 @@ def on_host(kind: Kind, results: Any) -> list[np.ndarray]:
     return [np.array(each) if kind.name == "jax-cuda" else kind.get(each) for each in results]
 
 
-def observed(
-    kind: Kind, holder: Holder, held: int, what: str, call: Callable[[], Any]
-) -> tuple[bool, list[np.ndarray]]:
-    """Whether the call stalls, and its results, which must be those that it has alone."""
+def ends_beside(kind: Kind, holder: Holder, held: int, what: str, call: Callable[[], Any]) -> list[np.ndarray]:
+    """Asserts that the call does not stall, and has the results that it has alone. Returns these."""
     # To load a kernel or to fill an allocator's cache may wait for the whole GPU.
     for _ in range(2):
         alone = on_host(kind, waited_for(kind, call()))
     results: list[Any] = []
     seen = holder.beside(held, lambda: results.extend(waited_for(kind, call())))
-    verdict = "STALLED until the holder gave up" if seen.has_stalled else "ended"
-    print(f"\nsaw {kind.name}, {held} held, {what}: {verdict} after {seen.seconds * 1000:.1f} ms")
-    assert [each.tobytes() for each in on_host(kind, results)] == [each.tobytes() for each in alone]
-    return seen.has_stalled, alone
+    assert not seen.has_stalled, f"{what} has stalled with {held} SMs held"
+    assert [each.tobytes() for each in on_host(kind, results)] == [each.tobytes() for each in alone], what
+    return alone
 
 
 def assert_largest(row: np.ndarray, k: int, results: list[np.ndarray]) -> None:
@@ -106,65 +99,64 @@ def test_the_holder_waits_for_its_release_but_not_for_ever(holder: Holder) -> No
 
 
 @pytest.mark.parametrize("k", [K, LARGE_K])
-@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, MOST_HELD)])
-def test_a_long_row_stalls_only_without_the_limit(
-    kind: Kind, holder: Holder, row: np.ndarray, share: float, held: int, k: int
-) -> None:
-    set_cooperative_share(share)
+@pytest.mark.parametrize("held", [*HELD, "nearly all"])
+def test_a_long_row(kind: Kind, holder: Holder, row: np.ndarray, held: int | str, k: int) -> None:
+    count = held if isinstance(held, int) else holder.multiprocessors - FEWEST_FREE
     x, select = put(kind, row), selection(kind, k)
-    has_stalled, results = observed(kind, holder, held, f"share {share}, k = {k}", lambda: select(x))
-    assert_largest(row, k, results)
-    assert has_stalled == (share == 1)
+    assert_largest(row, k, ends_beside(kind, holder, count, f"k = {k}", lambda: select(x)))
 
 
 @pytest.mark.only("torch-cuda")
-@pytest.mark.parametrize("ranks", [1, 2])
-def test_the_patch_stalls_only_in_a_group_of_one_rank(kind: Kind, holder: Holder, row: np.ndarray, ranks: int) -> None:
-    from torch.testing._internal.distributed.fake_pg import FakeStore
-
+def test_the_patch(kind: Kind, holder: Holder, row: np.ndarray) -> None:
     from cluster_topk.integrations.torch import counts, patch
 
     x, before = kind.put(row), counts()
-    kind.xp.distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=ranks)
-    try:
-        with patch():
-            has_stalled, results = observed(kind, holder, 32, f"torch.topk, world size {ranks}", lambda: x.topk(K))
-    finally:
-        kind.xp.distributed.destroy_process_group()
-    # Without a cooperative launch the call would be far slower, so with several ranks torch gets it.
-    assert (counts().served > before.served, counts().handed_back > before.handed_back) == (ranks == 1, ranks > 1)
+    with patch():
+        results = ends_beside(kind, holder, holder.multiprocessors - FEWEST_FREE, "torch.topk", lambda: x.topk(K))
+    assert (counts().served - before.served, counts().handed_back - before.handed_back) == (3, 0)
     assert_largest(row, K, results)
-    assert has_stalled == (ranks == 1)
 
 
-def calls_with_wide_clusters(x: Any) -> dict[tuple[int, str], tuple[Any, int, str]]:
-    """By the width and the kernel: the longest row that the planner gives such a cluster, its `k`, and its launch."""
+def one_call_for_each_launch(x: Any) -> dict[str, tuple[Any, int]]:
+    """Keys and a `k` for each kernel and cluster width that the planner chooses by default."""
     found = {}
-    for length in (2**bits for bits in range(15, 25)):
-        for k in (64, 2048, 8192):
-            text = plan(x[:length], k, file=io.StringIO())
-            width = re.search(r"a cluster of (8|16) thread blocks", text)
-            launch = re.search(r"^launch +(.*, kernel (\w+))", text, re.MULTILINE)
-            if width and launch:
-                found[int(width[1]), launch[2]] = x[:length], k, launch[1]
+    for rows in (1, 3, 16, 200):
+        for length in (2**bits for bits in range(6, 25) if rows << bits <= len(x)):
+            keys = x[: rows * length].view(rows, length)
+            for k in (k for k in (3, 64, 2048, 8192) if k <= length):
+                text = plan(keys, k, file=io.StringIO())
+                launch = re.findall(r"a cluster of \d+|kernel \w+", text)
+                found[", ".join(launch)] = keys, k
     return found
 
 
 @pytest.mark.only("torch-cuda")
-@pytest.mark.parametrize(("share", "held"), [(1, 32), (0.5, 32), (0.5, MOST_HELD), (0, 32)])
-def test_no_cluster_stalls_under_a_limit(kind: Kind, holder: Holder, row: np.ndarray, share: float, held: int) -> None:
-    """The blocks of a cluster need room in one group of multiprocessors. Without a limit this only tells."""
-    set_cooperative_share(share)
-    calls, stalled = calls_with_wide_clusters(kind.put(row[: 2**24]).float()), []
-    if not calls:
-        pytest.skip("no call gets a wide cluster")
-    for (width, _), (x, k, launch) in sorted(calls.items()):
-        what = f"share {share}, a cluster of {width} for {len(x)} keys, k = {k} ({launch})"
-        has_stalled, (values, _) = observed(kind, holder, held, what, lambda x=x, k=k: topk(x, k))
-        np.testing.assert_array_equal(values, np.sort(kind.get(x))[: -k - 1 : -1])
-        if has_stalled:
-            stalled.append(what)
-    assert share == 1 or not stalled
+@pytest.mark.parametrize("held", HELD)
+def test_every_launch_of_a_selection(kind: Kind, holder: Holder, row: np.ndarray, held: int) -> None:
+    calls = one_call_for_each_launch(kind.put(row[: 2**24]).float())
+    assert len(calls) > 5
+    for launch, (x, k) in calls.items():
+        values, _ = ends_beside(kind, holder, held, launch, lambda x=x, k=k: topk(x, k))
+        np.testing.assert_array_equal(values, kind.get(x.topk(k).values))
+    print(f"\nsaw {len(calls)} kinds of launch end with {held} SMs held")
+
+
+@pytest.mark.only("torch-cuda")
+@pytest.mark.parametrize("held", HELD)
+@pytest.mark.parametrize("rows", [1, 32])
+def test_the_other_functions(kind: Kind, holder: Holder, row: np.ndarray, rows: int, held: int) -> None:
+    x = kind.put(row[: rows * 151_936].reshape(rows, -1)).float() / 2**23
+    lengths, experts = kind.put(np.full(rows, 100_000, np.int32)), x[:, :256].contiguous()
+    calls = {
+        "sample": lambda: [sample(x, seed=1, position=2, top_p=0.9).tokens],
+        "sample with k": lambda: [sample(x, 50, seed=1, position=2).tokens],
+        "filter_logits": lambda: [filter_logits(x, top_p=0.9)],
+        "an indexer": lambda: [select(x, 2048, lengths=lengths, order="sorted_by_index", values=False).indices],
+        "sparsify": lambda: [sparsify(x, 30_000)],
+        "route": lambda: route(experts, 8, activation="softmax"),
+    }
+    for name, call in calls.items():
+        ends_beside(kind, holder, held, name, call)
 
 
 # In a process of its own, since other tests have loaded the kernels.

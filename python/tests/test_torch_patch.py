@@ -547,20 +547,17 @@ def test_a_gpu_that_is_refused_keeps_torchs_kernel(kind):
 @with_interface
 @on_gpu
 @only_emulated
-def test_a_process_group_rules_out_cooperative_launches(kind):
-    """Another kernel holds all multiprocessors but one, so that a cooperative launch might never start."""
+def test_calls_end_beside_a_kernel_that_holds_all_other_sms(kind):
     program = """
         import warnings
-        from torch.testing._internal.distributed.fake_pg import FakeStore
         warnings.simplefilter("error", UserWarning)
         patch()
-        torch.distributed.init_process_group("fake", store=FakeStore(), rank=0, world_size=2)
         x = torch.arange(100_000).to(device)
         print(x.topk(2).indices.tolist(), *counts())
         print(x.topk(40_000).indices[:2].tolist(), *counts())
     """
     machine = {"EMULATED_CAPABILITY": "80", "EMULATED_MULTIPROCESSORS": "4", "EMULATED_FREE_MULTIPROCESSORS": "1"}
-    assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 1 1"]
+    assert in_process(kind, program, **machine)[0] == ["[99999, 99998] 1 0", "[99999, 99998] 2 0"]
 
 
 @with_interface

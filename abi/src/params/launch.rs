@@ -6,7 +6,7 @@ pub struct LaunchParams {
     pub workspace: u64,
     /// Groups of blocks: one for each segment.
     pub groups: u32,
-    /// Blocks of a group, at least 1.
+    /// Blocks that are launched for a group, at least 1. Fewer may run at the same time and take part.
     pub members: u32,
     /// Candidates that the list of a block has room for.
     pub candidates: u32,

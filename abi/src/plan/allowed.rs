@@ -76,7 +76,10 @@ impl<'a> Call<'a> {
         let is_anything_forced = is_backend_forced || is_portable || planner.forced.is_some();
         let may_be_short = demand.lengths_vary && !is_anything_forced;
         let lengths = if may_be_short { RowLengths::MayBeShort } else { RowLengths::Full };
-        let has_caps = planner.policy != ClusterPolicy::DEFAULT;
+        // To allow wider clusters than the default restricts nothing.
+        let max_cluster_width =
+            planner.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
+        let has_caps = ClusterPolicy { max_cluster_width, ..planner.policy } != ClusterPolicy::DEFAULT;
         Ok(Self { planner, demand, backend, is_backend_forced, has_caps, is_portable, lengths })
     }
 
@@ -92,8 +95,6 @@ impl<'a> Call<'a> {
             && self.allows_backend_of(variant.family)
             // A measurement may force the width of clusters.
             && (variant.family.backend() != Backend::Cluster || self.planner.policy.tries_width(variant.width))
-            // A wide cluster exceeds every limit on cooperative launches: see `limit.rs`.
-            && (variant.width <= MAX_PORTABLE_CLUSTER_WIDTH || self.planner.limits.max_cooperative_blocks.is_none())
             // A divided launch takes the whole device and a workspace, which a caller who forces a backend or
             // portable clusters has not asked for.
             && (variant.style != Style::Divided || !(self.is_backend_forced || self.is_portable))

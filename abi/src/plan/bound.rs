@@ -14,7 +14,6 @@ use crate::plan::variant::Variant;
 
 /// What the bounds of variants with the same duties have in common.
 pub(super) struct Bounds {
-    /// Without a limit on cooperative launches, which only gives a selecting block more work.
     planner: Planner,
     /// What is left of the call for the selecting kernel.
     demand: Demand,
@@ -25,8 +24,7 @@ pub(super) struct Bounds {
 }
 
 impl Planner {
-    /// No [offer](Self::offer) of the variant takes fewer nanoseconds, with or without the limit on
-    /// cooperative launches. None only if there is no offer.
+    /// No [offer](Self::offer) of the variant takes fewer nanoseconds. None only if there is no offer.
     pub fn least_time(&self, variant: Variant, call: &Demand, lengths: RowLengths) -> Option<u64> {
         let duties = Duties::of(variant, call, self).filter(|_| variant.may_serve(self, call))?;
         Some(Bounds::of(duties, call, lengths, self).least_time(variant))
@@ -37,17 +35,10 @@ impl Bounds {
     pub(super) fn of(duties: Duties, call: &Demand, lengths: RowLengths, planner: &Planner) -> Self {
         let demand = duties.demand(call);
         let full = Rows::of(&demand, demand.num_segments, demand.usual_len());
-        let further_on = |limits| -> f64 {
-            let launches = further_launches(&demand, duties.sort(call, limits).as_ref(), full, limits);
-            launches.iter().flatten().map(|work| Costs::H200.time(work)).sum()
-        };
-        let unlimited = planner.without_limit();
-        let mut further = further_on(&unlimited.limits);
-        if planner.limits.max_cooperative_blocks.is_some() {
-            // A sort with fewer blocks can have a lower estimate.
-            further = further.min(further_on(&planner.limits));
-        }
-        Self { planner: unlimited, demand, full, mixed: MixedRows::of(&demand, lengths, full), further }
+        let limits = &planner.limits;
+        let launches = further_launches(&demand, duties.sort(call, limits).as_ref(), full, limits);
+        let further = launches.iter().flatten().map(|work| Costs::H200.time(work)).sum();
+        Self { planner: *planner, demand, full, mixed: MixedRows::of(&demand, lengths, full), further }
     }
 
     /// In nanoseconds.

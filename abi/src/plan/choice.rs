@@ -27,11 +27,20 @@ pub struct Choice {
     pub why: &'static str,
     /// Bytes of a workspace with which a faster family would serve the call.
     pub wanted_workspace: Option<u64>,
-    /// Whether it takes the place of launches that exceed the limit on cooperative launches.
-    pub is_changed_by_limit: bool,
+}
+
+/// A `time`, and 3 % more if its clusters have over 4 blocks. Such a cluster needs more free SMs in one GPC, and so
+/// is the first to stall beside a kernel that holds most of the GPU.
+pub const fn weighed_by_width(time: u64, width: u32) -> u64 {
+    if width > 4 { time.saturating_add(time / 100 * 3) } else { time }
 }
 
 impl Choice {
+    /// What the planner minimises: the time, [weighed](weighed_by_width) by the width of the clusters.
+    pub const fn cost(&self) -> u64 {
+        weighed_by_width(self.time, self.variant.width)
+    }
+
     /// Where the selecting kernel's part of the workspace starts: behind that of the sort.
     pub fn selecting_workspace(&self) -> u64 {
         self.sorting_workspace_bytes().saturating_add(15) & !15

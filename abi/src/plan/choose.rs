@@ -52,7 +52,7 @@ impl Planner {
         };
         let others =
             rivals(call).filter(|rival| is_other_launch(rival) && rival.whole_workspace() <= workspace);
-        others.min_by_key(|rival| rival.time)
+        others.min_by_key(Choice::cost)
     }
 
     /// Every variant that can serve a call within the caps and the backend. Of two with the same launch only
@@ -65,7 +65,7 @@ impl Planner {
         let call = Call::of(self, demand, backend).ok();
         let choices = call.into_iter().flat_map(|call| {
             let allowed = Variant::all().filter(move |&one| call.allows(one));
-            allowed.filter_map(move |one| Some(explained(&call, &offer_within_limit(&call, one)?)))
+            allowed.filter_map(move |one| Some(explained(&call, &offer(&call, one)?)))
         });
         without_repeats(choices)
     }
@@ -73,7 +73,7 @@ impl Planner {
     /// One of them, even if its launch is the usual one's.
     pub fn variant(&self, wanted: Variant, demand: &Demand, backend: BackendOverride) -> Option<Choice> {
         let call = Call::of(self, demand, backend).ok()?;
-        let choice = offer_within_limit(&call, Variant::all().find(|&variant| variant == wanted)?)?;
+        let choice = offer(&call, Variant::all().find(|&variant| variant == wanted)?)?;
         Some(explained(&call, &choice))
     }
 
@@ -90,25 +90,9 @@ fn offer(call: &Call, variant: Variant) -> Option<Choice> {
     if call.allows(variant) { call.planner.offer(variant, call.demand, call.lengths) } else { None }
 }
 
-/// The offer without the limit on cooperative launches if that keeps it, and otherwise one with fewer blocks.
-fn offer_within_limit(call: &Call, variant: Variant) -> Option<Choice> {
-    let unlimited = offer(&Call { planner: &call.planner.without_limit(), ..*call }, variant)?;
-    if call.planner.limits.max_cooperative_blocks.is_none() {
-        return Some(unlimited);
-    }
-    let limited = offer(call, variant);
-    // Fewer blocks can have a lower estimate, but a limit must not draw a call to them. Launches that are
-    // kept can take longer, too: a sort by index is a call of its own, which obeys the limit.
-    let time = unlimited.time.max(limited.as_ref().map_or(0, |limited| limited.time));
-    if call.planner.keeps(&unlimited) {
-        return Some(Choice { time, ..unlimited });
-    }
-    Some(Choice { time, is_changed_by_limit: true, ..limited? })
-}
-
 fn rivals(call: Call) -> impl Iterator<Item = Choice> {
     let competing = Variant::all().filter(move |&one| call.allows(one) && call.wants(one));
-    competing.filter_map(move |one| offer_within_limit(&call, one))
+    competing.filter_map(move |one| offer(&call, one))
 }
 
 fn explained(call: &Call, choice: &Choice) -> Choice {
@@ -159,26 +143,14 @@ fn fastest(call: &Call, workspace: u64) -> Option<Choice> {
         .or_else(|| with_lone_blocks(call, among_all))
 }
 
-/// The fastest without the limit on cooperative launches if that keeps it, and otherwise the fastest under
-/// it.
 fn fastest_among(call: &Call, compete: impl Fn(Variant) -> bool, workspace: u64) -> Option<Choice> {
-    let unlimited = Call { planner: &call.planner.without_limit(), ..*call };
-    let shortlist = Shortlist::of(call, |one| unlimited.allows(one) && compete(one));
-    let fastest = shortlist.fastest(workspace, |one| offer(&unlimited, one));
-    if fastest.as_ref().is_some_and(|fastest| call.planner.keeps(fastest)) {
-        return fastest;
-    }
-    // All are priced under the limit, since it also slows a sort by index behind launches that it keeps.
-    let limited = shortlist.fastest(workspace, |one| offer(call, one))?;
-    // Fewer blocks can have a lower estimate, but a limit must not seem to make a call faster.
-    let time = limited.time.max(fastest.map_or(0, |unlimited| unlimited.time));
-    Some(Choice { time, is_changed_by_limit: true, ..limited })
+    Shortlist::of(call, |one| call.allows(one) && compete(one)).fastest(workspace, |one| offer(call, one))
 }
 
-/// What `find` gives if a block takes each segment alone in place of a cooperative launch. For few long
-/// segments that takes far longer, but the blocks exchange nothing through the workspace.
+/// What `find` gives if a block takes each segment alone, and not with others. For few long segments that takes
+/// far longer, but the blocks exchange nothing through the workspace.
 fn with_lone_blocks(call: &Call, find: impl Fn(&Call) -> Option<Choice>) -> Option<Choice> {
-    let limits = DeviceLimits { cooperative: false, ..call.planner.limits };
+    let limits = DeviceLimits { max_cooperative_blocks: Some(1), ..call.planner.limits };
     find(&Call { planner: &Planner { limits, ..*call.planner }, ..*call })
 }
 

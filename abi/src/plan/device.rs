@@ -19,9 +19,7 @@ pub struct DeviceLimits {
     pub clusters: [[u32; 2]; 5],
     /// Multiprocessors: at least 1.
     pub multiprocessors: u32,
-    /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
-    pub cooperative: bool,
-    /// The most blocks that the caller allows such a launch, if there is a limit beside the multiprocessors.
+    /// The caller's limit on the blocks of a cooperative kernel, whose blocks wait for each other outside a cluster.
     pub max_cooperative_blocks: Option<u32>,
 }
 
@@ -46,11 +44,10 @@ impl DeviceLimits {
         max_cluster_width: MAX_CLUSTER_WIDTH,
         clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
         multiprocessors: 132,
-        cooperative: true,
         max_cooperative_blocks: None,
     };
 
-    /// The multiprocessors that a cooperative launch may take.
+    /// The multiprocessors that a cooperative kernel may take.
     pub(super) const fn cooperating_multiprocessors(&self) -> u32 {
         match self.max_cooperative_blocks {
             Some(most) if most < self.multiprocessors => most,
@@ -63,7 +60,7 @@ impl DeviceLimits {
     #[must_use]
     pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
         let share = self.cooperating_multiprocessors() as u64 / arith::max(segments, 1);
-        if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
+        arith::max(share, 1) as u32
     }
 
     /// How many clusters of a width run at once if a multiprocessor holds so many `blocks`: at least 1.

@@ -125,8 +125,6 @@ pub struct Launch {
     /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to
     /// itself.
     pub block_keys: u32,
-    /// Whether the blocks wait for each other, so that all must run at once.
-    pub is_cooperative: bool,
     /// Bytes of its workspace.
     pub workspace_bytes: u64,
     /// How many at the front of these must be zero when it starts.
@@ -154,7 +152,6 @@ impl Launch {
             shape,
             params,
             block_keys,
-            is_cooperative: false,
             workspace_bytes: 0,
             zeroed_bytes: 0,
             radix: None,

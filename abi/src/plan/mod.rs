@@ -17,7 +17,6 @@
 //! | what are the three steps | `choose.rs` |
 //! | which variants are there | `variant` |
 //! | does the caller allow a variant, and does it compete | `allowed.rs` |
-//! | what does a limit on cooperative launches change | `limit.rs` |
 //! | can its kernel serve the call, and what does its time depend on | its file in `family` |
 //! | which further launches does it take | `duties.rs`, `offer.rs`, `sort.rs` |
 //! | how long do they all take | `estimate.rs`, with the formula and the coefficients in `cost` |
@@ -41,7 +40,7 @@
 //!
 //! let call = Demand::rows(KeyWidth::W32, 1, 1 << 20, 64);
 //! let with_workspace = Planner::H200.choose(&call, Automatic, u64::MAX)?;
-//! assert!(Planner::H200.variants(&call, Automatic).all(|rival| rival.time >= with_workspace.time));
+//! assert!(Planner::H200.variants(&call, Automatic).all(|rival| rival.cost() >= with_workspace.cost()));
 //!
 //! let without = Planner::H200.choose(&call, Automatic, 0)?;
 //! assert_eq!(without.variant.family.backend(), Backend::Cluster);
@@ -65,7 +64,6 @@ mod duties;
 mod estimate;
 mod exclusion;
 mod family;
-mod limit;
 mod offer;
 mod planner;
 mod report;
@@ -74,7 +72,7 @@ mod sort;
 mod variant;
 
 pub use allowed::{RowLengths, Rule};
-pub use choice::Choice;
+pub use choice::{Choice, weighed_by_width};
 pub use cost::{Costs, Model, Term, Work};
 pub use demand::{Around, CallFlags, Demand, Loads};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};

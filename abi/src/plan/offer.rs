@@ -27,7 +27,6 @@ impl Planner {
             time: 0,
             why: "",
             wanted_workspace: None,
-            is_changed_by_limit: false,
         };
         choice.time = Estimate::of(&choice, lengths, self).time(Costs::H200);
         Some(choice)

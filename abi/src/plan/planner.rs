@@ -1,6 +1,6 @@
 //! What a choice depends on, beside the call.
 
-use crate::arch::ComputeCapability;
+use crate::arch::{ComputeCapability, MAX_PORTABLE_CLUSTER_WIDTH};
 use crate::plan::demand::Demand;
 use crate::plan::device::DeviceLimits;
 use crate::plan::variant::Family;
@@ -47,6 +47,11 @@ impl Planner {
         serving_mode: ServingMode::Usual,
     };
 
+    /// The widest cluster that the device and the caller allow.
+    pub fn widest_cluster(&self) -> u32 {
+        self.policy.widest_cluster().min(self.limits.max_cluster_width)
+    }
+
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
     pub(super) fn gathering_width(&self, demand: &Demand) -> Option<u32> {
         if !self.capability.cluster_capable() {
@@ -54,5 +59,13 @@ impl Planner {
         }
         let within_caps = self.policy.read_once_width(demand.items().into())?;
         Some(within_caps.min(self.limits.max_cluster_width))
+    }
+}
+
+impl ClusterPolicy {
+    /// A cluster of more than 8 blocks needs nearly a whole GPC to be free, and would stall beside a communication
+    /// kernel. So the caller must ask for it.
+    pub(super) fn widest_cluster(&self) -> u32 {
+        self.max_cluster_width.or(self.forced_width).unwrap_or(MAX_PORTABLE_CLUSTER_WIDTH)
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Shortlist {
 }
 
 impl Shortlist {
-    /// Of those that `compete`. It serves the call with its limit on cooperative launches, and without.
+    /// Of those that `compete`.
     pub(super) fn of(call: &Call, compete: impl Fn(Variant) -> bool) -> Self {
         let Call { planner, demand, lengths, .. } = *call;
         let mut list = Self { entries: [(0, 0); _], len: 0 };
@@ -36,7 +36,7 @@ impl Shortlist {
         list
     }
 
-    /// The offer with the least time of those for which the workspace suffices. Of equals the first variant
+    /// The offer with the least [cost](Choice::cost) of those for which the workspace suffices. Of equals the first variant
     /// wins. It asks for offers only until none of the rest can win.
     pub(super) fn fastest(
         &self,
@@ -50,9 +50,9 @@ impl Shortlist {
             }
             if let Some(rival) = &offer(Variant::ALL[usize::from(place)])
                 && rival.whole_workspace() <= workspace
-                && (rival.time, place) < to_beat
+                && (rival.cost(), place) < to_beat
             {
-                (fastest, to_beat) = (Some(*rival), (rival.time, place));
+                (fastest, to_beat) = (Some(*rival), (rival.cost(), place));
             }
         }
         fastest

@@ -20,7 +20,7 @@ pub struct SortLaunch {
     pub kernel: KernelName,
     /// Its shape.
     pub shape: LaunchShape,
-    /// Blocks that sort a segment together. If there are several, the launch is cooperative.
+    /// Blocks that sort a segment together.
     pub members: u32,
     /// The most items that a block sorts at a time.
     pub capacity: u32,
@@ -34,7 +34,7 @@ pub struct SortLaunch {
     pub rest: Option<SortRest>,
 }
 
-/// The segments that a first launch of a sort has no blocks left for. They get a cooperative launch of the
+/// The segments that a first launch of a sort has no blocks left for. They get a second launch of the
 /// same kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortRest {

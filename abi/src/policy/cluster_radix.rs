@@ -49,7 +49,7 @@ pub struct ClusterPolicy {
     /// Chunks that a block must own to join the effective cluster: at least 1, which drops blocks without
     /// any.
     pub min_chunks_per_block: u32,
-    /// Cap on the cluster width: 1 to 16, or none. [`ClusterSizing::Portable`] leaves no choice of width, so
+    /// Cap on the cluster width: 1 to 16, or none, which means 8. [`ClusterSizing::Portable`] leaves no choice of width, so
     /// with it a cap below 8 is a fault.
     pub max_cluster_width: Option<u32>,
     /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent

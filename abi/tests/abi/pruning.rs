@@ -1,7 +1,7 @@
 //! The planner prices only some variants. Its choice must be the one that pricing all of them gives.
 
 use crate::inputs::{call, planner_of, ragged};
-use cluster_topk_abi::arch::{ComputeCapability, MAX_PORTABLE_CLUSTER_WIDTH};
+use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CallFlags, Choice, Demand, Loads, Planner, RowLengths, Variant};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
@@ -55,51 +55,30 @@ const fn with_limit(mut planner: Planner, limit: Option<u32>) -> Planner {
     planner
 }
 
-/// Of the plain offers of all rivals, each of which is priced. Wide clusters are no rivals under a limit.
+/// Of the plain offers of all rivals, each of which is priced.
 fn fastest(planner: &Planner, demand: &Demand, workspace: u64) -> Option<Choice> {
     let may_be_short = demand.lengths_vary && planner.policy.sizing != ClusterSizing::Portable;
     let lengths = if may_be_short { RowLengths::MayBeShort } else { RowLengths::Full };
-    let has_limit = planner.limits.max_cooperative_blocks.is_some();
-    with_limit(*planner, None)
+    planner
         .rivals(demand)
-        .filter(|rival| !has_limit || rival.variant.width <= MAX_PORTABLE_CLUSTER_WIDTH)
         .filter_map(|rival| planner.offer(rival.variant, demand, lengths))
         .filter(|offer| offer.whole_workspace() <= workspace)
-        .min_by_key(|offer| offer.time)
-}
-
-fn is_within(limit: u32, Choice { variant, launch, sort, .. }: &Choice) -> bool {
-    (!launch.is_cooperative || launch.shape.blocks <= limit)
-        && sort.is_none_or(|sort| sort.members == 1 || sort.shape.blocks <= limit)
-        && sort.and_then(|sort| sort.rest).is_none_or(|rest| rest.shape.blocks <= limit)
-        && variant.width <= MAX_PORTABLE_CLUSTER_WIDTH
-}
-
-/// The fastest without the limit if it is within that. Otherwise the fastest under it, in no less time.
-fn expected(planner: &Planner, demand: &Demand, workspace: u64) -> Option<Choice> {
-    let unlimited = fastest(&with_limit(*planner, None), demand, workspace);
-    let Some(limit) = planner.limits.max_cooperative_blocks else { return unlimited };
-    unlimited.filter(|one| is_within(limit, one)).or_else(|| {
-        let limited = fastest(planner, demand, workspace)?;
-        let time = limited.time.max(unlimited.map_or(0, |one| one.time));
-        Some(Choice { time, is_changed_by_limit: true, ..limited })
-    })
+        .min_by_key(Choice::cost)
 }
 
 fn assert_chooses_the_fastest(planner: &Planner, demand: &Demand, workspace: u64) {
-    let Some(ideal) = expected(planner, demand, u64::MAX) else {
+    let Some(ideal) = fastest(planner, demand, u64::MAX) else {
         assert_eq!(planner.rivals(demand).next(), None);
         return;
     };
     let choose = |workspace| Choice { why: "", ..planner.choose(demand, Automatic, workspace).unwrap() };
     assert_eq!(choose(u64::MAX), ideal);
-    // No limit makes a rival look faster than the choice.
-    assert!(planner.next_best(&ideal, demand, Automatic).is_none_or(|next| next.time >= ideal.time));
+    assert!(planner.next_best(&ideal, demand, Automatic).is_none_or(|next| next.cost() >= ideal.cost()));
 
     let (choice, wanted) = (choose(workspace), ideal.whole_workspace());
     if wanted <= workspace {
         assert_eq!(choice, ideal);
-    } else if let Some(substitute) = expected(planner, demand, workspace) {
+    } else if let Some(substitute) = fastest(planner, demand, workspace) {
         assert_eq!(choice, Choice { wanted_workspace: Some(wanted), ..substitute });
     } else {
         // No rival fits. Some other launch does, or the call asks for more.
@@ -117,7 +96,7 @@ proptest! {
         for variant in Variant::all() {
             for lengths in [RowLengths::Full, RowLengths::MayBeShort] {
                 let bound = planner.least_time(variant, &demand, lengths);
-                for offer in [whole, planner].iter().filter_map(|one| one.offer(variant, &demand, lengths)) {
+                if let Some(offer) = planner.offer(variant, &demand, lengths) {
                     prop_assert!(bound.is_some_and(|bound| bound <= offer.time), "{bound:?} for {offer:?}");
                 }
             }
@@ -135,17 +114,27 @@ proptest! {
     }
 }
 
-/// The limit slows the sort behind every variant, also behind those whose own launches it keeps.
 #[test]
-fn a_limit_prices_all_rivals_with_the_same_sort_by_index() {
-    for (width, shape, flags, limit) in [
-        (KeyWidth::W32, [59, 1_048_575, 26_683], CallFlags::LENGTHS | CallFlags::FLOAT_ROWS, 66),
-        (KeyWidth::W32, [1, 2_097_153, 466_639], CallFlags::empty(), 8),
-        (KeyWidth::W64, [2, 27_482_433, 599_374], CallFlags::empty(), 0),
-    ] {
-        let demand = Demand::of(width, shape, flags | CallFlags::BY_INDEX);
-        assert_chooses_the_fastest(&with_limit(Planner::H200, Some(limit)), &demand, u64::MAX);
+fn a_cluster_of_4_wins_within_3_percent_of_one_of_8() {
+    let mut won = 0;
+    for (rows, length) in (1..40).flat_map(|rows| (2..200).map(move |steps| (rows, steps << 13))) {
+        let demand = Demand::of(KeyWidth::W32, [rows, length, 64], CallFlags::FLOAT_ROWS);
+        let choice = Planner::H200.choose(&demand, Automatic, u64::MAX).unwrap();
+        let least = |width| {
+            Planner::H200
+                .rivals(&demand)
+                .filter(|rival| rival.variant.width == width)
+                .map(|rival| rival.time)
+                .min()
+        };
+        if let (Some(of_4), Some(of_8)) = (least(4), least(8))
+            && (of_8..of_8 * 102 / 100).contains(&of_4)
+        {
+            assert_ne!(choice.variant.width, 8, "{demand:?}");
+            won += usize::from(choice.variant.width == 4);
+        }
     }
+    assert!(won > 0);
 }
 
 /// Bounds of 0 would pass the other tests.

@@ -7,7 +7,9 @@ use crate::results::{Name, Row};
 use crate::shape::Shape;
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Choice, Costs, Demand, Estimate, Planner, RowLengths, Variant};
+use cluster_topk_abi::plan::{
+    CallFlags, Choice, Costs, Demand, Estimate, Planner, RowLengths, Variant, weighed_by_width,
+};
 use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
 
@@ -208,7 +210,9 @@ impl Case {
     /// What the planner of an H200 would choose with these coefficients.
     #[must_use]
     pub fn chosen(&self, costs: &Costs) -> Option<Variant> {
-        self.rivals().min_by_key(|(_, estimate)| estimate.time(costs)).map(|(variant, _)| variant)
+        self.rivals()
+            .min_by_key(|(variant, estimate)| weighed_by_width(estimate.time(costs), variant.width))
+            .map(|(variant, _)| variant)
     }
 
     /// The launches that it chooses among.
@@ -256,8 +260,11 @@ impl Case {
     /// The work of a launch as it was timed. None if the planner has no such launch.
     #[must_use]
     pub fn estimate(&self, variant: Variant) -> Option<Estimate> {
-        let offer = Planner::H200.offer(variant, &self.demand, self.row_lengths())?;
-        let mut estimate = Estimate::of(&offer, self.row_lengths(), &Planner::H200);
+        // Clusters that are wider than the default need estimates, too.
+        let mut planner = Planner::H200;
+        planner.policy.max_cluster_width = Some(planner.limits.max_cluster_width);
+        let offer = planner.offer(variant, &self.demand, self.row_lengths())?;
+        let mut estimate = Estimate::of(&offer, self.row_lengths(), &planner);
         estimate.fill.take_if(|_| self.has_counters);
         Some(estimate)
     }

@@ -37,7 +37,7 @@ use emulated as machine;
 use nvptx as machine;
 mod scalar;
 
-pub(crate) use machine::clock::begin_stage;
+pub(crate) use machine::clock::{begin_stage, cycles};
 pub use machine::opaque::opaque;
 pub use machine::{block, fence, float, global, integer, shared, thread, warp};
 #[cfg(feature = "cluster")]

@@ -3,12 +3,12 @@
 //! and barriers.
 //!
 //! The blocks meet in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has
-//! an arrival counter and three areas, each with a few counters and a histogram. Members add to the current
+//! the word of the roll call, an arrival counter and three areas, each with a few counters and a histogram. Members add to the current
 //! area, wait at a barrier, and then read the sums. Every barrier moves the group on to the next area, so
 //! that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter and waits
-//! until all have. So all members must be resident at once, which a cooperative launch guarantees.
+//! until all have. So all members must be resident at once, which a [`RollCall`] guarantees.
 
-use super::{Block, Group};
+use super::{Block, Group, RollCall};
 use crate::arch::global::Global;
 use crate::arch::{block, fence, thread};
 use crate::primitives::{Bucket, clear_result, find_bucket, strided};
@@ -28,6 +28,9 @@ pub enum Counter {
 /// Where the limits of the first member's sample lie in an area, low words first.
 const LIMITS: u64 = 4;
 
+/// Where the word of the roll call lies in the exchange, behind the arrival counter.
+const ROLL: u64 = 1;
+
 /// Where the words of this block lie at the front of its shared memory.
 const IS_LAST: u32 = 0;
 const CLAIMED: u32 = 1;
@@ -45,19 +48,21 @@ pub struct Grid<const THREADS: u32, const BUCKETS: u32> {
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
-    /// Member `rank` of a group of `size` blocks whose exchange lies at `address`; unused by a group of one.
+    /// This block as a member of the group that answers the roll call, or `None` if it comes too late. The
+    /// group's exchange lies at `address`; it is unused if only one block is expected.
     ///
     /// # Safety
     ///
-    /// The launch provides the memory of [`GridMemory`], and the exchange lies in memory of this GPU that
-    /// only this group uses. It was zero when the kernel started. If there are other members, the launch
-    /// is cooperative.
+    /// All threads of the block call it together, once. The launch provides the memory of [`GridMemory`], and the
+    /// exchange lies in memory of this GPU that only the expected blocks use. It was zero when the kernel started.
     #[inline(always)]
-    pub unsafe fn new(rank: u32, size: u32, address: u64, memory: &GridMemory) -> Self {
+    pub unsafe fn join(roll_call: RollCall, address: u64, memory: &GridMemory) -> Option<Self> {
         let words = const { GridWorkspace::exchange_words(BUCKETS) };
         let exchange = Global::new(address, words as u64);
         let block = Block::new(memory);
-        Self { rank, size, barriers: 0, exchange, block }
+        // `sync` writes that word next, and only behind a barrier of the block.
+        let (rank, size) = roll_call.answer(exchange.slice(ROLL, 1), block.words.slice(IS_LAST, 1))?;
+        Some(Self { rank, size, barriers: 0, exchange, block })
     }
 
     /// The same kind of group, of this block alone.

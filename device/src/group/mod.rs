@@ -9,11 +9,13 @@ mod block;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod grid;
+mod roll_call;
 
 pub use block::Block;
 #[cfg(feature = "cluster")]
 pub use cluster::Cluster;
 pub use grid::{Counter, Grid};
+pub use roll_call::RollCall;
 
 use crate::primitives::Bucket;
 

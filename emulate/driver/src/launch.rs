@@ -13,6 +13,7 @@ use std::sync::Arc;
 const SHARED_BYTES_ALLOWED: u32 = 48 << 10;
 /// Clusters that need no opting in.
 const PORTABLE_WIDTH: u32 = 8;
+const FREE_MULTIPROCESSORS: &str = "EMULATED_FREE_MULTIPROCESSORS";
 
 /// What a function does.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +74,6 @@ pub(crate) struct Shape {
     pub(crate) shared: u32,
     /// Blocks of a cluster.
     pub(crate) width: u32,
-    pub(crate) cooperative: bool,
     /// Programmatic dependent launch.
     pub(crate) dependent: bool,
 }
@@ -124,15 +124,9 @@ impl Shape {
         if !fixed || !self.blocks.is_multiple_of(self.width) {
             return Err(CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE);
         }
-        if self.dependent && (!clusters || self.cooperative || !kernel.waits_first()) {
+        if self.dependent && (!clusters || !kernel.waits_first()) {
             eprintln!("emulated driver: {} may not start before its predecessor ends", kernel.name());
             return Err(CUresult::CUDA_ERROR_INVALID_VALUE);
-        }
-        if self.cooperative && setting("EMULATED_COOPERATIVE_LAUNCH", 1) == 0 {
-            return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
-        }
-        if self.cooperative && self.blocks > self.resident(kernel.min_blocks) {
-            return Err(CUresult::CUDA_ERROR_COOPERATIVE_LAUNCH_TOO_LARGE);
         }
         Ok(())
     }
@@ -176,9 +170,8 @@ impl Launch {
         let fixed = if let Body::Kernel(kernel) = function.body { kernel.cluster_width } else { None };
         let shape = Shape { width: fixed.unwrap_or(shape.width), ..shape };
         shape.check(&function)?;
-        let at_once = if shape.cooperative { shape.blocks } else { shape.width };
-        if at_once > setting("EMULATED_FREE_MULTIPROCESSORS", u32::MAX) {
-            hang(&format!("a launch needs {at_once} multiprocessors at once, and another kernel holds some"));
+        if shape.width > setting(FREE_MULTIPROCESSORS, u32::MAX) {
+            hang(&format!("a cluster needs {} multiprocessors, and another kernel holds some", shape.width));
         }
         let mut parameter = [].into();
         if let Body::Kernel(kernel) = function.body {
@@ -207,7 +200,7 @@ impl Driver {
             return outcome;
         }
         self.launches += 1;
-        let Shape { blocks, threads, shared, width, cooperative, .. } = of.shape;
+        let Shape { blocks, threads, shared, width, .. } = of.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };
         // Races are found under any schedule. The slow ones find what else depends on the order, on small
         // launches.
@@ -216,7 +209,8 @@ impl Driver {
         let usual = Options::new(if is_thorough { Schedule::nth(self.launches / 3) } else { fast });
         // Loads change nothing, and a larger device has more threads that load their keys at once.
         let patience = usual.patience * u64::from(Device::get().multiprocessors);
-        let options = Options { cooperative, patience, ..usual };
+        let resident_blocks = setting(FREE_MULTIPROCESSORS, Device::get().multiprocessors);
+        let options = Options { resident_blocks, patience, ..usual };
         let parameter = of.parameter.clone();
         let body = move || kernel.run(&parameter);
         let buffers: Vec<u64> = self.buffers.keys().copied().collect();
@@ -224,7 +218,7 @@ impl Driver {
         let mut run = || launch(&mut self.memory, shape, options, body.clone());
         let result = if work::is_counted() {
             let (result, profile) = profile(kernel, &buffers, &mut run);
-            work::launched(kernel.name(), cooperative, &profile);
+            work::launched(kernel.name(), blocks, &profile);
             result
         } else {
             run()

@@ -15,8 +15,7 @@
 //! | `EMULATED_MULTIPROCESSORS` | 8 | their multiprocessors |
 //! | `EMULATED_CLUSTER_WIDTH` | 16 | the most blocks of a cluster |
 //! | `EMULATED_GIB` | 1 | their memory, in GiB |
-//! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
-//! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
+//! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever. Each runs one block at a time |
 //! | `EMULATED_CALLS_BACK_IN_PLACE` | 0 | with 1 the destructor of a user object runs on the thread that releases it |
 //! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches and fills are only checked, so their buffers need not exist |
 //! | `EMULATED_RELEASES_WAIT` | 1 | with 0 `cuMemFree` and `cuModuleUnload` wait for nothing, as CUDA allows |

@@ -79,7 +79,7 @@ fn dependent_launches_wait_first() {
             ".version 7.8\n.target sm_90\n.visible .entry late(.param .b8 p[8])\n{{\n\t{first}\n\tret;\n}}\n"
         )
     };
-    let shape = Shape { blocks: 1, threads: 32, shared: 0, width: 1, cooperative: false, dependent: true };
+    let shape = Shape { blocks: 1, threads: 32, shared: 0, width: 1, dependent: true };
     let answer = |first: &str| Function::find(0, &ptx(first), "late").map(|found| shape.check(&found));
     assert_eq!(answer("griddepcontrol.wait;"), Ok(Ok(())));
     assert_eq!(answer("bar.sync 0;"), Ok(Err(CUresult::CUDA_ERROR_INVALID_VALUE)));

@@ -1,7 +1,7 @@
 //! The work of a program, in a file of the directory that `EMULATED_PROFILE` names.
 //!
 //! `work.csv` gets a row for each
-//! fill, `memset,BYTES`, and for each launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST
+//! fill, `memset,BYTES`, and for each launch: `KERNEL,BLOCKS,INSTRUCTIONS,THOSE OF THE BUSIEST
 //! BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
 //! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, `ADDRESS:BYTES` for each buffer
 //! that it has read, and `stage NAME` for each stage that it has begun.
@@ -19,7 +19,7 @@ pub(crate) fn is_counted() -> bool {
     directory().is_some()
 }
 
-pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
+pub(crate) fn launched(kernel: &str, blocks: u32, profile: &Profile) {
     let (all, busiest) = (profile.instructions(), profile.busiest_block);
     let (most_read, [barriers, cluster_barriers, loads]) = (profile.most_read, profile.longest_path);
     eprintln!(
@@ -30,7 +30,7 @@ pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
     let read: String = read.map(|(address, bytes)| format!(",{address}:{bytes}")).collect();
     let stages: String = profile.stages.iter().map(|name| format!(",stage {name}")).collect();
     append(&format!(
-        "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}{stages}\n",
+        "{kernel},{blocks},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}{stages}\n",
         profile.in_flight
     ));
 }

@@ -19,7 +19,7 @@ struct Thread<'k, const PROFILES: bool> {
     registers: Vec<u64>,
     path: Path,
     parameter: &'k [u8],
-    /// Instructions so far.
+    /// Instructions since the clock was last read.
     executed: u64,
     /// For a profile: of each copy in flight, the oldest first, the depth of its bytes on the thread's path.
     copy_depths: VecDeque<u32>,
@@ -128,7 +128,10 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 }
             }
             Operation::Special(to, special) => self.set(to, special_register(special).into()),
-            Operation::Clock(to) => self.set(to, self.executed),
+            Operation::Clock(to) => {
+                let now = device::clock(std::mem::take(&mut self.executed) as u32);
+                self.set(to, now.into());
+            }
             Operation::Select(to, [a, b, condition]) => {
                 self.set(to, self.get(if self.get(condition) != 0 { a } else { b }));
             }

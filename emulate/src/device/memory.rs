@@ -126,21 +126,6 @@ pub fn atomic_load(space: Space, address: u64, bytes: u32, scope: Scope, order: 
     step(op, |m| m.atomic(space.0, address, bytes, scope, acquires, false, |_| None, true))
 }
 
-/// Stops the launch unless it is cooperative: the thread is about to wait for another block of the grid,
-/// which might not have started.
-#[track_caller]
-pub fn check_cooperative() {
-    step(Op::WaitUntil, |m| {
-        if m.options.cooperative {
-            return Ok(());
-        }
-        Err(m.fault(
-            Rule::NotCooperative,
-            "the launch does not promise that the blocks it waits for have started",
-        ))
-    });
-}
-
 /// Sets the `bytes` (4 or 8) at `address` atomically.
 #[track_caller]
 pub fn atomic_store(space: Space, address: u64, bytes: u32, value: u64, scope: Scope, order: StoreOrder) {

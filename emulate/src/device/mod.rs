@@ -54,3 +54,10 @@ pub fn cluster_rank() -> u32 {
 pub fn cluster_width() -> u32 {
     here().cluster_width
 }
+
+/// The thread's counter of cycles, which wraps around: `%clock`. The caller says how many have `elapsed` since its
+/// last reading. It lets all [blocks that fit](crate::Options::resident_blocks) run at once.
+#[must_use]
+pub fn clock(elapsed: u32) -> u32 {
+    crate::launch::with(|m| m.read_clock(elapsed))
+}

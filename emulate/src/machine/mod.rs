@@ -68,6 +68,8 @@ pub(crate) struct Thread {
     cluster_phase: Option<u64>,
     /// Atomic loads and tries in a row.
     spins: u32,
+    /// What its clock showed when it was last read.
+    cycles: u32,
     in_flight: copy::InFlight,
 }
 
@@ -161,6 +163,7 @@ impl Machine {
             order: order::Ordering::default(),
             cluster_phase: None,
             spins: 0,
+            cycles: 0,
             in_flight: copy::InFlight::default(),
         };
         Self {

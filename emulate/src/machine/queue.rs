@@ -34,7 +34,10 @@ pub(super) struct Queue {
     spinning: Vec<bool>,
     /// Clusters yet to be admitted, last first.
     clusters: Vec<u32>,
+    /// The clusters that may be admitted now.
     room: u32,
+    /// Those that would fit beside them. Live threads cost memory, so they only join for a timed wait.
+    spare_room: u32,
     /// Blocks of admitted clusters that have not started.
     startable: VecDeque<u32>,
 }
@@ -50,7 +53,8 @@ impl Queue {
             }
         }
         let fit = (RESIDENT_THREADS / (launch.threads * launch.cluster_width)).max(1);
-        let room = if options.cooperative { count } else { 1 + rng.below(fit) };
+        let most = (options.resident_blocks / launch.cluster_width).min(count).max(1);
+        let room = most.min(1 + rng.below(fit));
         Self {
             mode: options.schedule.mode,
             ranking,
@@ -59,6 +63,7 @@ impl Queue {
             spinning: vec![false; (launch.blocks * launch.threads) as usize],
             clusters,
             room,
+            spare_room: most - room,
             startable: VecDeque::new(),
         }
     }
@@ -81,6 +86,10 @@ impl Queue {
 
     pub(super) const fn cluster_ended(&mut self) {
         self.room += 1;
+    }
+
+    fn use_spare_room(&mut self) {
+        self.room += std::mem::take(&mut self.spare_room);
     }
 
     /// A thread does not spin any more.
@@ -195,6 +204,15 @@ impl Machine {
         self.queue.spinning[current] = spins > SPINNING;
     }
 
+    /// Advances the current thread's clock, and reads it. A thread that does so can stop waiting for other blocks,
+    /// so as many are started as the GPU has room for.
+    pub(crate) fn read_clock(&mut self, elapsed: u32) -> u32 {
+        self.queue.use_spare_room();
+        let clock = &mut self.threads[self.current as usize].cycles;
+        *clock = clock.wrapping_add(elapsed);
+        *clock
+    }
+
     /// Something changed that a loop may be waiting for.
     pub(super) const fn progress(&mut self) {
         self.idle = 0;
@@ -203,6 +221,13 @@ impl Machine {
     fn no_progress(&self) -> Box<crate::fault::Fault> {
         let Options { patience, max_operations, .. } = self.options;
         let live = self.threads.iter().filter(|t| matches!(t.state, State::Ready | State::Waiting)).count();
+        if self.idle > patience && !self.queue.clusters.is_empty() {
+            let late = self.queue.clusters.len() as u32 * self.launch.cluster_width;
+            return self.fault(
+                Rule::NotResident,
+                format!("{live} threads wait, and {late} blocks have not started"),
+            );
+        }
         let detail = if self.idle > patience {
             format!("{live} threads are live, and of the last {} operations none changed anything", self.idle)
         } else {

@@ -29,8 +29,11 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 pub struct ClusterCaps {
     /// Searches for the best cluster width and shared memory, or takes the portable launch.
     pub sizing: ClusterSizing,
-    /// Thread blocks per segment: 1 to 16. Widths are powers of two, so that a cap of 12 counts as 8. A
-    /// portable launch has 8, and a cap below that is refused.
+    /// Thread blocks per segment: 1 to 16, and by default 8. Widths are powers of two, so that a cap of 12 counts
+    /// as 8. A portable launch has 8, and a cap below that is refused.
+    ///
+    /// 16 makes some calls on few long rows faster, but such a cluster can
+    /// [stall beside another kernel](crate::manual::streams#beside-other-kernels).
     pub max_cluster_width: Option<u32>,
     /// Chunks of 16 KiB in the shared memory of one thread block: at least 1.
     pub max_resident_chunks: Option<u32>,
@@ -48,7 +51,7 @@ pub struct ClusterCaps {
 }
 
 impl ClusterCaps {
-    /// No restriction: what an engine has that was given no caps.
+    /// The defaults: what an engine has that was given no caps.
     pub const NONE: Self = Self {
         sizing: ClusterPolicy::DEFAULT.sizing,
         max_cluster_width: ClusterPolicy::DEFAULT.max_cluster_width,

@@ -173,7 +173,7 @@ impl Gpu {
     ///
     /// No launch then needs more multiprocessors at once. A launch whose blocks do not wait for each other
     /// may still have more blocks, which the GPU runs wherever there is room.
-    /// [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
+    /// See [`manual::streams`](crate::manual::streams#beside-other-kernels).
     ///
     /// # Errors
     ///
@@ -188,14 +188,11 @@ impl Gpu {
         Ok(self)
     }
 
-    /// The same engine, whose cooperative launches take at most so many `multiprocessors`. Of several limits
-    /// the least counts, and a [plan](crate::Request::plan) shows it. Any limit below all multiprocessors
-    /// also rules out clusters of more than 8 blocks. With 0 or 1 the engine makes no cooperative launch.
+    /// The same engine, whose [cooperative kernels](crate::manual::streams#beside-other-kernels) occupy at most so
+    /// many SMs, which leaves the others to concurrent work. If you set several limits, the least counts, and a
+    /// [plan](crate::Request::plan) shows it. With 0 or 1, no blocks cooperate outside a cluster.
     ///
-    /// Results are the same. Unlike with [`with_max_multiprocessors`](Self::with_max_multiprocessors), a call
-    /// whose fastest launches are within the limit keeps them, and so does one for which a
-    /// [tuning table](tuning) names such launches. Other entries are passed over.
-    /// [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
+    /// Results are the same. The limit is not needed to prevent a deadlock.
     ///
     /// ```no_run
     /// // Half of an H200.
@@ -212,7 +209,7 @@ impl Gpu {
         self
     }
 
-    /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster. It is
+    /// The same engine, in which no block waits for one outside its cluster. It is
     /// the [limit](Self::with_max_cooperative_multiprocessors) 0. Results are the same; few long segments
     /// take longer, most of all before sm_90, where one block may have to read a whole segment.
     #[must_use]
@@ -224,7 +221,7 @@ impl Gpu {
     /// in the stream still runs. The kernel accesses no memory until that one has completed, so the order
     /// of all work is the same. For short calls that follow one another.
     ///
-    /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other.
+    /// No effect before sm_90.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
         let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));

@@ -59,23 +59,20 @@
 //!
 //! # Beside other kernels
 //!
-//! For few long segments, and to sort many items of few segments, the engine makes *cooperative* launches,
-//! whose blocks wait for each other and may need every multiprocessor. Such a launch stalls until enough are
-//! free. If a communication or persistent kernel holds some, and waits for work that is enqueued after the
-//! call, the two deadlock. Three methods make the launches smaller:
+//! A communication kernel, such as one of NCCL, may hold some SMs while it waits for work that is enqueued after
+//! your call. The call still finishes, on the SMs that are free.
 //!
-//! * [`Gpu::with_max_cooperative_multiprocessors`](crate::Gpu::with_max_cooperative_multiprocessors) keeps
-//!   these launches within a number of multiprocessors, and rules out clusters of more than 8 blocks.
-//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules out both.
-//! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of
-//!   clusters, within a number of multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has
-//!   clusters of 8 in any case.
+//! For few long segments, and to sort many items, the engine uses *cooperative kernels*, whose blocks wait for each
+//! other. They are launched normally, and only the blocks that are running take part. So they need one free SM.
+//! [`Gpu::with_max_cooperative_multiprocessors`](crate::Gpu::with_max_cooperative_multiprocessors) limits how many
+//! they occupy.
 //!
-//! None of them is sure to prevent every deadlock. The blocks of a cluster also start together, within one
-//! group of multiprocessors, so a kernel that holds most multiprocessors of each group may stall even a
-//! cluster of 8. [`ClusterCaps`](crate::gpu::ClusterCaps) limits the width further.
+//! The blocks of a cluster start together, and need their SMs within one GPC. On an H200, clusters of 8 blocks,
+//! which are the widest by default, have finished with 32 SMs held, and some have stalled with 64. Clusters of 4 have
+//! finished with 96 held. [`ClusterCaps`](crate::gpu::ClusterCaps) and
+//! [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) limit the width.
 //!
-//! Each can change the size of the workspace, so ask for it with the engine that will run the call.
+//! Each limit can change the size of the workspace, so ask for it with the engine that will run the call.
 //!
 //! ## Loading a kernel
 //!
@@ -86,8 +83,7 @@
 //!
 //! So load the kernels while no such kernel runs: by [`prepare`](crate::Request::prepare) or a warm-up call
 //! for each shape, or by [`Gpu::prepare_all`](crate::Gpu::prepare_all) for each type of key and for `u32`.
-//! The limits above change which kernels a call needs, so set them first. In Python they follow the process
-//! group, so warm up after that exists.
+//! The limits above change which kernels a call needs, so set them first.
 //!
 //! # CUDA graphs
 //!

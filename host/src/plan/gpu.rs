@@ -65,7 +65,7 @@ pub struct GpuPlan {
     /// None if the planner has had no choice among launches.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) estimates: Option<Estimates>,
-    /// The engine's limit on cooperative launches, whether or not the call makes one.
+    /// The engine's limit on cooperative kernels, whether or not the call uses one.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) max_cooperative_blocks: Option<u32>,
 }

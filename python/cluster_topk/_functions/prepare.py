@@ -37,23 +37,20 @@ def set_dependent_launches(enabled: bool) -> bool:
 
 
 def set_cooperative_share(share: float | None) -> float | None:
-    """Limits the cooperative launches of all later calls of the process, and returns what it was given before.
+    """Limits how many SMs a cooperative kernel may occupy, and returns the previous setting.
 
-    Such a launch serves few long rows, or sorts many items, and waits until all its blocks fit on the GPU. If a
-    communication kernel holds multiprocessors and waits for later work, the two deadlock. So if torch's default group
-    has more than one rank, or JAX more than one device, it takes at most a quarter of the multiprocessors, and leaves
-    the 64 that one kernel of NCCL can hold. The patched `torch.topk` then makes no such launch. Other groups and other
-    libraries go unnoticed. JAX's devices are counted when it lowers a call of ours. Clusters of 16 blocks can stall in
-    the same way, so under that rule and under every share below 1 a cluster has at most 8.
+    Cooperative kernels spread a few long rows, or the sort of many items, over the whole GPU. A limit leaves SMs to
+    work that runs concurrently. It is not needed to prevent a deadlock, since these kernels use only the SMs that are
+    free.
 
-    The variable `CLUSTER_TOPK_COOPERATIVE_SHARE` overrides that rule, and this function overrides both. The limit also
-    holds for the patched `torch.topk`, the adapters and `cluster_topk.jax.top_k`, and `plan` shows it. Results stay
-    the same, and a CUDA graph keeps what it has captured. A call may need other kernels under another limit, so warm
-    it up under the one that you capture it with.
+    The setting applies to all later calls of the process, including the patched `torch.topk`, the adapters and
+    `cluster_topk.jax.top_k`, and `plan` shows it. It overrides the variable `CLUSTER_TOPK_COOPERATIVE_SHARE`. Results
+    stay the same, and a CUDA graph keeps what it has captured. A call may need other kernels under another limit, so
+    warm it up under the limit that you capture it with.
 
     Args:
-        share: The share of a GPU's multiprocessors that such a launch may take: from 0, for no such launch, to 1.
-            None leaves it to the variable and the rule again.
+        share: The fraction of the GPU's SMs, from 0 to 1. With 0, no blocks cooperate outside a cluster. None restores
+            the default, which is the variable's value, or else 1.
 
     Raises:
         ValueError, TypeError: For anything else. With such a value in the variable, calls on a GPU fail.

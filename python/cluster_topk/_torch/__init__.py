@@ -13,6 +13,6 @@ The last three ways share `calls/`. The ways "gradient" and "operator" share `de
 The first two import neither SymPy, Dynamo nor Inductor, which take seconds, and fail without a cache folder.
 
 Five files do not import torch, so that any program can import them: `private.py` finds torch's private names,
-`probes.py` tells what a value is, `ranks.py` follows the process group, and `timing.py` and `variable.py` serve the
+`probes.py` tells what a value is, and `timing.py` and `variable.py` serve the
 commands.
 """

@@ -15,11 +15,8 @@ from .._frameworks.base import Framework
 from .._helpers.versions import require
 from . import private, storage, ways
 from .probes import is_symbol
-from .ranks import watch_torch
 
 require(torch, "a call with tensors")
-# torch may have been imported after the package, and without its entry points.
-watch_torch()
 
 _check = private.CHECK.get()
 _empty_on_cpu = private.EMPTY_ON_CPU.or_else(None)

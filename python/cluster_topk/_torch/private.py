@@ -100,8 +100,6 @@ REDISTRIBUTE_LOCAL = Private("2.5", "torch.distributed.tensor._redistribute:redi
 GIVES_ORDER = Private("2.11", "torch.distributed.tensor._dtensor_spec:DTensorSpec.use_strided_shard_as_shard_order")
 # The result of a collective that may still run. Without it a call with such a tensor raises.
 PENDING_RESULT = Private("2.1", "torch.distributed._functional_collectives:AsyncCollectiveTensor")
-# torch has no hook for a new default group. Without this function every process counts as one of several ranks.
-SET_DEFAULT_GROUP = Private("2.0", "torch.distributed.distributed_c10d:_update_default_pg")
 
 # It is faster than `jit.is_tracing`, and is not needed in versions without `jit.trace`.
 IS_TRACING = Private("2.0", "torch._C:_is_tracing")

@@ -14,7 +14,6 @@ from .. import _native
 from .._helpers.locks import lock_of
 from .._helpers.versions import is_before
 from .._torch import private
-from .._torch.ranks import watch_torch
 from . import _log, _table
 
 __all__ = ["Counts", "Patch", "counts", "patch", "unpatch"]
@@ -105,7 +104,6 @@ def _install(torch: Any, undo: ExitStack) -> None:
     # Newer versions may replace the kernel themselves, after the entry points. The last one to do so is called.
     private.NEWER_KERNELS.or_else(None)
     _table.load()
-    watch_torch()
     # A build for ROCm also calls its tensors CUDA's, but has no version of it.
     for dispatch_key in ("CPU", "CUDA") if torch.version.cuda else ("CPU",):
         _register(torch, dispatch_key, undo)

@@ -4,7 +4,7 @@ use super::interface::{Failed, Interface};
 use super::selection::Declined;
 use crate::cooperation::Limit;
 use crate::engine::gpu_on;
-use cluster_topk::{Error, Gpu, KeyType};
+use cluster_topk::{Error, Gpu};
 use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -51,26 +51,14 @@ pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Decl
     unsafe { current_stream(index, &raw mut stream) }.checked()?;
     let limit = Limit::in_force().map_err(Error::from)?;
     // SAFETY: torch has just named it.
-    let gpu = Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance(), limit) }?);
-    if limit != Limit::BesideNccl {
-        return Ok(gpu);
-    }
-    // The program was not written for us, and may run any number of NCCL's kernels beside this call. torch's
-    // own blocks never wait for each other.
-    let gpu = gpu.without_cooperative_launches();
-    let slowdown = gpu.slowdown_by_limit(work.key_type, [work.rows, work.length, work.k]);
-    if slowdown > MOST_SLOWDOWN { Err(Declined::Slower) } else { Ok(gpu) }
+    Ok(Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance(), limit) }?))
 }
-
-/// A call that takes longer without a cooperative launch by more than this factor is left to torch.
-const MOST_SLOWDOWN: f64 = 3.0;
 
 const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;
 
 /// The `k` best of so many `rows` of a `length`.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
-    pub(super) key_type: KeyType,
     pub(super) rows: usize,
     pub(super) length: usize,
     pub(super) k: usize,

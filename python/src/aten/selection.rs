@@ -92,7 +92,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     }
     // Before a broadcast is copied.
     within_limits(count, length)?;
-    let work = Work { key_type, rows: count, length, k, is_sorted: arguments.sorted };
+    let work = Work { rows: count, length, k, is_sorted: arguments.sorted };
     if place.kind == torch.cpu && work.is_only_a_copy() {
         return Err(Declined::Slower);
     }

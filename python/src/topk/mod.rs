@@ -30,7 +30,7 @@ use fill::Filling;
 use keys::{Keys, Terms};
 use options::{Options, nan_order, needs, read};
 use prepare::Preparation;
-pub(crate) use prepare::{has_preparations, prepare_again};
+pub(crate) use prepare::prepare_again;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;

@@ -85,10 +85,6 @@ impl Preparation {
     }
 }
 
-pub(crate) fn has_preparations(py: Python<'_>) -> bool {
-    !made(py).is_empty()
-}
-
 /// Repeats all preparations for the table and the limit that the engines now follow. The next call may be
 /// captured into a graph, and could then load nothing.
 pub(crate) fn prepare_again(py: Python<'_>) {

@@ -67,7 +67,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
                 };
                 let runner = device.runner.on_clusters(caps).with_variant(Family::ClusterRadix);
                 // The planner might take narrower clusters than the cap allows.
-                let width = max_cluster_width.unwrap_or(u32::MAX).min(device.widest_cluster());
+                let width = max_cluster_width.unwrap_or(8).min(device.widest_cluster());
                 let runner = runner.with_variant(Forced::Width(width.isolate_highest_one()));
                 for (pair, k) in PAIRS.into_iter().zip([1, 100, len / 3, len - 1, len]) {
                     let requirement = Requirement::of(pair, Order::Unsorted);

@@ -116,11 +116,14 @@ impl Device {
         count.expect("the driver knows it") as usize
     }
 
-    /// The blocks of the widest cluster that the engine launches on it; 1 without clusters.
+    /// The blocks of the widest cluster that caps can allow on it; 1 without clusters.
     pub(crate) fn widest_cluster(&self) -> u32 {
         let keys = self.stream().alloc_zeros::<f32>(1 << 18).expect("the GPU has room");
         let mut best = self.stream().alloc_zeros::<f32>(1).expect("the GPU has room");
-        let variants = max_keys(&keys, 1, &mut best).every_variant(self.runner.env()).expect("it is served");
+        let wide = ClusterCaps { max_cluster_width: Some(16), ..ClusterCaps::NONE };
+        let runner =
+            self.runner.with(self.runner.gpu().clone().with_cluster_caps(wide).expect("they are valid"));
+        let variants = max_keys(&keys, 1, &mut best).every_variant(runner.env()).expect("it is served");
         variants.iter().map(|variant| variant.width).max().expect("one serves it")
     }
 

@@ -23,9 +23,6 @@ pub(crate) fn add(tests: &mut Tests) {
             .add_on_emulated(&format!("gpus::{name}_answers_the_indexer"), &checks[..1], the_indexers_call)
             .long_if(name != "A100");
     }
-    let without =
-        [("EMULATED_GPU", "A100"), ("EMULATED_RUNS_KERNELS", "0"), ("EMULATED_COOPERATIVE_LAUNCH", "0")];
-    tests.add_on_emulated("gpus::without_cooperative_launches", &without, every_launch).long();
 }
 
 /// Every kind of call that `abi/plans.txt` has, for whichever architecture.

@@ -60,6 +60,7 @@ mod options;
 mod order;
 mod partition;
 mod prefill;
+mod roll_call;
 mod routing;
 mod sanitizers;
 mod serving;
@@ -145,6 +146,7 @@ fn main() -> ExitCode {
     gpus::add(&mut tests);
     machines::add(&mut tests);
     cooperative_limit::add(&mut tests);
+    roll_call::add(&mut tests);
     least_workspace::add(&mut tests);
     images::add(&mut tests);
     fast_path::add(&mut tests);

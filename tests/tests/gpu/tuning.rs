@@ -343,15 +343,11 @@ fn an_entry_beyond_the_cooperative_limit_is_passed_over() {
     let measured = plan(gpu.clone().with_tuning(&table));
     let (kernel, blocks) = (of_gpu(&measured).kernel, of_gpu(&measured).blocks);
     assert!(kernel == "sampled_cooperative_32" && blocks as usize > ROWS, "{measured}");
-    assert_eq!(plan(under(blocks).with_tuning(&table)).reason, measured.reason);
     for limit in [0, blocks - 1] {
         let tuned = plan(under(limit).with_tuning(&table));
-        assert!(tuned.reason.ends_with("exceeds the limit on cooperative launches"), "{tuned}");
+        assert!(tuned.reason.ends_with("is subject to the limit on cooperative kernels"), "{tuned}");
         assert_eq!(tuned.engine, plan(under(limit)).engine);
     }
-    // Nor does the tuner make such an entry.
-    let report = call.tune(&under(0));
-    assert!(!report.to_string().contains("sampled-cooperative"), "{report}");
 }
 
 /// An indexer's call, whose pages lie in the opposite order.

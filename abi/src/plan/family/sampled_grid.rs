@@ -38,7 +38,6 @@ pub(super) fn launch(style: Style, demand: &Demand, limits: &DeviceLimits) -> La
     };
     let workspace = GridWorkspace::of(POLICY, word, groups, members, candidates);
     Launch {
-        is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
         ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates)

@@ -69,7 +69,7 @@ pub enum Family {
     Sort,
     /// A cluster keeps the keys within a bound from a sample.
     SampledCluster,
-    /// One block does that, or several in a cooperative launch.
+    /// One block does that, or several that cooperate.
     SampledCooperative,
     /// A cluster selects by radix passes. It takes any k.
     ClusterRadix,

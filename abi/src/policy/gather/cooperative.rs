@@ -111,7 +111,7 @@ impl GridMemory {
 /// group of blocks has a part of its own; a group that is a single block needs none.
 ///
 /// The front, [`exchange_bytes`](Self::exchange_bytes) for each group, must be zero when the kernel starts.
-/// It holds a counter of arrivals and three areas that barriers take in turn, each with a few numbers and a
+/// It holds the word of the roll call, a counter of arrivals and three areas that barriers take in turn, each with a few numbers and a
 /// histogram. Behind it each group has two buffers for candidates, which barriers take in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridWorkspace {

@@ -152,11 +152,9 @@ impl Global<u32> {
     }
 
     /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
-    /// `ld.relaxed.gpu.global.u32`. Any thread. The launch is cooperative, so that the blocks it waits
-    /// for run.
+    /// `ld.relaxed.gpu.global.u32`. Any thread. The blocks that it waits for must be running.
     #[track_caller]
     pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
-        device::check_cooperative();
         loop {
             let (space, address) = self.place(index, Op::LoadRelaxed);
             let value = device::atomic_load(space, address, 4, Scope::Device, device::LoadOrder::Relaxed);

@@ -272,8 +272,7 @@ impl Global<u32> {
     }
 
     /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
-    /// `ld.relaxed.gpu.global.u32`. Any thread. The launch is cooperative, so that the blocks it waits
-    /// for run.
+    /// `ld.relaxed.gpu.global.u32`. Any thread. The blocks that it waits for must be running.
     ///
     /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and
     /// does not hang.

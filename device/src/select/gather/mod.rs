@@ -15,7 +15,7 @@
 //! | kernel | delivers the candidates through |
 //! | --- | --- |
 //! | `sampled_cluster` | the leader's shared memory |
-//! | [`cooperative`] | the workspace, in a cooperative launch; or the block is alone |
+//! | [`cooperative`] | the workspace, unless the block is alone |
 //!
 //! If keys change while a kernel runs, the result is arbitrary, but every loop ends and no access is out of
 //! bounds: an address that comes from a count is checked where it is used.

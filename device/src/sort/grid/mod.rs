@@ -1,5 +1,6 @@
 //! Sorts more selected items of a segment than one block holds, by a sample sort (Frazer and McKellar, 1970).
-//! A group of blocks works on each segment. If segments are many, a group is one block.
+//! A group of blocks works on each segment: those that answer a [`RollCall`]. If segments are many, a group is one
+//! block.
 //!
 //! 1. *Distribute.* The items move with their ordered keys to buckets in the segment's row of the workspace.
 //!    A sorted sample gives the limits of the buckets, which so have similar sizes for any keys.
@@ -14,7 +15,7 @@ mod row;
 use super::selected::Selected;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
-use crate::group::{Grid, Group};
+use crate::group::{Grid, Group, RollCall};
 use crate::primitives::interpolation_sort::Sorter;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::GroupOrderParams;
@@ -22,12 +23,15 @@ use cluster_topk_abi::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, Sort
 use distribute::Distributor;
 use row::{Part, Row};
 
+/// About the clock cycles that one block needs for an item.
+const CYCLES_PER_ITEM: f32 = 4.0;
+
 /// Sorts and writes the items of the segment of this block's group.
 ///
 /// # Safety
 ///
 /// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group of blocks of `THREADS` threads for
-/// each segment, cooperatively if a group has several. They have the dynamic shared memory of
+/// each segment. They have the dynamic shared memory of
 /// [`GroupOrderMemory`], and the [`SortMemory`] that the call's launch parameters state. `params` describes
 /// live device memory, every row of the workspace has two halves, and the selecting kernel has run with the
 /// parameters [`selection`](cluster_topk_abi::params::OrderParams::selection) on the same memory.
@@ -37,19 +41,21 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
 ) {
     let call = &params.order.call;
     let members = call.launch.members.max(1);
-    let (number, rank) = (thread::block_index() / members, thread::block_index() % members);
+    let number = thread::block_index() / members;
     if number >= call.num_segments {
         return;
     }
     let selected = Selected::<K>::of(&params.order, number);
-    if rank == 0 {
+    // Every block gets here, also one that is too late for the roll call.
+    if thread::block_index() % members == 0 {
         selected.segment.fill(thread::index(), THREADS);
     }
     let word_bytes = <K::Ordered as Scalar>::BYTES;
     let memory = GroupOrderMemory::of(GridPolicy { threads: THREADS, buckets: BUCKETS }, word_bytes);
     let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
     let exchange = params.exchange.wrapping_add(u64::from(number).wrapping_mul(bytes));
-    let mut grid = Grid::<THREADS, BUCKETS>::new(rank, members, exchange, &memory.group);
+    let roll_call = RollCall { expected: members, cycles_alone: selected.count as f32 * CYCLES_PER_ITEM };
+    let Some(mut grid) = Grid::<THREADS, BUCKETS>::join(roll_call, exchange, &memory.group) else { return };
     let sorter =
         Sorter::<_, ITEMS>::carve(SortMemory::of(word_bytes, memory.sort, call.launch.listed), THREADS);
     let distributor = Distributor::carve(&memory, sorter, BUCKETS);

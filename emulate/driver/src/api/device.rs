@@ -59,7 +59,6 @@ pub unsafe extern "C" fn cuDeviceGetAttribute(
         Attribute::CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR => device.capability % 10,
         Attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT => device.multiprocessors,
         Attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN => device.shared_bytes(),
-        Attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH => setting("EMULATED_COOPERATIVE_LAUNCH", 1),
         Attribute::CU_DEVICE_ATTRIBUTE_MEMORY_POOLS_SUPPORTED => 1,
         other => {
             eprintln!("emulated driver: {other:?} is not known");
@@ -204,7 +203,6 @@ fn name(error: CUresult) -> &'static CStr {
         CUresult::CUDA_ERROR_STREAM_CAPTURE_INVALIDATED => c"CUDA_ERROR_STREAM_CAPTURE_INVALIDATED",
         CUresult::CUDA_ERROR_STREAM_CAPTURE_ISOLATION => c"CUDA_ERROR_STREAM_CAPTURE_ISOLATION",
         CUresult::CUDA_ERROR_CAPTURED_EVENT => c"CUDA_ERROR_CAPTURED_EVENT",
-        CUresult::CUDA_ERROR_COOPERATIVE_LAUNCH_TOO_LARGE => c"CUDA_ERROR_COOPERATIVE_LAUNCH_TOO_LARGE",
         CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => c"CUDA_ERROR_INVALID_CLUSTER_SIZE",
         _ => c"an error of the emulated driver",
     }

@@ -95,7 +95,6 @@ unsafe fn read(config: *const CUlaunchConfig) -> Refused<(Shape, CUstream)> {
         threads: config.blockDimX,
         shared: config.sharedMemBytes,
         width: 1,
-        cooperative: false,
         dependent: false,
     };
     let attributes = if config.numAttrs == 0 {
@@ -106,12 +105,8 @@ unsafe fn read(config: *const CUlaunchConfig) -> Refused<(Shape, CUstream)> {
     };
     for attribute in attributes {
         match attribute.id {
-            Id::CU_LAUNCH_ATTRIBUTE_COOPERATIVE => {
-                // SAFETY: the identifier says which value it is.
-                shape.cooperative = unsafe { attribute.value.cooperative } != 0;
-            }
             Id::CU_LAUNCH_ATTRIBUTE_CLUSTER_DIMENSION => {
-                // SAFETY: as above.
+                // SAFETY: the identifier says which value it is.
                 shape.width = unsafe { attribute.value.clusterDim }.x;
             }
             Id::CU_LAUNCH_ATTRIBUTE_PROGRAMMATIC_STREAM_SERIALIZATION => {
@@ -190,7 +185,7 @@ pub unsafe extern "C" fn cuLaunchKernel(
     params: *mut *mut c_void,
     _extra: *mut *mut c_void,
 ) -> CUresult {
-    let shape = Shape { blocks, threads, shared, width: 1, cooperative: false, dependent: false };
+    let shape = Shape { blocks, threads, shared, width: 1, dependent: false };
     // SAFETY: the driver's own rule.
     unsafe { launch(function, shape, stream, params) }
 }

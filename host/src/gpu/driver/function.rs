@@ -154,8 +154,7 @@ impl Function {
         })
     }
 
-    /// Enqueues a launch. If it `is_cooperative`, all its blocks run at once and may wait for each other; the
-    /// driver refuses one that does not fit the device.
+    /// Enqueues a launch.
     ///
     /// # Safety
     ///
@@ -165,20 +164,14 @@ impl Function {
     pub(in crate::gpu) unsafe fn launch<P: Copy>(
         &self,
         stream: sys::CUstream,
-        (shape, is_cooperative): (LaunchShape, bool),
+        shape: LaunchShape,
         params: &P,
     ) -> Result<(), Error> {
         let mut attributes = ArrayVec::<_, 2>::new();
         if shape.cluster_width > 1 {
             attributes.push(cluster_attribute(shape));
         }
-        if is_cooperative {
-            attributes.push(CUlaunchAttribute {
-                id: sys::CUlaunchAttributeID::CU_LAUNCH_ATTRIBUTE_COOPERATIVE,
-                pad: [0; 4],
-                value: CUlaunchAttributeValue { cooperative: 1 },
-            });
-        } else if self.is_dependent {
+        if self.is_dependent {
             // From sm_90 on every kernel waits for the one before it, and only then touches memory.
             attributes.push(dependent_attribute());
         }

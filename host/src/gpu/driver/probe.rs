@@ -56,7 +56,6 @@ pub(in crate::gpu) fn limits(
         max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launched).max().unwrap_or(1),
         clusters,
         multiprocessors,
-        cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
         max_cooperative_blocks: None,
     })
 }

@@ -261,7 +261,7 @@ impl<'s> Beside<'s> {
     pub(crate) unsafe fn launch_as<P: Copy>(&self, shape: LaunchShape, params: &P) -> Result<(), Error> {
         // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams`
         // keeps their order and lifetimes.
-        unsafe { self.function.launch(self.gpu.stream.cu_stream(), (shape, false), params) }
+        unsafe { self.function.launch(self.gpu.stream.cu_stream(), shape, params) }
     }
 
     /// [`launch`](Self::launch) with a thread for each of up to `items` items of every row. `params` gets the

@@ -93,31 +93,13 @@ impl Question {
             return Ok(Chosen { entry: None, ..self.with_variant(variant, workspace)? });
         }
         match table.and_then(|table| table.advice(&self.demand, &self.planner, self.backend)) {
-            Some(Advice::Take(variant)) => self.with_entry(variant, workspace),
+            Some(Advice::Take(variant)) => self.with_variant(variant, workspace),
             entry => Ok(Chosen { choice: self.planned(workspace)?, overrules: false, entry }),
         }
     }
 
     fn planned(&self, workspace: u64) -> Result<Choice, NoPlan> {
         self.planner.choose(&self.demand, self.backend, workspace)
-    }
-
-    /// An entry's time is that of its whole launch, and says nothing about one with fewer blocks.
-    fn with_entry(&self, variant: Variant, workspace: u64) -> Result<Chosen, NoPlan> {
-        let offer = |planner: &Planner| planner.variant(variant, &self.demand, self.backend);
-        let exceeds_limit = match offer(&self.planner) {
-            Some(offer) => offer.is_changed_by_limit,
-            None => offer(&self.planner.without_limit()).is_some(),
-        };
-        if !exceeds_limit {
-            return self.with_variant(variant, workspace);
-        }
-        let choice = self.planned(workspace)?;
-        Ok(Chosen {
-            choice: Choice { is_changed_by_limit: true, ..choice },
-            overrules: false,
-            entry: Some(Advice::PassedOver("its launch exceeds the limit on cooperative launches")),
-        })
     }
 
     /// That variant, or the planner's choice and the reason for it.
@@ -151,7 +133,6 @@ mod tests {
     use super::*;
     use cluster_topk_abi::arch::ComputeCapability;
     use cluster_topk_abi::key_order::KeyWidth;
-    use cluster_topk_abi::plan::CallFlags;
 
     #[test]
     fn each_question_gets_its_own_answer_again() {
@@ -171,21 +152,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn an_entry_beyond_the_limit_gives_way_to_no_wide_cluster() {
-        let mut planner = Planner::H200;
-        planner.limits.max_cooperative_blocks = Some(2);
-        let (grid, mut wide) = (Variant::named("sampled-cooperative").unwrap(), 0);
-        for length in (15..24).map(|bits| 1 << bits) {
-            let demand =
-                Demand::of(KeyWidth::W32, [1, length, 50], CallFlags::FLOAT_ROWS | CallFlags::SORTED);
-            let backend = BackendOverride::Automatic;
-            let question = Question { demand, backend, planner, pinned: None, table_id: None };
-            assert!(question.with_entry(grid, u64::MAX).unwrap().choice.variant.width <= 8, "{length}");
-            wide += usize::from(Planner::H200.choose(&demand, backend, u64::MAX).unwrap().variant.width > 8);
-        }
-        assert!(wide > 0);
     }
 }

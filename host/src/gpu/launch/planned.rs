@@ -8,7 +8,7 @@ use crate::gpu::driver::{self, Function};
 use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, Indexer, KthRegions, SegmentsForm};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
-use crate::key::{Key, KeyType};
+use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 use cluster_topk_abi::plan::{
@@ -198,33 +198,6 @@ impl Gpu {
     ) -> Result<u64, Error> {
         let planned = self.plan_kernels(DeviceCall::of(call, spec.contract), spec, room)?;
         Ok(planned.steps().workspace_bytes())
-    }
-
-    /// By what factor the planner expects the limit on cooperative launches to slow down a sorted selection
-    /// of `k` items from so many `rows` of a `length`. It depends on no buffer and no tuning table. This is
-    /// for the Python package, which leaves slow calls to torch.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn slowdown_by_limit(&self, key_type: KeyType, [rows, length, k]: [usize; 3]) -> f64 {
-        let is_float = matches!(key_type, KeyType::F32 | KeyType::F16 | KeyType::BF16);
-        let flags = CallFlags::SORTED | if is_float { CallFlags::FLOAT_ROWS } else { CallFlags::empty() };
-        let demand = Demand::of(key_type.width(), [rows, length, k].map(|number| number as u64), flags);
-        let choice = |planner| {
-            let chosen = choices::choose(
-                planner,
-                Preference::default(),
-                &demand,
-                BackendOverride::Automatic,
-                u64::MAX,
-            );
-            chosen.ok().map(|chosen| chosen.choice)
-        };
-        let Some(limited) = choice(&self.planner).filter(|choice| choice.is_changed_by_limit) else {
-            return 1.0;
-        };
-        let mut unlimited = self.planner;
-        unlimited.limits.max_cooperative_blocks = None;
-        choice(&unlimited).map_or(1.0, |best| limited.time as f64 / best.time as f64)
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.

@@ -167,12 +167,12 @@ impl Steps {
                     // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
                     unsafe { driver::set_words(stream, address, workspace.end - workspace.start, word) }?;
                 }
-                Work::Launch { job, shape, is_cooperative, .. } => {
+                Work::Launch { job, shape, .. } => {
                     // The steps of a call have a function for each launch, and parameters for each job.
                     let Some(function) = functions.next() else { continue };
                     let Some(params) = lowered.params(job, address) else { continue };
                     // SAFETY: the caller's promise; each job has the parameters and the shape of its kernel.
-                    unsafe { params.launch(function, stream, (shape, is_cooperative)) }?;
+                    unsafe { params.launch(function, stream, shape) }?;
                 }
             }
         }
@@ -185,31 +185,26 @@ impl Params {
     ///
     /// That of [`Function::launch`], with the parameters that this holds.
     #[allow(unsafe_code, reason = "a launch is unsafe")]
-    unsafe fn launch(
-        &self,
-        function: &Function,
-        stream: CUstream,
-        how: (LaunchShape, bool),
-    ) -> Result<(), Error> {
+    unsafe fn launch(&self, function: &Function, stream: CUstream, shape: LaunchShape) -> Result<(), Error> {
         match self {
             // SAFETY: the caller's promise.
-            Self::Select(params) => unsafe { function.launch(stream, how, params) },
+            Self::Select(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Serving(params) => unsafe { function.launch(stream, how, params) },
+            Self::Serving(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Prefill(params) => unsafe { function.launch(stream, how, params) },
+            Self::Prefill(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Sort(params) => unsafe { function.launch(stream, how, params) },
+            Self::Sort(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Collect(params) => unsafe { function.launch(stream, how, params) },
+            Self::Collect(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Transpose(params) => unsafe { function.launch(stream, how, params) },
+            Self::Transpose(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Kth(params) => unsafe { function.launch(stream, how, params) },
+            Self::Kth(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Write(params) => unsafe { function.launch(stream, how, params) },
+            Self::Write(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::MapIndices(params) => unsafe { function.launch(stream, how, params) },
+            Self::MapIndices(params) => unsafe { function.launch(stream, shape, params) },
         }
     }
 }

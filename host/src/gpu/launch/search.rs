@@ -6,7 +6,9 @@ use crate::gpu::{Beside, Gpu};
 use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_abi::params::{DrawParams, SearchMemory, ShortParams, Teams};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner};
+use cluster_topk_abi::plan::{
+    CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner, weighed_by_width,
+};
 use cluster_topk_abi::policy::ClusterSizing;
 
 /// The steps of a search that do not depend on the row's length take about as long as so many logits.
@@ -138,18 +140,18 @@ fn teams_for(limits: &DeviceLimits, rows: u64, length: u64) -> Option<Teams> {
 
 /// Of the widths that the device and the engine's caps allow, the one that takes the least time. Clusters
 /// that do not run at once follow each other in waves.
-fn fastest_width(Planner { limits, policy, .. }: &Planner, rows: u64, length: u64) -> u32 {
+fn fastest_width(planner: &Planner, rows: u64, length: u64) -> u32 {
+    let Planner { limits, policy, .. } = planner;
     let is_allowed = |&width: &u32| {
-        policy.max_cluster_width.is_none_or(|cap| width <= cap)
-            && (policy.sizing != ClusterSizing::Portable || width <= MAX_PORTABLE_CLUSTER_WIDTH)
+        (policy.sizing != ClusterSizing::Portable || width <= MAX_PORTABLE_CLUSTER_WIDTH)
             && u64::from(width) * FEWEST_LOGITS <= length
             && u64::from(width) * rows <= i32::MAX as u64
     };
     let time = |&width: &u32| {
         let of_wave = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
-        (rows.div_ceil(clusters_at_once(limits, width).into()) * of_wave, width)
+        (weighed_by_width(rows.div_ceil(clusters_at_once(limits, width).into()) * of_wave, width), width)
     };
-    (1..=limits.widest_cluster()).filter(is_allowed).min_by_key(time).unwrap_or(1)
+    (1..=planner.widest_cluster()).filter(is_allowed).min_by_key(time).unwrap_or(1)
 }
 
 /// How many clusters run at once, or fewer. The driver has answered for powers of two, and any other width
@@ -172,7 +174,7 @@ mod tests {
     #[test]
     fn few_long_rows_get_wide_clusters() {
         let widths = [1, 8, 32, 128, 256].map(|rows| fastest_width(&Planner::H200, rows, 151_936));
-        assert_eq!(widths, [16, 8, 3, 1, 1]);
+        assert_eq!(widths, [8, 8, 3, 1, 1]);
         assert_eq!([0, 4097].map(|length| fastest_width(&Planner::H200, 1, length)), [1, 1]);
     }
 
@@ -202,11 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_who_limits_cooperative_launches_gets_no_wide_cluster() {
-        let under = |most| {
-            let limits = DeviceLimits { max_cooperative_blocks: Some(most), ..DeviceLimits::H200 };
-            fastest_width(&Planner { limits, ..Planner::H200 }, 1, 151_936)
-        };
-        assert_eq!([0, 1, 66].map(under), [8, 8, 8]);
+    fn a_caller_can_allow_wide_clusters() {
+        let mut planner = Planner::H200;
+        planner.policy.max_cluster_width = Some(16);
+        assert_eq!(fastest_width(&planner, 1, 151_936), 16);
     }
 }

@@ -83,7 +83,7 @@ impl Gpu {
         streams.begin()?;
         // SAFETY: the launch has the shape that the kernel was compiled for, and the memory it asks for.
         // `DeviceShape::of` and `lower` checked the buffers; the rest is the caller's promise.
-        unsafe { function.launch(self.stream.cu_stream(), (launch, false), &params) }
+        unsafe { function.launch(self.stream.cu_stream(), launch, &params) }
     }
 }
 

@@ -26,7 +26,6 @@ pub(super) enum Work {
         job: Job,
         kernel: KernelName,
         shape: LaunchShape,
-        is_cooperative: bool,
     },
 }
 
@@ -73,9 +72,8 @@ impl Steps {
         }
     }
 
-    /// Adds a launch that is not cooperative.
     fn launch(&mut self, job: Job, kernel: KernelName, shape: LaunchShape, workspace: Range<u64>) {
-        self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative: false }, workspace });
+        self.0.push(Step { work: Work::Launch { job, kernel, shape }, workspace });
     }
 }
 
@@ -129,8 +127,7 @@ impl Planned {
 
     /// The steps of a selection whose workspace starts at `start`.
     fn add_selection(&self, steps: &mut Steps, part: Part, choice: &Choice, start: u64) {
-        let Launch { family, kernel, shape, is_cooperative, .. } = choice.launch;
-        let Launch { workspace_bytes, zeroed_bytes, .. } = choice.launch;
+        let Launch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
         let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
         let own_start =
             if has_workspace { start.saturating_add(choice.selecting_workspace()) } else { start };
@@ -144,8 +141,7 @@ impl Planned {
         if let Some(warps) = choice.warps {
             steps.launch(Job::SelectShort(part), warps.kernel, warps.shape, 0..0);
         }
-        let work = Work::Launch { job: Job::Select(part), kernel, shape, is_cooperative };
-        steps.0.push(Step { work, workspace });
+        steps.launch(Job::Select(part), kernel, shape, workspace);
         if let Some(sort) = choice.sort {
             add_sort(steps, part, sort, start);
         }
@@ -154,12 +150,10 @@ impl Planned {
 
 /// The steps of a sort whose workspace starts at `start`.
 fn add_sort(steps: &mut Steps, part: Part, sort: SortLaunch, start: u64) {
-    let SortLaunch { kernel, shape, members, exchange, workspace_bytes, .. } = sort;
+    let SortLaunch { kernel, shape, exchange, workspace_bytes, .. } = sort;
     steps.fill(span(start.saturating_add(exchange), workspace_bytes - exchange), 0);
-    let work = Work::Launch { job: Job::Sort(part), kernel, shape, is_cooperative: members > 1 };
-    steps.0.push(Step { work, workspace: span(start, workspace_bytes) });
+    steps.launch(Job::Sort(part), kernel, shape, span(start, workspace_bytes));
     if let Some(SortRest { shape, .. }) = sort.rest {
-        let work = Work::Launch { job: Job::SortRest(part), kernel, shape, is_cooperative: true };
-        steps.0.push(Step { work, workspace: span(start, workspace_bytes) });
+        steps.launch(Job::SortRest(part), kernel, shape, span(start, workspace_bytes));
     }
 }

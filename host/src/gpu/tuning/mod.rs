@@ -33,8 +33,8 @@
 //! one.
 //!
 //! An entry counts only on the same model of GPU with the same device code. Otherwise, or if its launch
-//! cannot serve a call, lacks its workspace or exceeds the
-//! [limit on cooperative launches](crate::Gpu::with_max_cooperative_multiprocessors), the planner chooses,
+//! cannot serve a call, lacks its workspace or is subject to a
+//! [limit on cooperative kernels](crate::Gpu::with_max_cooperative_multiprocessors), the planner chooses,
 //! and [`Plan::reason`](crate::Plan::reason) says so. Every launch keeps the contract, so a table changes no
 //! result that the contract pins.
 

@@ -3,7 +3,7 @@
 use super::table::Entry;
 use super::{Class, Table};
 use crate::gpu::driver::embedded::MODULES_HASH;
-use cluster_topk_abi::plan::{Demand, Planner, Variant};
+use cluster_topk_abi::plan::{Demand, Family, Planner, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -105,10 +105,15 @@ impl ResolvedEntry {
     }
 
     fn advice_for(&self, planner: &Planner) -> Advice {
-        if self.multiprocessors == u64::from(planner.limits.multiprocessors) {
-            self.advice
-        } else {
-            OTHER_GPU
+        match self.advice {
+            _ if self.multiprocessors != u64::from(planner.limits.multiprocessors) => OTHER_GPU,
+            // Its time says nothing about a launch with fewer blocks.
+            Advice::Take(Variant { family: Family::SampledCooperative, .. })
+                if planner.limits.max_cooperative_blocks.is_some() =>
+            {
+                Advice::PassedOver("its launch is subject to the limit on cooperative kernels")
+            }
+            advice => advice,
         }
     }
 

@@ -178,10 +178,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             holds(params.candidates > 0 && params.listed == demand.items());
         }
         Family::SampledCooperative => {
-            holds(
-                params.groups * params.members == shape.blocks
-                    && launch.is_cooperative == (params.members > 1),
-            );
+            holds(params.groups * params.members == shape.blocks);
             holds(params.members == 1 || shape.blocks <= kernel.min_blocks * limits.multiprocessors);
             holds(
                 params.candidates >= demand.sorted().max(shape.threads) && params.listed >= demand.sorted(),

@@ -11,14 +11,13 @@ use std::{env, fs};
 pub(crate) struct Work {
     /// The kernels, and `memset` for a fill.
     pub(crate) steps: Vec<String>,
-    pub(super) is_cooperative: bool,
     pub(super) workspace: usize,
     /// Bytes of keys.
     pub(super) read: usize,
     /// The instructions of the busiest block of each launch, added up.
     pub(crate) busiest: f64,
     /// The most bytes that one block has read from one buffer.
-    pub(super) most_read: usize,
+    pub(crate) most_read: usize,
     /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
     pub(crate) path: [u32; 3],
     /// The most bytes that a block has had on their way at a barrier.
@@ -57,25 +56,14 @@ pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: imp
     for launch in records(folder.join("work.csv")) {
         let fields = Vec::from_iter(&launch);
         work.steps.push(fields[0].into());
-        if let [
-            _,
-            cooperative,
-            _,
-            busiest,
-            most_read,
-            barriers,
-            cluster_barriers,
-            loads,
-            in_flight,
-            read @ ..,
-        ] = &fields[..]
+        if let [_, _, _, busiest, most_read, barriers, cluster_barriers, loads, in_flight, read @ ..] =
+            &fields[..]
         {
             work.most_read = work.most_read.max(most_read.parse().unwrap());
             work.path = [barriers, cluster_barriers, loads].map(|count| count.parse().unwrap());
             work.in_flight = in_flight.parse().unwrap();
             work.stages
                 .extend(read.iter().filter_map(|field| field.strip_prefix("stage ")).map(String::from));
-            work.is_cooperative |= *cooperative == "true";
             work.busiest += busiest.parse::<f64>().unwrap();
             work.read += read
                 .iter()

@@ -34,7 +34,7 @@ pub(super) fn multiprocessors_read_alike() {
         // Up to half of the blocks are kept for the short rows, which have few keys.
         let most_halves = if rows == 1 { 3 } else { 4 };
         assert!(2 * work.most_read <= most_halves * work.read / blocks, "{rows} x {pitch}: {work:?}");
-        assert!(!work.is_cooperative && work.steps == ["memset", kernel], "{work:?}");
+        assert!(work.steps == ["memset", kernel], "{work:?}");
     }
 }
 

@@ -17,7 +17,7 @@ mod serving;
 mod short_rows;
 mod sorts;
 
-pub(crate) use counts::{counting, records};
+pub(crate) use counts::{counted, counting, records, stream};
 
 use crate::harness::Tests;
 

@@ -125,7 +125,7 @@ impl<'a> Search<'a> {
 
     /// Whether the caps, the device, the grid and the longest segment have room for so many blocks.
     fn is_worth_trying(&self, width: u32, limits: &DeviceLimits) -> bool {
-        let widest = limits.max_cluster_width.min(self.policy.max_cluster_width.unwrap_or(u32::MAX));
+        let widest = limits.max_cluster_width.min(self.policy.widest_cluster());
         let occupied = effective_width(self.chunks, u32::MAX, self.policy.min_chunks_per_block);
         // `occupied` is below 2^31, since a chunk holds at least two keys.
         width <= widest && width <= occupied.next_power_of_two() && self.fits_the_grid(width)

@@ -85,9 +85,7 @@ fn is_width_available(width: u32, planner: &Planner, demand: &Demand) -> bool {
     if width == 1 {
         return true;
     }
-    planner.gathering_width(demand).is_some()
-        && width <= planner.limits.max_cluster_width
-        && planner.policy.max_cluster_width.is_none_or(|cap| width <= cap)
+    planner.gathering_width(demand).is_some() && width <= planner.widest_cluster()
 }
 
 /// Whether a divided launch can serve the rows, and could split one.

@@ -14,7 +14,8 @@
 //! A *partition* replaces the first three steps if the launch says so, which pays for a large k. It follows
 //! them if the bound was wrong, or if a block has more candidates than fit its buffer.
 //!
-//! If a segment is short, one block of the group selects from it alone.
+//! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch has planned.
+//! If a segment is short, one block selects from it alone.
 //!
 //! A second kernel, which `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. Much of a call's
 //! time goes into fetching code that runs once, so in one kernel plain calls would pay even for what they
@@ -27,7 +28,7 @@ mod steps;
 use super::find::find;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, opaque};
-use crate::group::{Grid, Group};
+use crate::group::{Grid, Group, RollCall};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
@@ -43,6 +44,9 @@ use core::ops::ControlFlow;
 /// The most keys for each thread of a block in segments that one block of a group selects from alone.
 const SHORT: u32 = 16;
 
+/// About the clock cycles that one block needs for a byte of keys.
+const CYCLES_PER_BYTE: f32 = 1.0 / 16.0;
+
 /// Selects from the segment of this block's group.
 ///
 /// There is no loop over segments. With one, the compiler computes much in advance and spills it, which
@@ -51,17 +55,30 @@ const SHORT: u32 = 16;
 /// # Safety
 ///
 /// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks
-/// of `THREADS` threads as [`KernelParams`] says, and the dynamic shared memory of [`GridMemory`];
-/// cooperatively if groups have several members, which are at most `THREADS / 2`. A block has room for at
+/// of `THREADS` threads as [`KernelParams`] says, and the dynamic shared memory of [`GridMemory`].
+/// A group has at most `THREADS / 2` blocks. A block has room for at
 /// least `THREADS` candidates. `params` describes live device memory, and the part of the workspace that
 /// [`GridWorkspace`] names is zero.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>(
     params: &KernelParams,
 ) {
-    let mut worker = Worker::<K, THREADS, BUCKETS, HAS_OPTIONS>::new(params, params.launch.members);
-    // SAFETY: the whole group is here.
-    unsafe { worker.run() };
+    // The fill goes by a block's place in the launch, since a block that is too late for the roll call does it, too.
+    let launched = Member::of_grid(params.launch.members);
+    let segment = segment_or_return!(launched, params, true);
+    // One block alone takes less time for a short segment than a barrier between several.
+    let expected = if segment.len() <= const { SHORT * THREADS } { 1 } else { launched.size };
+    if launched.rank >= expected {
+        return;
+    }
+    let cycles_alone = segment.len() as f32 * const { K::BYTES as f32 * CYCLES_PER_BYTE };
+    let roll_call = RollCall { expected, cycles_alone };
+    if let Some(mut worker) =
+        Worker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join(params, launched.number, roll_call)
+    {
+        // SAFETY: the whole group is here.
+        unsafe { worker.select_together(&segment, segment.selected()) };
+    }
 }
 
 /// A block of the kernel: its parameters and its place in its group.
@@ -81,21 +98,20 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
 {
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
 
-    /// This block, in a group of `members`.
+    /// This block in the group with that number, unless it is too late for the roll call.
     ///
     /// # Safety
     ///
     /// As for [`run`].
     #[inline(always)]
-    unsafe fn new(params: &'p KernelParams, members: u32) -> Self {
-        let Member { number: group, rank, size: members } = Member::of_grid(members);
+    unsafe fn join(params: &'p KernelParams, group: u32, roll_call: RollCall) -> Option<Self> {
         // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0
         // here.
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
         let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
-        let grid = Grid::new(rank, members, exchange, &memory);
-        Self { params, grid, group, of: core::marker::PhantomData }
+        let grid = Grid::join(roll_call, exchange, &memory)?;
+        Some(Self { params, grid, group, of: core::marker::PhantomData })
     }
 
     /// This block's shared memory, and how many selected items it has room for.
@@ -124,27 +140,6 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
     #[inline(always)]
     fn keys<'s>(&self, segment: &Segment<'s, K>, group: &Grid<THREADS, BUCKETS>) -> Keys<'s, K, THREADS> {
         Keys::of(segment, KeyOrder::of(self.params), group.rank(), group.size()).with_signs(self.signs())
-    }
-
-    /// Selects from the group's segment, and writes its row.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together, once.
-    #[inline(always)]
-    unsafe fn run(&mut self) {
-        let member = Member { number: self.group, rank: self.grid.rank(), size: self.grid.size() };
-        // SAFETY: the promise made with the parameters.
-        let segment = unsafe { segment_or_return!(member, self.params, true) };
-        if segment.len() <= const { SHORT * THREADS } {
-            // One block alone takes less time than a barrier between several.
-            if self.grid.rank() > 0 {
-                return;
-            }
-            self.grid = self.grid.alone();
-        }
-        // SAFETY: a block that is alone is a group.
-        unsafe { self.select_together(&segment, segment.selected()) }
     }
 
     /// Selects the `k` best keys of a segment, at least one.

@@ -65,6 +65,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     /// The one of the group's two buffers that is in use between the last barrier and the next one.
     #[inline(always)]
     pub(super) fn buffer(&self, group: &Grid<THREADS, BUCKETS>) -> Records<K::Ordered> {
+        // The layout is the launch's, however many blocks have answered the roll call.
         let (members, candidates) = (self.params.launch.members, opaque(self.params.launch.candidates));
         let layout = GridWorkspace::of(
             Self::POLICY,

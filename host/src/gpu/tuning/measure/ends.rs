@@ -69,13 +69,9 @@ fn objections_at(
     };
     let to_match = time(planned.variant)?;
     let objection = |&variant: &Variant| {
-        // Where a variant cannot serve a call, or exceeds the limit on cooperative launches, the planner
-        // chooses.
+        // Where a variant cannot serve a call, the planner chooses.
         let is_served_by_planner = variant == planned.variant
-            || gpu
-                .planner
-                .variant(variant, &at_end.demand, spec.backend)
-                .is_none_or(|one| one.is_changed_by_limit);
+            || gpu.planner.variant(variant, &at_end.demand, spec.backend).is_none();
         if is_served_by_planner {
             return Ok(None);
         }

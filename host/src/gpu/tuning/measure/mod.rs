@@ -36,10 +36,7 @@ impl Gpu {
     fn ranked(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Vec<Choice>, Error> {
         let planned = self.left_to_planner().plan_kernels(numbers, spec, workspace)?;
         let chosen = planned.chosen.choice;
-        // An entry for a launch that the limit changes would be passed over.
-        let is_rival = |one: &Choice| {
-            one.variant != chosen.variant && one.whole_workspace() <= workspace && !one.is_changed_by_limit
-        };
+        let is_rival = |one: &Choice| one.variant != chosen.variant && one.whole_workspace() <= workspace;
         let mut all = Vec::from_iter(self.planner.variants(&planned.demand, spec.backend).filter(is_rival));
         all.sort_by_key(|one| one.time);
         all.insert(0, chosen);
