@@ -39,6 +39,7 @@ from adapters import (
     tied_scores,
     torch_events,
 )
+from server_ranks import ALONE, coordinator, fail_once, on_ranks, three_steps
 from sglang.srt import plugins, runtime_context
 from sglang.srt.layers import sampler
 from sglang.srt.layers.attention.dsa import dsa_indexer_metadata, dsa_topk_backend
@@ -635,6 +636,44 @@ def test_a_refused_draw_goes_to_the_original(samplers, monkeypatch):
         tokens = tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [1e-6] * 3, [0] * 3))
     assert lines == ["the sampler is left to the original: out of memory"]
     assert tokens.tolist() == scores(3, 5000).argmax(-1).tolist()
+
+
+def flat_draw_of(with_sampler):
+    return lambda: tokens_of(with_sampler, torch.zeros(3, 5000), batch_of([900] * 3, [0.9] * 3, [0] * 3))
+
+
+@pytest.mark.parametrize("failing", [(), (1,), (0, 1, 2, 3)], ids=str)
+@pytest.mark.parametrize("layout", ["tensor parallel", "data parallel attention", "context parallel attention"])
+def test_if_the_first_draw_fails_all_ranks_with_the_same_rows_fall_back(samplers, monkeypatch, layout, failing):
+    def of_rank(rank):
+        parallel = SimpleNamespace(tp_group=coordinator([0, 1, 2, 3]), attn_tp_group=coordinator([0, 1], [2, 3]))
+        parallel.attn_cp_group = coordinator([0, 2], [1, 3]) if layout.startswith("context") else ALONE
+        parallel.attn_cp_size = parallel.attn_cp_group.world_size
+        sampler.get_parallel, sampler.is_dp_attention_enabled = lambda: parallel, lambda: "attention" in layout
+        if rank in failing:
+            fail_once(_draw, "sample", RuntimeError("the driver is too old"))
+        return three_steps(flat_draw_of(sampler.create_sampler()))
+
+    found = on_ranks(monkeypatch, of_rank, 4)
+    ours, theirs = (three_steps(flat_draw_of(each))[0] for each in samplers)
+    assert ours != theirs
+    falling_back = range(0 if not failing else 2 if (layout, failing) == ("data parallel attention", (1,)) else 4)
+    expected = [(theirs, 1) if rank in falling_back else (ours, 0) for rank in range(4)]
+    assert [(tokens, len(lines)) for tokens, lines in found] == expected
+
+
+def test_no_rank_falls_back_alone_later(samplers, monkeypatch):
+    def of_rank(rank):
+        parallel = SimpleNamespace(tp_group=coordinator([0, 1]))
+        sampler.get_parallel = lambda: parallel
+        step = flat_draw_of(sampler.create_sampler())
+        step()
+        fail_once(_draw, "sample", RuntimeError("a launch has failed"))
+        with logged(), pytest.raises(RuntimeError) as raised:
+            step()
+        return str(raised.value)
+
+    assert on_ranks(monkeypatch, of_rank) == ["a launch has failed"] * 2
 
 
 def test_the_check_ignores_the_tail_of_a_row_without_a_filter(samplers, monkeypatch):

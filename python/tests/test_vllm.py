@@ -34,10 +34,12 @@ from adapters import (
     tied_scores,
     torch_events,
 )
+from server_ranks import ALONE, coordinator, fail_once, on_ranks, three_steps
 from torch.testing import assert_close
 from vllm import _custom_ops as ops
 from vllm import logger, plugins
 from vllm.config.logging import LoggingConfig
+from vllm.distributed import parallel_state
 from vllm.model_executor.layers.fused_moe.router import (
     dsv4_topk,
     fused_topk_bias_router,
@@ -49,8 +51,9 @@ from vllm.models.qwen4_exp.nvidia.ops import qsa_indexer
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
 from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p_pytorch
 from vllm.v1.worker.gpu import model_runner
+from vllm.v1.worker.gpu.input_batch import InputBatch, InputBuffers
+from vllm.v1.worker.gpu.sample import batch_shard, states
 from vllm.v1.worker.gpu.sample import sampler as gpu_sampler
-from vllm.v1.worker.gpu.sample import states
 
 from cluster_topk import sample, select
 from cluster_topk.integrations import _draw, _filter, _indexer, _log, _order
@@ -436,7 +439,6 @@ def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
         monkeypatch.setattr(module, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
     # The sampler itself reaches neither.
     runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
-    runner.vllm_config.parallel_config.enable_batch_sharded_sampling = False
     runner.model.compute_logits.return_value = torch.zeros(1, 9).bfloat16()
     monkeypatch.setattr(model_runner, "InputBatch", MagicMock())
     model_runner.GPUModelRunner._dummy_sampler_run(runner, torch.zeros(1, 4))
@@ -485,37 +487,110 @@ def test_a_row_without_any_token_gives_a_valid_one():
     assert drawn_by_their_sampler(logits, ints(2, 2, 3), None).tolist() == [0, 0, 2]
 
 
+def in_groups(tensor_parallel, context_parallel=ALONE):
+    """For a process of `on_ranks`."""
+    parallel_state._TP, parallel_state._PP, parallel_state._PCP = tensor_parallel, ALONE, context_parallel
+
+
+def flat_draw():
+    return drawn_by_their_sampler(torch.zeros(4, 5000), None, torch.full((4,), 0.9))
+
+
+def step_of_the_runner(rank, is_sharded):
+    """The tokens that this rank samples with `--enable-batch-sharded-sampling`, without Triton's kernels."""
+    cpu, tokens = torch.device("cpu"), []
+    for name in ("_build_shard_plan_kernel", "_pack_sampler_output_kernel", "_unpack_gathered_output_kernel"):
+        setattr(batch_shard, name, MagicMock())
+    batch_shard.triton = SimpleNamespace(next_power_of_2=lambda number: 2 ** (number - 1).bit_length())
+    batch_shard.tensor_model_parallel_all_gather = model_runner.all_to_all_vocab_shards = MagicMock()
+    parallel = SimpleNamespace(rank=rank, enable_batch_sharded_sampling=True)
+    config = SimpleNamespace(parallel_config=parallel, speculative_config=None)
+    model_runner.maybe_reserve_topk_topp_workspace(config, cpu, 5000)
+
+    def their_sampler(logits, batch):
+        tokens.extend(flat_draw().tolist())
+        return MagicMock(sampled_token_ids=torch.zeros(4, 1))
+
+    runner = MagicMock(device=cpu, masked_token_ids=None, sampler=MagicMock(side_effect=their_sampler))
+    runner.sampler.get_logprobs_dims.return_value = None
+    # The runner has none for a model without `compute_logits_local`.
+    runner.batch_sharder = batch_shard.BatchSharder(8, 1, cpu, False) if is_sharded else None
+    batch = InputBatch.make_dummy(8, 8, InputBuffers(8, 8, cpu))
+    torch.manual_seed(0)
+    model_runner.GPUModelRunner.sample(runner, MagicMock(), batch, None)
+    return tokens
+
+
 @pytest.mark.parametrize("is_sharded", [False, True])
-def test_ranks_that_draw_other_rows_have_other_random_numbers(monkeypatch, is_sharded):
-    from cluster_topk.integrations import vllm as adapter
-
-    def tokens_of(rank):
-        parallel = SimpleNamespace(rank=rank, enable_batch_sharded_sampling=is_sharded)
-        config = SimpleNamespace(parallel_config=parallel, speculative_config=None)
-        model_runner.maybe_reserve_topk_topp_workspace(config, torch.device("cpu"), 5000)
+def test_only_ranks_that_sample_other_rows_have_other_random_numbers(monkeypatch, is_sharded):
+    def of_rank(rank):
+        in_groups(coordinator([0, 1], [2, 3]), coordinator([0, 2], [1, 3]))
+        in_step = step_of_the_runner(rank, is_sharded)
         torch.manual_seed(0)
-        return drawn_by_their_sampler(torch.zeros(4, 5000), None, torch.full((4,), 0.9))
+        return in_step, flat_draw().tolist()
 
-    monkeypatch.setattr(adapter, "_position", 0)
-    assert (tokens_of(0) == tokens_of(1)).tolist() == [not is_sharded] * 4
+    tokens, outside_a_step = zip(*on_ranks(monkeypatch, of_rank, 4), strict=True)
+    assert [one == other for one, other in zip(*tokens[:2], strict=True)] == [not is_sharded] * 4
+    assert tokens[2:] == tokens[:2]
+    assert outside_a_step == (tokens[0],) * 4
 
 
-def test_no_rank_alone_leaves_the_draw_to_the_original(flashinfer, monkeypatch):
-    def draw(error):
-        with monkeypatch.context() as patch:
-            patch.setattr(_draw, "sample", MagicMock(side_effect=error, wraps=sample))
-            return sampler.flashinfer_sample(scores(2, 100), ints(1, 1), None).tolist()
+def test_a_rank_with_rows_of_its_own_falls_back_alone(flashinfer, monkeypatch):
+    def of_rank(rank):
+        in_groups(coordinator([0, 1]))
+        if rank == 1:
+            fail_once(_draw, "sample", RuntimeError("a launch has failed"))
+        return step_of_the_runner(rank, is_sharded=True)
 
-    monkeypatch.setattr(torch.distributed, "is_initialized", lambda: True)
-    monkeypatch.setattr(torch.distributed, "get_world_size", lambda: 2)
-    best = scores(2, 100).argmax(-1).tolist()
-    with logged() as lines:
-        with pytest.raises(torch.cuda.OutOfMemoryError):
-            draw(torch.cuda.OutOfMemoryError())
-        assert draw(RuntimeError("the driver is too old")) == draw(None) == draw(TypeError("it is new")) == best
-        with pytest.raises(RuntimeError, match="a launch has failed"):
-            draw(RuntimeError("a launch has failed"))
-    assert len(complaints(lines)) == 2
+    assert [tokens == [0] * 4 for tokens in on_ranks(monkeypatch, of_rank)] == [False, True]
+
+
+def tied_survivors():
+    """Of equal logits, their torch code keeps the last ones and ours the first."""
+    return sampler.apply_top_k_top_p(torch.zeros(1, 10), None, torch.tensor([0.5])).isfinite()
+
+
+# The function of ours that fails, and a step that calls it.
+STEPS = {"the draw": (_draw, "sample", flat_draw), "the filter": (_filter, "filter_logits", tied_survivors)}
+
+
+@pytest.mark.parametrize("failing", [(), (3,), (0, 1, 2, 3)], ids=str)
+@pytest.mark.parametrize("name", STEPS)
+def test_if_the_first_call_fails_on_any_rank_all_fall_back(flashinfer, monkeypatch, name, failing):
+    module, function, step = STEPS[name]
+    monkeypatch.setattr(sampler, "HAS_TRITON", False)
+
+    def of_rank(rank):
+        in_groups(coordinator([0, 1], [2, 3]), coordinator([0, 2], [1, 3]))
+        if rank in failing:
+            fail_once(module, function, RuntimeError("the driver is too old"))
+        return three_steps(step)
+
+    found = on_ranks(monkeypatch, of_rank, 4)
+    if failing:
+        monkeypatch.setattr(module, function, MagicMock(side_effect=RuntimeError))
+    tokens, _ = three_steps(step)
+    assert [each for each, _ in found] == [tokens] * 4
+    why = [f"it has failed on rank {rank}: the driver is too old" for rank in failing[:1]]
+    assert [[line.partition("original: ")[2] for line in lines] for _, lines in found] == [why] * 4
+
+
+@pytest.mark.parametrize("name", STEPS)
+def test_no_rank_falls_back_alone_later(flashinfer, monkeypatch, name):
+    module, function, step = STEPS[name]
+
+    def of_rank(rank):
+        in_groups(coordinator([0, 1]))
+        step()
+        for error in (torch.cuda.OutOfMemoryError(), RuntimeError("a launch has failed")):
+            fail_once(module, function, error)
+            with logged(), pytest.raises(type(error)):
+                step()
+        # All ranks have the same arguments.
+        fail_once(module, function, TypeError("it is new"))
+        return three_steps(step)[1]
+
+    assert [[line[-9:] for line in lines] for lines in on_ranks(monkeypatch, of_rank)] == [["it is new"]] * 2
 
 
 def test_a_batch_without_a_filter_is_not_announced():

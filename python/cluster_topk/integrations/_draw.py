@@ -34,6 +34,12 @@ def prepare_draw(like: Any, *, knows_most_k: bool = True) -> None:
     compile_once(("the draw",), like, prepare)
 
 
+def try_draw(logits: Tensor, *, knows_most_k: bool = True) -> None:
+    """Raises if this rank cannot sample. It leaves torch's generator as it is."""
+    prepare_draw(logits, knows_most_k=knows_most_k)
+    drawn(logits[:1], None, seed=0, position=0, top_p=0.5)
+
+
 def drawn(logits: Tensor, most_k: int | None, **rule: Any) -> Tensor:
     """`sample`, for `ks` of at most `most_k`. A `rule` without a seed gets new ones."""
     rows, vocabulary = logits.shape

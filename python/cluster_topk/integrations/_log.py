@@ -42,10 +42,6 @@ def announce(name: str) -> None:
         inform(f"{name} has served its first call")
 
 
-def is_announced(name: str) -> bool:
-    return name in _said
-
-
 def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> bool:
     """Lets `prepare` load the kernels for `what` on the GPU of `like`, once. False if that cannot be done now."""
     if is_compiling():

@@ -16,6 +16,7 @@ from _cluster_topk_autoload import new_complaint
 from .. import _native, set_dependent_launches
 from .._torch.framework import TORCH
 from . import _log, _table
+from ._agreement import Agreement, Groups
 from ._comparison import Keys, compare, timed
 
 # With these ours leaves a call to the original. The package has written nothing then. The last is for a private
@@ -50,18 +51,14 @@ def indexer(ours: _Function) -> _Function:
     return ours
 
 
-def draw(ours: _Function) -> _Function:
-    """Marks a function of ours that draws other tokens than the original, so that all ranks must take the same one."""
-    vars(ours)["is_draw"] = True
-    return ours
+def on_all_ranks(groups: Callable[..., Groups], trial: Callable[..., object]) -> Callable[[_Function], _Function]:
+    """Marks a function of ours that decides tokens, so that all ranks use it or none does. See `Agreement`."""
 
+    def mark(ours: _Function) -> _Function:
+        vars(ours)["agreement"] = Agreement(groups, trial)
+        return ours
 
-def _would_part_the_ranks(name: str, ours: Callable[..., Served], refusal: Exception) -> bool:
-    """Whether the others may go on with ours. They share what is wrong with a call, or with the GPU from the start."""
-    if not (hasattr(ours, "is_draw") and isinstance(refusal, RuntimeError) and torch.distributed.is_initialized()):
-        return False
-    is_own = isinstance(refusal, torch.cuda.OutOfMemoryError) or _log.is_announced(name)
-    return is_own and bool(torch.distributed.get_world_size() > 1)
+    return mark
 
 
 def _caveat(is_indexer: bool) -> str:
@@ -93,7 +90,11 @@ def is_recorded(x: torch.Tensor) -> bool:
 
 def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Calls ours, or the original if ours refuses. In a check it calls both, and returns the original's result."""
+    # Compiled code has no fallback: it raises an error of a kernel.
+    agreement: Agreement | None = None if torch.compiler.is_compiling() else getattr(ours, "agreement", None)
     try:
+        if agreement is not None:
+            agreement.expect(*args, **kwargs)
         if not is_checking():
             served = ours(*args, **kwargs)
             if not served.is_idle:
@@ -104,7 +105,7 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
             expect(not is_recorded(tensor), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
         checked = None if _is_within_original.get() else timed(tensors, ours, *args, **kwargs)
     except REFUSALS as refusal:
-        if _would_part_the_ranks(name, ours, refusal):
+        if agreement is not None and agreement.forbids_fallback(refusal, *args, **kwargs):
             raise
         # torch's compiler cannot format an exception.
         leave_to_original(name, ours, refusal.args[0] if refusal.args else type(refusal))

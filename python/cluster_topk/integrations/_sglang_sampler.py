@@ -7,11 +7,12 @@ import torch
 from sglang.srt.layers import sampler as theirs
 from torch import Tensor
 
+from ._agreement import Groups, cpu_groups
 from ._comparison import Keys
-from ._draw import ROUNDING, drawn, prepare_draw
+from ._draw import ROUNDING, drawn, prepare_draw, try_draw
 from ._filter import filtered, prepare_filter
 from ._log import warn_once
-from ._replacement import REFUSALS, Served, draw, expect, fits, serve
+from ._replacement import REFUSALS, Served, expect, fits, on_all_ranks, serve
 
 # Their top-p does not depend on the other filters.
 _TOP_P_AMONG = "vocabulary"
@@ -29,9 +30,21 @@ def register() -> bool:
     return Sampler in theirs._CUSTOM_SAMPLER_FACTORIES.values()
 
 
+def _groups_with_the_same_rows() -> Groups:
+    """As their sampler chooses its `tp_sync_group` and `cp_sync_group`."""
+    if not torch.distributed.is_initialized():
+        return ()
+    parallel = theirs.get_parallel()
+    if not theirs.is_dp_attention_enabled():
+        return cpu_groups([parallel.tp_group])
+    return cpu_groups([parallel.attn_tp_group, *([parallel.attn_cp_group] if parallel.attn_cp_size > 1 else [])])
+
+
 class Sampler(theirs.Sampler):
     def __init__(self) -> None:
         super().__init__()
+        # A draft model is built with groups of its own.
+        self.groups_with_the_same_rows = _groups_with_the_same_rows()
         # The first request with a filter or a seed may come at any time.
         if torch.cuda.is_initialized():
             # What fails here fails again in the first call, which says why.
@@ -48,7 +61,10 @@ class Sampler(theirs.Sampler):
         return serve("the sampler", _forward, original, *arguments, **kwargs)
 
 
-@draw
+@on_all_ranks(
+    groups=lambda self, *_, **__: self.groups_with_the_same_rows,
+    trial=lambda self, logits_output, *_, **__: try_draw(logits_output.next_token_logits),
+)
 def _forward(
     self: Any,
     logits_output: Any,

@@ -12,32 +12,35 @@ import torch
 from torch import Tensor
 
 from . import _log, _order
+from ._agreement import Groups, cpu_groups
 from ._comparison import Keys
-from ._draw import ROUNDING, drawn, prepare_draw
+from ._draw import ROUNDING, drawn, prepare_draw, try_draw
 from ._filter import filtered, prepare_filter, survivors
 from ._indexer import keys_at, select_into
 from ._replacement import (
     REFUSALS,
     Served,
-    draw,
     expect,
     fits,
     indexer,
     install_parts,
     is_checking,
     is_recorded,
+    on_all_ranks,
     owner_of,
     replaced,
 )
 from ._router import keys_of, routed
 
 _SAMPLER = "vllm.v1.sample.ops.topk_topp_sampler"
+_BATCH_SHARD = "vllm.v1.worker.gpu.sample.batch_shard"
+_PARALLEL_STATE = "vllm.distributed.parallel_state"
 _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
 _installed: set[Callable[..., Served]] = set()
-# The position of all draws. Where each rank draws other rows, it keeps their random numbers apart.
-_position = 0
+# While the runner samples a sharded batch, this rank's place in the tensor-parallel group. Otherwise None.
+_batch_shard: int | None = None
 
 
 def install(parts: Sequence[str]) -> None:
@@ -91,18 +94,47 @@ def _replace_sampler() -> bool:
 
     @functools.wraps(reserve)
     def warm_up(vllm_config: Any, device: torch.device, vocab_size: int) -> None:
-        global _position
         reserve(vllm_config, device, vocab_size)
-        parallel = vllm_config.parallel_config
-        _position = parallel.rank if parallel.enable_batch_sharded_sampling else 0
         # What fails here fails again in the first call, which says why.
         with suppress(*REFUSALS):
             prepare_filter(like := torch.empty(0, dtype=torch.float32, device=device))
             prepare_draw(like, knows_most_k=False)
 
+    # First, so that nothing is replaced if it fails.
+    _follow_batch_sharding()
     if is_replaced := _replace(_SAMPLER, *functions):
         _rebind(owner, reserve.__name__, warm_up)
     return is_replaced
+
+
+@functools.cache
+def _follow_batch_sharding() -> None:
+    """Keeps `_batch_shard` up to date. vLLM's flag does not tell: it stays set for a model that cannot shard."""
+    module = pkgutil.resolve_name(_BATCH_SHARD)
+    shard, gather = module.BatchSharder.shard_sampler_inputs, module.gather_sampler_output
+
+    @functools.wraps(shard)
+    def begin(self: Any, *args: Any, **kwargs: Any) -> Any:
+        global _batch_shard
+        inputs = shard(self, *args, **kwargs)
+        _batch_shard = self.tp_rank
+        return inputs
+
+    @functools.wraps(gather)
+    def end(*args: Any, **kwargs: Any) -> Any:
+        global _batch_shard
+        _batch_shard = None
+        return gather(*args, **kwargs)
+
+    _rebind(module.BatchSharder, shard.__name__, begin)
+    _rebind(module, gather.__name__, end)
+
+
+def _groups_with_the_same_rows(*_: Any, **__: Any) -> Groups:
+    state = sys.modules.get(_PARALLEL_STATE)
+    if state is None or not state.model_parallel_is_initialized():
+        return ()
+    return cpu_groups([state.get_pcp_group(), *([state.get_tp_group()] if _batch_shard is None else [])])
 
 
 def _indices(backend: str, rows: int, indices: Tensor, k: int) -> Tensor:
@@ -156,6 +188,8 @@ def _topk(
     return Served(None, lambda _: keys_at(logits, out, out))
 
 
+# The original may keep other tokens among equal logits, and within rounding of top-p.
+@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: filtered(logits[:1], top_p=0.5))
 def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Served:
     if k is None and p is None:
         return Served(logits, survivors, is_idle=True)
@@ -167,7 +201,7 @@ def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Ser
 
 
 # Its batches have no greedy or seeded request. Their temperatures and min-p have been applied.
-@draw
+@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: try_draw(logits, knows_most_k=False))
 def flashinfer_sample(
     logits: Tensor,
     k: Tensor | None,
@@ -183,7 +217,9 @@ def flashinfer_sample(
         is_among = kept.gather(1, tokens.long()[:, None]) > -torch.inf
         return Keys(kept.where(is_among, -torch.inf).double().sort(descending=True).values)
 
-    return Served(drawn(logits, None, position=_position, **rule), keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
+    # All ranks seed torch's generator alike. Where they sample different rows, the position keeps them independent.
+    tokens = drawn(logits, None, position=_batch_shard or 0, **rule)
+    return Served(tokens, keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
 
 
 def _kept_by_vllm(logits: Tensor, k: Tensor | None, p: Tensor | None, ours: Keys) -> Keys:
