@@ -325,6 +325,15 @@ impl<'py> Framework<'py> {
         self.import(array.name, view, &[array.dtype])
     }
 
+    /// A view of the first row along the last dimension. The array is not empty.
+    pub(crate) fn first_row(&self, array: &Array<'py>) -> PyResult<Array<'py>> {
+        let view = self.call(intern!(self.py(), "first_row"), (&array.object,))?;
+        let row = self.import(array.name, view, &[array.dtype])?;
+        // A subclass or a mode of torch can change what indexing does.
+        row.expect_shape(&array.shape[array.shape.len() - 1..])?;
+        Ok(row)
+    }
+
     /// A view of a new array of one dimension, which keeps that alive. The `strides` count elements.
     pub(crate) fn strided(
         &self,

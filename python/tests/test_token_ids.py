@@ -1,9 +1,11 @@
 """`sample` with `ids` or an `id_offset` draws what the whole row would."""
 
+import tracemalloc
+
 import numpy as np
 import pytest
 
-from cluster_topk import merge, sample, topk
+from cluster_topk import Accumulator, merge, sample, topk
 
 DRAW = {"seed": 7, "position": 3, "temperature": 0.8}
 FILTERS = {"top_p": 0.9, "survivors": True, "log_probabilities": "survivors"}
@@ -30,6 +32,48 @@ def test_a_reduced_vocabulary_with_an_empty_place(kind, dtype):
     given = ids.tolist() if dtype == "list" else kind.put(ids.astype(dtype))
     expected = sample(kind.put(whole), mask=kind.put(np.isin(np.arange(300), ids)), **DRAW).tokens
     assert kind.get(sample(kind.put(reduced), ids=given, **DRAW).tokens).tolist() == kind.get(expected).tolist()
+
+
+@pytest.mark.parametrize("dtype", ["int64", "int32", "uint32"])
+@pytest.mark.parametrize("step", [1, 2])
+def test_a_broadcast_row_of_ids(kind, dtype, step):
+    whole, ids = logits(2, 3, 40), np.r_[-1, np.arange(40 * step - 1, 0, -1)].astype(dtype)
+    broadcast = kind.xp.broadcast_to(kind.put(ids)[::step], whole.shape)
+    copied = kind.put(np.broadcast_to(ids[::step], whole.shape))
+    for call in (
+        lambda x, ids: sample(x, 9, ids=ids, **DRAW, **FILTERS),
+        lambda x, ids: Accumulator(5).add(x, ids=ids),
+    ):
+        assert kind.lists(call(kind.put(whole), broadcast)) == kind.lists(call(kind.put(whole), copied))
+
+
+def most_bytes(kind, call):
+    """The largest array that the framework allocates during a call, or for NumPy a bound of it."""
+    if kind.is_torch:
+        with kind.xp.autograd.profiler.profile(profile_memory=True) as profile:
+            call()
+        return max(event.cpu_memory_usage for event in profile.function_events)
+    tracemalloc.start()
+    try:
+        call()
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.only("numpy", "torch")
+@pytest.mark.parametrize("dtype", ["int64", "int32"])
+def test_a_broadcast_row_of_ids_is_not_copied_for_each_row(kind, dtype):
+    x, ids = kind.put(logits(64, 5000)), kind.put(np.arange(5000), dtype)
+    broadcast = kind.xp.broadcast_to(ids, x.shape)
+    calls = [lambda: sample(x, 5, ids=broadcast, **DRAW), lambda: Accumulator(5).add(x, ids=broadcast)]
+    if kind.is_torch:
+        mapped = kind.xp.vmap(lambda x: sample(x, 5, ids=ids, seed=kind.xp.ones(x.shape[:-1]).long(), position=0)[0])
+        calls += [lambda: mapped(x), lambda: mapped(x.view(8, 8, -1)), lambda: kind.xp.vmap(mapped)(x.view(8, 8, -1))]
+    for call in calls:
+        # The first call may import modules.
+        call()
+        assert most_bytes(kind, call) < 2 * 5000 * 8
 
 
 def test_the_winners_of_shards(kind):

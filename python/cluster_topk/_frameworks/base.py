@@ -119,6 +119,10 @@ class Framework(ABC):
         """A view in which `dim` is the last dimension."""
         return self.moved_dim(self.plain(x), dim, -1)
 
+    def first_row(self, x: Any) -> Any:
+        """A view of the first row along the last dimension."""
+        return self.plain(x)[(0,) * (len(x.shape) - 1)]
+
     def flattened(self, name: str, x: Any) -> Any:
         """An argument in one dimension, which may be a copy."""
         scalars.expect_readable(name, x)

@@ -111,8 +111,11 @@ fn id_rows<'py>(
     length: usize,
 ) -> PyResult<(Buffer, usize)> {
     let ids = inputs.given(given, Elements::INT64)?;
+    ids.expect_shape(&with_last(if ids.shape.len() < 2 { &[] } else { rows }, length))?;
+    // A row that is broadcast is read, converted and checked only once.
+    let is_broadcast = ids.step(0..ids.shape.len() - 1) == Some(0);
+    let ids = if is_broadcast { inputs.framework.first_row(&ids)? } else { ids };
     let is_shared = ids.shape.len() < 2;
-    ids.expect_shape(&with_last(if is_shared { &[] } else { rows }, length))?;
     let ids = if ids.dtype == KeyType::U32 { inputs.framework.signed_ids(&ids)? } else { ids };
     Ok((inputs.readable(ids, Elements::INT64)?, if is_shared { 0 } else { length }))
 }
