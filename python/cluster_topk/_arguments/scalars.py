@@ -9,6 +9,7 @@ from .._torch.probes import (
     holds,
     is_bool_tensor,
     is_float_symbol,
+    is_open,
     is_symbol,
     is_tensor,
     is_traced_numpy_number,
@@ -61,7 +62,7 @@ def expect_one_k(k: Any) -> None:
 def expect_within_limit(what: str, number: Any) -> None:
     """Refuses too large a number, for a caller that would copy arrays before the native module does so."""
     # A condition on a symbol would limit the sizes of an exported program.
-    if isinstance(number, int) and holds(number > MOST_K):
+    if isinstance(number, int) and not is_open(number) and number > MOST_K:
         raise ValueError(f"{what} is {number}: it must be at most {MOST_K}")
 
 

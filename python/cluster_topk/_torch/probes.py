@@ -91,6 +91,15 @@ def _refuse_unreadable_number(compiler: Any) -> None:
         )
 
 
+def is_open(number: Any) -> bool:
+    """Whether a trace may leave its value open. `is_symbol` cannot tell in Dynamo, which shows a symbol as an int."""
+    if not is_compiling():
+        return is_symbol(number)
+    shapes = sys.modules["torch.fx.experimental.symbolic_shapes"]
+    # Older versions of torch cannot tell.
+    return not (hasattr(shapes, "has_static_value") and shapes.has_static_value(number))
+
+
 def holds(condition: Any) -> bool:
     """A comparison of integers. It counts as false if a trace cannot tell, because one of them depends on data."""
     shapes: Any = sys.modules.get("torch.fx.experimental.symbolic_shapes")
