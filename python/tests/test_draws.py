@@ -153,3 +153,41 @@ def test_the_randomness_of_vmap(kind, rows, form):
     compiled = torch.compile(torch.vmap(draw, randomness="different"), fullgraph=True, backend="aot_eager")
     assert len(compiled(x).unique()) == different.numel()
     torch.compiler.reset()
+
+
+@pytest.mark.only("torch", "torch-cuda")
+@pytest.mark.parametrize("rows", [(), (3,)])
+@pytest.mark.parametrize("form", ["a number", "one for each row"])
+def test_different_randomness_needs_no_mapped_argument(kind, rows, form):
+    torch = kind.xp
+    x, items = torch.zeros(*rows, 20_000, device=kind.device), torch.arange(4)
+    seed = 7 if form == "a number" else torch.arange(x[..., 0].numel(), device=kind.device).reshape(rows)
+
+    class Draw(torch.nn.Module):
+        def forward(self, x, seed):
+            return sample(x, seed=seed, position=0).tokens
+
+    def seeded(function, *arguments):
+        torch.manual_seed(0)
+        return function(*arguments)
+
+    def unmapped(draw, randomness="different"):
+        return torch.vmap(lambda _: draw(x, seed), randomness=randomness)
+
+    with_mapped_logits = seeded(torch.vmap(Draw(), (0, None), randomness="different"), x.expand(4, *x.shape), seed)
+    assert len(with_mapped_logits.unique()) == with_mapped_logits.numel()
+    for draw in (Draw(), torch.export.export(Draw(), (x, seed)).module()):
+        assert seeded(unmapped(draw), items).tolist() == with_mapped_logits.tolist()
+    for randomness in ("same", "error"):
+        assert unmapped(Draw(), randomness)(items).tolist() == [Draw()(x, seed).tolist()] * 4
+    for outer, inner, count in [
+        ("different", "different", 8),
+        ("different", "same", 2),
+        ("same", "different", 4),
+        ("error", "different", 4),
+    ]:
+        found = seeded(torch.vmap(unmapped(Draw(), inner), randomness=outer), items.expand(2, 4))
+        assert len(found.unique()) == count * x[..., 0].numel(), (outer, inner)
+    compiled = torch.compile(unmapped(Draw()), fullgraph=True, backend="aot_eager")
+    assert len(seeded(compiled, items).unique()) == with_mapped_logits.numel()
+    torch.compiler.reset()

@@ -95,7 +95,7 @@ def sample(
             seeds a sequence draws the same tokens at any place of a batch. One seed for several rows is the batch's,
             and makes them independent. Under `torch.vmap` each item draws what a call of its own would. The exception
             is `randomness="different"` with a seed that is not mapped: torch's generator then gives each item another
-            one. That needs some mapped argument, such as `logits`; without any the call draws once for all items.
+            one, even if no argument is mapped.
         position: Which token of the sequence is drawn. Advance it with each token. Rows with equal positions and equal
             entries in an array of seeds share their random numbers. So a draft and its target mostly agree, and
             speculative decoding can compare their tokens. A verification by rejection assumes independent draws, and

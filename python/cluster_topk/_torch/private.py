@@ -67,14 +67,12 @@ SCHEMA = Private("2.0", "torch:ops.aten.topk.default._schema")
 LIBRARY = Private("2.4", "torch._library.custom_ops:CustomOpDef._lib")
 BELOW_AUTOGRAD = Private("2.0", "torch._C:_AutoDispatchBelowAutograd")
 MODE_STACK = Private("2.0", "torch.utils._python_dispatch:_get_current_dispatch_mode_stack")
-# Without these `vmap` of a draw raises. They let its rule call torch's generator, and tell the randomness around it.
-TRANSFORMS = Private("2.1", "torch._C._functorch:get_interpreter_stack")
-AS_VMAP = Private("2.0", "torch._C._functorch:CVmapInterpreterPtr")
-WITHOUT_TRANSFORMS = Private("2.0", "torch._C:_DisableFuncTorch")
+# Without these `vmap` of `sample` raises. They list the active transforms, hide a call from some of them, and tell
+# whether a `vmap` maps a tensor.
+TRANSFORMS = Private("2.3", "torch._functorch.pyfunctorch:retrieve_all_functorch_interpreters")
 EXCLUDING_KEYS = Private("2.1", "torch._C:_ExcludeDispatchKeyGuard")
-# Only torch 2.5 needs these, too, for its rules of `vmap`.
-INTERPRETER = Private("2.0", "torch._C._functorch:peek_interpreter_stack")
 UNWRAP_BATCHED = Private("2.0", "torch._C._functorch:_unwrap_batched")
+# Only torch 2.5 needs this one, too, for its rules of `vmap`.
 ADD_BATCH_DIM = Private("2.0", "torch._C._functorch:_add_batch_dim")
 
 # Without the first `torch.export.save` refuses a program that returns one of our named tuples. The second has those

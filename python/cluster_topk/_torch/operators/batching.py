@@ -26,10 +26,9 @@ def register_rule(library: torch.library.Library, name: str, rule: Callable[...,
     add_batch_dim = private.ADD_BATCH_DIM.get()
 
     def kernel(*arguments: Any, **options: Any) -> Any:
-        interpreter = private.INTERPRETER.get()()
-        level = interpreter.level()
-        vmap = private.AS_VMAP.get()(interpreter)
-        info = SimpleNamespace(batch_size=vmap.batchSize(), randomness=vmap.randomness().name.lower())
+        vmap = private.TRANSFORMS.get()()[-1]
+        level = vmap.level()
+        info = SimpleNamespace(batch_size=vmap.batch_size())
         unwrapped = []
         in_dims = []
         for argument in arguments:

@@ -1,7 +1,7 @@
 """What every operator has."""
 
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from typing import Any
 
 import torch
@@ -23,6 +23,7 @@ def define(
     *,
     schema: str | None = None,
     check_others: _Function | None = None,
+    in_every_vmap: _Function | None = None,
 ) -> None:
     """Defines `torch.ops.cluster_topk.<name>`. Exported programs name it, so its parameters can only be added to.
 
@@ -34,6 +35,7 @@ def define(
         differentiable: The form with derivatives, which `gradients.py` describes.
         schema: The parameters and results, unless the annotations of `run` give them.
         check_others: Refuses a derivative of another argument than the first.
+        in_every_vmap: Runs before the rule, and also if no argument is mapped. It gets the operator first, too.
     """
     definition = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
 
@@ -47,6 +49,8 @@ def define(
     # any other would stay, and older versions refuse to replace them.
     library = getattr(definition, private.LIBRARY.name)
     register_rule(library, name, batched)
+    if in_every_vmap is not None:
+        library.impl(name, partial(in_every_vmap, getattr(torch.ops.cluster_topk, name).default), "FuncTorchVmapMode")
     register_gradient(library, name, differentiable, check_others)
 
 

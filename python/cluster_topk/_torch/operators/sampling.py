@@ -7,24 +7,21 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, bits, flag, integer, number, word, wrong_class
+from ..._arguments.scalars import MOST_K, bits, flag, word
 from .. import private
 from ..calls.operands import array, computed, expect_rows, expect_tensor, fake_items, is_array, varies, written
 from ..calls.refusals import expect_no_gradient, refuse_derivative, refusing_gradient
+from ..calls.sampling import PARAMETERS, parsed_parameter, parsed_sample
 from ..derivatives.kept import kept_logits
 from ..framework import TORCH
 from ..probes import holds, is_traced_numpy_number
 from .batching import InDims, batch_first, for_each_row, lined_up, mask_for_each_row, one_by_one, stacked
 from .definition import define
 from .lean import register_lean
-from .seeds import seeds_of_items
+from .seeds import SEEDS, in_every_vmap, seeds_of_items, with_seeds_place
 
 # With the largest value of each that compiled code passes as an array.
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
-# The parameters of sampling. An operator takes each either as a number or as an array.
-_PARAMETERS = ("seed", "position", *_FLOATS)
-# The place of `seed_array` among the arguments of `sample`.
-_SEEDS = 4
 
 
 def _sample(
@@ -50,7 +47,7 @@ def _sample(
     max_k: int | None = None,
     id_offset: int = 0,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
-    return _native.sample(TORCH, logits, _with_arrays({**locals()}, _PARAMETERS))
+    return _native.sample(TORCH, logits, _with_arrays({**locals()}, PARAMETERS))
 
 
 def _filter_logits(
@@ -167,13 +164,10 @@ def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **optio
 
 
 def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
-    """The items draw as in a loop, unless they share their seeds and are to have different randomness."""
-    # torch leaves out trailing arguments that have their default.
-    missing = [None] * (_SEEDS + 1 - len(arguments))
-    batched = batch_first(info.batch_size, in_dims, arguments) + missing
-    are_independent = info.randomness == "different" and [*in_dims, *missing][_SEEDS] is None
+    """The items draw as in a loop. `in_every_vmap` has given those with different randomness their own seeds."""
+    batched = with_seeds_place(batch_first(info.batch_size, in_dims, arguments))
     logits = batched[0]
-    batched[_SEEDS] = seeds = seeds_of_items(logits, batched[_SEEDS], options.get("seed", 0), are_independent)
+    batched[SEEDS] = seeds = seeds_of_items(logits, batched[SEEDS], options.get("seed", 0))
     # The rows of an item that has one seed count from 0, and those of a call can do so only once.
     if logits.dim() < 2 or (seeds.dim() == 1 and logits.dim() > 2 and info.batch_size > 0):
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
@@ -181,7 +175,13 @@ def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, 
 
 
 define(
-    "sample", _sample, _fake_sample, _batched_sample, _sample_with_gradient, check_others=_check_derivatives_of_sample
+    "sample",
+    _sample,
+    _fake_sample,
+    _batched_sample,
+    _sample_with_gradient,
+    check_others=_check_derivatives_of_sample,
+    in_every_vmap=in_every_vmap,
 )
 define("filter_logits", _filter_logits, _fake_filter, _batched, _filter_with_gradient)
 register_lean("sample", _sample)
@@ -197,55 +197,34 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
     """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
     arrays = []
     numbers = {}
-    for name in _PARAMETERS:
+    for name in PARAMETERS:
         if name not in given:
             continue
-        value = given[name]
+        value = parsed_parameter(name, given[name])
         if isinstance(value, Tensor) and _is_number_on_host(value, logits):
             raise ValueError(f"{name} is on the CPU: it must be on GPU {logits.device.index}")
         if is_traced_numpy_number(value):
             arrays.append(torch.as_tensor(value))
         elif is_array(value):
             arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
-        # An array of another framework. The numbers of NumPy have `__dlpack__`, too.
-        elif type(value) not in (int, float) and hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
-            raise wrong_class(name, value, f"of {Tensor}")
         # A number out of range stays a number, so that it is refused: a GPU does not check a tensor.
         elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
             arrays.append(computed(name, value, logits))
         else:
             arrays.append(None)
-            numbers[name] = number(name, value) if name in _FLOATS else _with_sign(bits(name, value))
+            numbers[name] = _with_sign(value)
     return arrays, numbers
 
 
-def sample(
-    logits: Tensor,
-    k: int | None,
-    ks: Any,
-    max_k: int | None,
-    mask: Any,
-    ids: Any,
-    id_offset: int,
-    survivors: bool,
-    log_probabilities: str | None,
-    top_p_among: str,
-    **parameters: Any,
-) -> Any:
-    ks = array("ks", ks, logits)
-    mask = array("mask", mask, logits)
-    arrays, numbers = _parameters(logits, parameters)
-    survivors = flag("survivors", survivors)
-    if log_probabilities is not None:
-        log_probabilities = word(log_probabilities)
-    if survivors or log_probabilities:
+def sample(logits: Tensor, **arguments: Any) -> Any:
+    call = parsed_sample(arguments)
+    ks, mask = array("ks", call["ks"], logits), array("mask", call["mask"], logits)
+    arrays, numbers = _parameters(logits, call)
+    if call["survivors"] or call["log_probabilities"]:
         expect_no_gradient("logits", logits, "the probabilities")
-    if k is not None:
-        k = _with_sign(bits("k", k))
-    options = {"survivors": survivors, "log_probabilities": log_probabilities, "top_p_among": word(top_p_among)}
-    numbers["id_offset"] = integer("id_offset", id_offset)
-    arrays.append(array("ids", ids, logits))
-    return torch.ops.cluster_topk.sample.default(logits, k, ks, mask, *arrays, max_k=max_k, **options, **numbers)
+    options = {name: call[name] for name in ("max_k", "survivors", "log_probabilities", "top_p_among", "id_offset")}
+    arrays.append(array("ids", call["ids"], logits))
+    return torch.ops.cluster_topk.sample.default(logits, _with_sign(call["k"]), ks, mask, *arrays, **options, **numbers)
 
 
 def filter_logits(
