@@ -3,6 +3,7 @@
 from functools import cache, partial
 from itertools import product
 
+import numpy as np
 import pytest
 import torch
 from torch.distributed.device_mesh import DeviceMesh
@@ -60,6 +61,11 @@ def sent_by(call, x):
     return sent.bytes
 
 
+def message_bytes(candidates, itemsize):
+    """The number by which the ranks check their sizes, the values and the ids, each padded to 16 bytes."""
+    return 16 + sum(-(-candidates * size // 16) * 16 for size in (itemsize, 4))
+
+
 def assert_as_whole(call, whole, layout):
     """Returns the `DTensor`, or None on a rank outside the mesh."""
     ranks, placements = LAYOUTS[layout]
@@ -85,7 +91,7 @@ def assert_sends(call, whole, layout, items):
     if items is None:
         assert first >= x.to_local().nbytes, sent
     else:
-        assert first == len(x.to_local()) * items * (whole.itemsize + 4), sent
+        assert first == message_bytes(len(x.to_local()) * items, whole.itemsize), sent
         assert len(sent) == (2 if layout == "two axes" else 1), sent
 
 
@@ -170,7 +176,34 @@ def gradients(layout, _):
         assert (list(gradient.placements), sent.bytes) == (placements, [])
         assert_same(indices.full_tensor(), whole.topk(k).indices)
         assert_same(gradient.full_tensor(), torch.zeros_like(whole).scatter(1, whole.topk(k).indices, factors))
-        assert sent_by(partial(topk, k=k), x)[0] == len(x.to_local()) * k * 4
+        assert sent_by(partial(topk, k=k), x)[0] == message_bytes(len(x.to_local()) * k, 4)
+
+
+def second_derivatives(_):
+    whole = torch.randperm(ROWS * 101, generator=torch.manual_seed(0)).view(ROWS, 101).float().requires_grad_()
+    x = distribute_tensor(whole.detach(), mesh_of((0, 1, 2, 3)), [Shard(1)]).requires_grad_()
+
+    def second(function, x, k):
+        values = function(x, k).values
+        (gradient,) = torch.autograd.grad(values.square().sum(), x, create_graph=True)
+        return torch.autograd.grad(gradient.square().sum(), x)[0]
+
+    for k in (3, 90):
+        assert_same(second(topk, x, k).full_tensor(), second(torch.topk, whole, k))
+
+
+def numpy_scalars(_):
+    whole, layout = tied(ROWS, 1001), "four ranks"
+    for options, items in [
+        ({"k": np.int64(50)}, 50),
+        ({"k": torch.tensor(50), "top_p": np.float32(1), "top_p_among": "vocabulary"}, 50),
+        ({"ks": [3] * ROWS, "max_k": np.int32(9), "survivors": np.True_}, 9),
+        ({"top_p": np.float32(1), "min_p": np.float16(0), "survivors": np.False_}, 1),
+        ({"k": np.int8(0), "id_offset": np.uint32(7), "temperature": np.float32(0.5)}, 1),
+    ]:
+        assert_sends(partial(sample, **SEEDS, **options), whole, layout, items)
+    assert_sends(partial(topk, k=np.int64(50)), whole, layout, 50)
+    assert_sends(partial(select, k=np.uint8(50)), whole, layout, 50)
 
 
 def other_dimensions(mesh):
@@ -179,7 +212,7 @@ def other_dimensions(mesh):
     for ours, theirs in zip(topk(x, 4, 1), topk(whole, 4, 1), strict=True):
         assert (ours.placements, ours.to_local().is_contiguous()) == ((Replicate(), Shard(2)), True)
         assert_same(ours.full_tensor(), theirs)
-    assert sent_by(partial(topk, k=4, dim=1), x) == [x.to_local()[:, :4].numel() * 8]
+    assert sent_by(partial(topk, k=4, dim=1), x) == [message_bytes(x.to_local()[:, :4].numel(), 4)]
     row = distribute_tensor(whole.flatten(), mesh, [Shard(0), Shard(0)])
     for k in (None, 9):
         draw = partial(sample, k=k, seed=1, position=0)
@@ -222,7 +255,23 @@ def compiled(mesh):
     assert_same([each.full_tensor() for each in found], list(call(whole)))
 
 
+def compiled_gradients(mesh):
+    def call(x):
+        return topk(x, 3).values, topk(x, 90).values
+
+    whole = torch.randn(ROWS, 101, generator=torch.manual_seed(0), requires_grad=True)
+    x = distribute_tensor(whole.detach(), mesh, [Shard(0), Shard(1)]).requires_grad_()
+    found = torch.compile(call, fullgraph=True, backend="aot_eager")(x)
+    (gradient,) = torch.autograd.grad(sum(each.to_local().square().sum() for each in found), x)
+    expected = sum(whole.topk(k).values.square().sum() for k in (3, 90))
+    assert_same(gradient.full_tensor(), *torch.autograd.grad(expected, whole))
+
+
+ON_ONE_LAYOUT = [short_and_empty_shards, other_dimensions, numpy_scalars, refusals, compiled, compiled_gradients]
+# In older versions `to_local` may have no second derivative.
+if torch.__version__ >= "2.16":
+    ON_ONE_LAYOUT.append(second_derivatives)
 CASES = {
     f"{case.__name__} of split rows, on {layout}": partial(case, layout)
     for case, layout in product((selections, weak_contracts, draws, gradients), LAYOUTS)
-} | {f"split rows: {case.__name__}": case for case in (short_and_empty_shards, other_dimensions, refusals, compiled)}
+} | {f"split rows: {case.__name__}": case for case in ON_ONE_LAYOUT}

@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 import sharded_candidates
+import sharded_errors
+import sharded_layouts
 import torch
 from sharded_views import check_random_views, check_view, loss
 from torch import distributed
@@ -50,15 +52,16 @@ def collectives_of(mesh, call):
     return results, so_far() - before
 
 
-def check(mesh, call, shape, placements, *, wanted=None, oracle=None, arrays=None):
-    """Compares with the call of the whole tensor. Unless other placements are `wanted`, no rank may communicate."""
+def check(mesh, call, shape, placements, *, wanted=None, oracle=None, arrays=None, checked=0):
+    """Compares with the call of the whole tensor. Unless other placements are `wanted`, no rank may communicate,
+    except in the `checked` collectives that gather per-row numbers for the CPU's check."""
     whole = keys(*shape).requires_grad_()
     x = distribute_tensor(whole.detach(), mesh, placements).requires_grad_()
     arrays = arrays or {}
     sharded = {name: distribute_tensor(array, mesh, how) for name, (array, how) in arrays.items()}
     expected = (oracle or call)(whole, **{name: array for name, (array, _) in arrays.items()})
     results, collectives = collectives_of(mesh, partial(call, x, **sharded))
-    assert bool(collectives) == (wanted is not None), collectives
+    assert collectives == checked if wanted is None else collectives > 0, collectives
     assert list(results[0].placements) == (wanted or placements)
     assert [each is None for each in results] == [each is None for each in expected]
     for ours, theirs in zip(results, expected, strict=True):
@@ -79,9 +82,10 @@ def as_torch(shape, placements, dim=-1, wanted=None):
     return partial(check, call=ours, oracle=theirs, shape=shape, placements=placements, wanted=wanted)
 
 
-def of_rows(function, placements=BY_BOTH, shape=(3, 4, 8), wanted=None, arrays=None, **options):
+def of_rows(function, placements=BY_BOTH, shape=(3, 4, 8), wanted=None, arrays=None, checked=0, **options):
     call = partial(function, k=2, **options)
-    return partial(check, call=call, shape=shape, placements=list(placements), wanted=wanted, arrays=arrays)
+    expected = {"wanted": wanted, "checked": checked}
+    return partial(check, call=call, shape=shape, placements=list(placements), arrays=arrays, **expected)
 
 
 def pending_sum(mesh):
@@ -226,7 +230,8 @@ CASES = {
     "plain arrays": of_rows(
         topk, lengths=COUNTS, ks=(COUNTS % 3).tolist(), mask=ALLOWED, index_offsets=torch.tensor(5)
     ),
-    "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, [Shard(0), Shard(1)]), "mask": (ALLOWED, [WHOLE] * 2)}),
+    "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, BY_BOTH), "mask": (ALLOWED, [WHOLE] * 2)}, checked=2),
+    "a sharded mask": of_rows(topk, arrays={"lengths": (COUNTS, [WHOLE] * 2), "mask": (ALLOWED, BY_BOTH)}),
     "a broadcast mask": of_rows(topk, mask=ALLOWED[:1]),
     "a mask of fewer dimensions": of_rows(topk, mask=ALLOWED[0]),
     "a mask of one row": of_rows(topk, mask=ALLOWED[0, 0]),
@@ -249,6 +254,8 @@ CASES = {
     ),
     "refusals": refusals,
     **sharded_candidates.CASES,
+    **sharded_errors.CASES,
+    **sharded_layouts.CASES,
 }
 if HAS_STRIDED_VIEWS:
     CASES |= {

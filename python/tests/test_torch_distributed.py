@@ -7,6 +7,7 @@ import pytest
 import sharded_ranks
 import torch
 from process import python
+from sharded_candidates import sent_by
 from test_torch import assert_equal, distinct
 from torch import distributed
 from torch.distributed.device_mesh import init_device_mesh
@@ -137,3 +138,22 @@ def test_replicas_get_one_order_whatever_the_contract(kind, first_of_two_ranks):
     values, _ = topk(DTensor.from_local(x, first_of_two_ranks, [Replicate()]), 100, sorted=False)
     assert torch.equal(values.to_local(), x.topk(100).values)
     assert not torch.equal(topk(x, 100, sorted=False).values, values.to_local())
+
+
+@pytest.mark.only("torch-cuda")
+def test_a_gpu_sends_nothing_for_sharded_numbers(kind, first_of_two_ranks):
+    x, lengths = distinct(kind, 2, 8), kind.put([3, 8])
+    sharded = [DTensor.from_local(each, first_of_two_ranks, [Shard(0)]) for each in (x, lengths)]
+    assert sent_by(lambda x: topk(x, 2, lengths=sharded[1]), sharded[0]) == []
+
+
+@pytest.mark.only("torch-cuda")
+def test_a_gpu_refuses_its_own_uneven_shard(kind, first_of_two_ranks):
+    def sharded(width):
+        own = torch.arange(float(width)).cuda()
+        return DTensor.from_local(own, first_of_two_ranks, [Shard(0)], shape=torch.Size([100]), stride=(1,))
+
+    # The rank that does not exist answers with this rank's message.
+    assert topk(sharded(50), 1).indices.to_local().tolist() == [49]
+    with pytest.raises(ValueError, match=r"must be cut into \[50, 50\]. Shard 0 has 64"):
+        topk(sharded(64), 1)

@@ -7,7 +7,7 @@ from .. import _native
 from .._frameworks import way_of
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
 from .lazy import gradient
-from .numbers import check_job, has_list
+from .numbers import check_filters, check_job, has_list
 from .topk import select
 
 # The other jobs are functions of the native module.
@@ -34,7 +34,7 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
         plain = partial(run, job, first_name)
         if job == "route":
             return sharded.route(plain, first, arguments)
-        return sharded.sample(plain, select, first, arguments)
+        return sharded.sample(plain, select, partial(check_filters, framework, first), first, arguments)
     if way == "operator":
         from . import operators
 

@@ -1,6 +1,7 @@
 """Describes a call with lists to the library's check of numbers, before the lists become arrays on a GPU.
 
-The CPU engine refuses a number outside its range. A kernel cannot, and clamps it.
+The CPU engine refuses a number outside its range. A kernel cannot, and clamps it. A call with a `DTensor` on the CPU
+is checked, too: `known` then has the numbers of its tensors, from `_torch/sharded/numbers.py`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -54,7 +55,8 @@ def _array(framework: Framework, name: str, given: Any) -> tuple[list[int], list
 
 
 def _check(framework: Framework, x: Any, index_dtype: str, described: Described) -> None:
-    if is_tensor(x) and (is_compiling() or framework.way(x, None) == "operator"):
+    has_tensors = any(is_tensor(numbers) for _, numbers in described.values())
+    if is_tensor(x) and (is_compiling() or has_tensors or framework.way(x, None) == "operator"):
         from .._torch.operators import check_in_trace
 
         check_in_trace(list(x.shape), index_dtype, described)
@@ -62,7 +64,9 @@ def _check(framework: Framework, x: Any, index_dtype: str, described: Described)
         _native.check_numbers(list(x.shape), index_dtype, described)
 
 
-def check_selection(framework: Framework, x: Any, arguments: Mapping[str, Any], index_dtype: Any = None) -> None:
+def check_selection(
+    framework: Framework, x: Any, arguments: Mapping[str, Any], known: Described | None = None, index_dtype: Any = None
+) -> None:
     """For a call with a list. The `arguments` have its `k` and `dim`."""
     described: Described = {
         name: _array(framework, name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None
@@ -78,18 +82,30 @@ def check_selection(framework: Framework, x: Any, arguments: Mapping[str, Any], 
     except TypeError:
         # The native module says what is wrong with it.
         return
-    _check(framework, x, name, described)
+    _check(framework, x, name, {**described, **(known or {})})
 
 
-def check_filters(framework: Framework, logits: Any, arguments: Mapping[str, Any]) -> None:
-    lists = [name for name in FLOATS if isinstance(arguments[name], (list, tuple))]
-    if lists:
-        _check(framework, logits, "", {name: _array(framework, name, arguments[name]) for name in lists})
-    if isinstance(arguments.get("ks"), (list, tuple)) and arguments.get("max_k") is not None:
-        _check(framework, logits, "int32", {name: _array(framework, name, arguments[name]) for name in ("ks", "max_k")})
-    if isinstance(arguments.get("ids"), (list, tuple)):
-        described = {name: _array(framework, name, arguments[name]) for name in ("ids", "id_offset")}
-        _check(framework, logits, "int32", described)
+def check_filters(
+    framework: Framework, logits: Any, arguments: Mapping[str, Any], known: Described | None = None
+) -> None:
+    of_tensors = known or {}
+
+    def has_numbers(name: str) -> bool:
+        return name in of_tensors or isinstance(arguments.get(name), (list, tuple))
+
+    def check(index_dtype: str, names: Sequence[str]) -> None:
+        described = {
+            name: of_tensors[name] if name in of_tensors else _array(framework, name, arguments[name]) for name in names
+        }
+        _check(framework, logits, index_dtype, described)
+
+    floats = [name for name in FLOATS if has_numbers(name)]
+    if floats:
+        check("", floats)
+    if has_numbers("ks") and arguments.get("max_k") is not None:
+        check("int32", ("ks", "max_k"))
+    if has_numbers("ids"):
+        check("int32", ("ids", "id_offset"))
 
 
 def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:

@@ -1,6 +1,7 @@
 """The selection."""
 
 import math
+from functools import partial
 from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
@@ -54,7 +55,7 @@ def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any,
         expect_words_of_rows(framework, x, dim, options)
     if framework.is_on_gpu(x) and has_list(options):
         index_dtype = getattr(indices, "dtype", options.get("index_dtype"))
-        check_selection(framework, x, {**options, "k": k, "dim": dim}, index_dtype)
+        check_selection(framework, x, {**options, "k": k, "dim": dim}, index_dtype=index_dtype)
     if "fill_value" in options and values is not False and is_tensor(x) and is_tensor(options["fill_value"]):
         from .._torch.calls.refusals import expect_constant
 
@@ -230,7 +231,8 @@ def topk(
     elif way == "sharded":
         from .._torch import sharded
 
-        return TopK(*sharded.select(topk, select, x, k, dim, largest, sorted, {"out": out}, options))
+        check = partial(check_selection, framework, x, index_dtype=options.get("index_dtype"))
+        return TopK(*sharded.select(topk, select, check, x, k, dim, largest, sorted, {"out": out}, options))
     else:
         from . import operators
 
@@ -297,7 +299,8 @@ def select(
         from .._torch import sharded
 
         outputs = dict(zip(_RESULTS, wanted, strict=True))
-        return Selected(*sharded.select(select, select, x, k, dim, largest, sorted, outputs, options))
+        check = partial(check_selection, framework, x, index_dtype=options.get("index_dtype"))
+        return Selected(*sharded.select(select, select, check, x, k, dim, largest, sorted, outputs, options))
     else:
         from . import operators
 

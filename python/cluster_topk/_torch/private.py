@@ -81,6 +81,7 @@ REGISTER_NAMED_TUPLE = Private("2.4", "torch.utils._pytree:_register_namedtuple"
 NAMED_CLASSES = Private("2.1", "torch.utils._pytree:SUPPORTED_SERIALIZED_TYPES")
 
 # Without these `torch.compile` fails. The first is the mark of `assume_constant_result`, which would import Dynamo.
+# A `DTensor` needs the second, too.
 CONSTANT_MARK = Private("2.0", "torch:compiler.assume_constant_result._dynamo_marked_constant")
 ASSERT = Private("2.0", "torch:_assert_async")
 SPECIALIZES_FLOATS = Private("2.4", "torch._dynamo.config:specialize_float")
@@ -96,6 +97,8 @@ STRIDED_SHARD = Private("2.5", "torch.distributed.tensor.placement_types:_Stride
 REDISTRIBUTE_LOCAL = Private("2.5", "torch.distributed.tensor._redistribute:redistribute_local_tensor")
 # Without it a strided shard is taken to give an order, as it always does in older versions.
 GIVES_ORDER = Private("2.11", "torch.distributed.tensor._dtensor_spec:DTensorSpec.use_strided_shard_as_shard_order")
+# Without it several axes are taken to cut a dimension in their own order, as they always do in older versions.
+SHARD_ORDER = Private("2.10", "torch.distributed.tensor._dtensor_spec:DTensorSpec.shard_order")
 # The result of a collective that may still run. Without it a call with such a tensor raises.
 PENDING_RESULT = Private("2.1", "torch.distributed._functional_collectives:AsyncCollectiveTensor")
 # torch has no hook for a new default group. Without this function every process counts as one of several ranks.

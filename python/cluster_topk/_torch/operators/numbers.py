@@ -15,9 +15,10 @@ from ... import _native
 from ..._arguments.lists import Described
 from .. import private
 from ..calls.operands import computed
-from ..probes import is_compiling, is_symbol, run_by_tracer
+from ..probes import is_open, run_by_tracer
 
 _assert = private.ASSERT.get()
+_IN_A_TENSOR = -1
 
 
 @run_by_tracer
@@ -30,25 +31,25 @@ def _refusal(shape: list[int], index_dtype: str, described: Described) -> str | 
     return None
 
 
-def _is_open(number: Any) -> bool:
-    if not is_compiling():
-        return is_symbol(number)
-    from torch.fx.experimental import symbolic_shapes
-
-    # Older versions of torch cannot tell.
-    return not (hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(number))
+def _are_open(sizes: list[int], numbers: Any) -> bool:
+    return isinstance(numbers, Tensor) or any(is_open(number) for number in [*sizes, *(numbers or [])])
 
 
 def _run(layout: str, index_dtype: str, integers: Sequence[int], floats: Sequence[Tensor]) -> Tensor:
-    """The `layout` has each argument's name, its number of dimensions, and how many numbers it has, if any."""
+    """The `layout` has each argument's name, its number of dimensions, and how many numbers it has, if any.
+
+    Integers are in `integers`, unless their count is `_IN_A_TENSOR`. Then they are among the `floats`.
+    """
     rest, lists = iter(integers), iter(floats)
     described: Described = {}
     for name, dims, count in literal_eval(layout):
         shape = [next(rest) for _ in range(dims)]
         if count is None:
             described[name] = shape, None
+        elif index_dtype and count != _IN_A_TENSOR:
+            described[name] = shape, [next(rest) for _ in range(count)]
         else:
-            described[name] = shape, [next(rest) for _ in range(count)] if index_dtype else next(lists).tolist()
+            described[name] = shape, next(lists).tolist()
     _native.check_numbers(described.pop("x")[0], index_dtype, described)
     return torch.ones((), dtype=torch.bool, device="cpu")
 
@@ -59,15 +60,22 @@ _operator.register_fake(lambda *_: torch.empty((), dtype=torch.bool, device="cpu
 
 
 def check_in_trace(shape: list[int], index_dtype: str, described: Described) -> None:
-    """The arguments are those of the native `check_numbers`. Calls without indices have floats."""
-    numbers = [number for sizes, each in [(shape, None), *described.values()] for number in [*sizes, *(each or [])]]
-    if not any(_is_open(number) for number in numbers):
+    """The arguments are those of the native `check_numbers`. Calls without indices have floats.
+
+    The numbers of an argument may also be a tensor of one dimension on the CPU.
+    """
+    if not any(_are_open(sizes, each) for sizes, each in [(shape, None), *described.values()]):
         refusal = _refusal(shape, index_dtype, described)
         if refusal is not None:
             raise ValueError(refusal)
         return
     layout, integers, floats = "", [], []
     for name, (sizes, each) in {"x": (shape, None), **described}.items():
+        if isinstance(each, Tensor):
+            layout += f"('{name}', {len(sizes)}, {_IN_A_TENSOR}),"
+            integers += sizes
+            floats.append(each)
+            continue
         # A float among integers is refused when its list is converted.
         is_known = each and not (index_dtype and any(isinstance(number, float) for number in each))
         layout += f"('{name}', {len(sizes)}, {len(each or []) if is_known else None}),"

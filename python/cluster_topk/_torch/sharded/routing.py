@@ -10,6 +10,7 @@ from torch import Tensor
 from ..calls.operands import from_front
 from ..probes import is_compiling
 from .arguments import refuse_given_results, rows_of, tensor_of
+from .order import in_default_order
 from .rows import Rows
 from .strided import is_strided, outside_the_graph
 
@@ -25,7 +26,7 @@ def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, argume
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(route, function, logits, arguments))
     refuse_given_results({"out": arguments["out"]})
-    rows = rows_of(logits, from_front(logits, -1))
+    rows = rows_of(in_default_order(logits), from_front(logits, -1))
     own = {name: rows.whole(value) for name, value in arguments.items() if name != "padding"}
     padding = arguments["padding"]
     if rows.are_divided and padding is not None:

@@ -9,6 +9,8 @@ from torch import Tensor
 from torch.distributed.tensor import DTensor, Replicate, Shard
 
 from ..._arguments.shapes import broadcasts
+from .order import in_default_order
+from .shards import Shards, chunk_range, has_shards, place_on_axis
 from .strided import is_strided, placed_like
 
 
@@ -67,10 +69,14 @@ class Rows:
         self.of_items = gathering(x.placements, whole_dims)
         self.of_rows = _without_dim(self.of_items, dim)
         self.are_divided = any(not each.is_replicate() for each in self.of_items)
-        self.keys = self._own_keys()
+        if has_shards(x, dim):
+            shard = self._part(x, gathering(x.placements, whole_dims[1:]))
+            self.keys = self._keys_of(shard, Shards(x, dim, shard.shape[dim]))
+        else:
+            self.keys = self._part(x, self.of_items)
 
-    def _own_keys(self) -> Tensor:
-        return self._part(self.x, self.of_items)
+    def _keys_of(self, shard: Tensor, shards: Shards) -> Tensor:
+        return shards.whole(shard)
 
     def _part(self, whole: Any, placements: list[Any]) -> Tensor:
         """This rank's part of an array. A plain tensor counts as replicated."""
@@ -79,11 +85,20 @@ class Rows:
             whole = DTensor.from_local(whole, mesh, [Replicate() for _ in placements], run_check=False)
         if whole.device_mesh != mesh:
             whole = whole.redistribute(mesh, placements)
+        whole = in_default_order(whole)
         if is_strided(self.x.placements):
-            whole = placed_like(whole, placements, self.x)
-        elif list(whole.placements) != placements:
-            whole = whole.redistribute(mesh, placements)
-        return whole.to_local()
+            return placed_like(whole, placements, self.x).to_local()
+        if list(whole.placements) == placements:
+            return whole.to_local()
+        divided = [_divided_dim(each) for each in placements]
+        if gathering(whole.placements, [dim for dim in range(whole.dim()) if dim not in divided]) == placements:
+            return whole.redistribute(mesh, placements).to_local()
+        # `redistribute` would cut by the coordinate, which on a permuted mesh is not the place of this rank's rows.
+        part = whole.full_tensor()
+        for axis, dim in enumerate(divided):
+            if dim is not None:
+                part = part.narrow(dim, *chunk_range(part.shape[dim], mesh.size(axis), place_on_axis(mesh, axis)))
+        return part
 
     def whole(self, value: Any) -> Any:
         """An argument that all rows share."""
