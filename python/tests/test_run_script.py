@@ -13,7 +13,6 @@ NOT_FOR_A_GPU = (
     "emulated_graphs",
     "emulated_jax",
     "main",
-    "manual",
     "masked",
     "numpy",
     "layers",
