@@ -67,14 +67,12 @@ SCHEMA = Private("2.0", "torch:ops.aten.topk.default._schema")
 LIBRARY = Private("2.4", "torch._library.custom_ops:CustomOpDef._lib")
 BELOW_AUTOGRAD = Private("2.0", "torch._C:_AutoDispatchBelowAutograd")
 MODE_STACK = Private("2.0", "torch.utils._python_dispatch:_get_current_dispatch_mode_stack")
-# Without these `vmap` of a draw raises. They let its rule call torch's generator, and tell the randomness around it.
-TRANSFORMS = Private("2.1", "torch._C._functorch:get_interpreter_stack")
-AS_VMAP = Private("2.0", "torch._C._functorch:CVmapInterpreterPtr")
-WITHOUT_TRANSFORMS = Private("2.0", "torch._C:_DisableFuncTorch")
+# Without these `vmap` of `sample` raises. They list the active transforms, hide a call from some of them, and tell
+# whether a `vmap` maps a tensor.
+TRANSFORMS = Private("2.3", "torch._functorch.pyfunctorch:retrieve_all_functorch_interpreters")
 EXCLUDING_KEYS = Private("2.1", "torch._C:_ExcludeDispatchKeyGuard")
-# Only torch 2.5 needs these, too, for its rules of `vmap`.
-INTERPRETER = Private("2.0", "torch._C._functorch:peek_interpreter_stack")
 UNWRAP_BATCHED = Private("2.0", "torch._C._functorch:_unwrap_batched")
+# Only torch 2.5 needs this one, too, for its rules of `vmap`.
 ADD_BATCH_DIM = Private("2.0", "torch._C._functorch:_add_batch_dim")
 
 # Without the first `torch.export.save` refuses a program that returns one of our named tuples. The second has those
@@ -83,6 +81,7 @@ REGISTER_NAMED_TUPLE = Private("2.4", "torch.utils._pytree:_register_namedtuple"
 NAMED_CLASSES = Private("2.1", "torch.utils._pytree:SUPPORTED_SERIALIZED_TYPES")
 
 # Without these `torch.compile` fails. The first is the mark of `assume_constant_result`, which would import Dynamo.
+# A `DTensor` needs the second, too.
 CONSTANT_MARK = Private("2.0", "torch:compiler.assume_constant_result._dynamo_marked_constant")
 ASSERT = Private("2.0", "torch:_assert_async")
 SPECIALIZES_FLOATS = Private("2.4", "torch._dynamo.config:specialize_float")
@@ -98,6 +97,8 @@ STRIDED_SHARD = Private("2.5", "torch.distributed.tensor.placement_types:_Stride
 REDISTRIBUTE_LOCAL = Private("2.5", "torch.distributed.tensor._redistribute:redistribute_local_tensor")
 # Without it a strided shard is taken to give an order, as it always does in older versions.
 GIVES_ORDER = Private("2.11", "torch.distributed.tensor._dtensor_spec:DTensorSpec.use_strided_shard_as_shard_order")
+# Without it several axes are taken to cut a dimension in their own order, as they always do in older versions.
+SHARD_ORDER = Private("2.10", "torch.distributed.tensor._dtensor_spec:DTensorSpec.shard_order")
 # The result of a collective that may still run. Without it a call with such a tensor raises.
 PENDING_RESULT = Private("2.1", "torch.distributed._functional_collectives:AsyncCollectiveTensor")
 
