@@ -65,6 +65,9 @@ const fn decay(x: f32) -> f32 {
 
 const RAISED_ONE: f32 = (1u128 << 64) as f32;
 
+/// ln 2 in two parts. The first has so few bits that its multiples are exact.
+const LN_2: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
+
 /// [`decay`] × [`RAISED_ONE`], which is never subnormal.
 #[inline(always)]
 const fn raised_decay(x: f32) -> f32 {
@@ -74,8 +77,6 @@ const fn raised_decay(x: f32) -> f32 {
 /// e^−`x` × 2^`doublings`, which is a normal number for `x` from 0 to `end`; else 0.
 #[inline(always)]
 const fn scaled_decay(x: f32, doublings: u32, end: f32) -> f32 {
-    /// ln 2 in two parts. The first has so few bits that its multiples are exact.
-    const LN_2: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
     // A sum with it has no bits for a fraction, and the integer, with the doublings, in its low bits.
     let rounds = ((3 << 22) + doublings) as f32;
     let rounded = rounds - x * core::f32::consts::LOG2_E;
@@ -120,6 +121,14 @@ const fn ln_1p(x: f32) -> f32 {
 pub const fn ln(x: f32) -> f32 {
     let (twos, fraction) = split(x);
     twos * core::f32::consts::LN_2 + ln_1p(fraction)
+}
+
+/// [`ln`] as the sum of two floats, which is within 2e-7 however large it is.
+#[must_use]
+#[inline(always)]
+pub const fn ln_in_parts(x: f32) -> [f32; 2] {
+    let (twos, fraction) = split(x);
+    [twos * LN_2.0, twos * LN_2.1 + ln_1p(fraction)]
 }
 
 /// ln(1 + `x`) for a finite `x` ≥ 0.

@@ -64,10 +64,20 @@ fn every_job_is_checked() {
 
 #[test]
 fn the_jobs_of_logits_are_checked_on_peaked_ones() {
-    let arguments = "--job sample --job sample-unfiltered --job sample-joint --job filter --distribution peaked \
+    let arguments = "--job sample --job sample-unfiltered --job sample-joint --job filter \
+        --job sample-scored --job sample-ids --job sample-ks --job log-softmax-topk --distribution peaked \
          f32,2,300,8 f32,2,300,300";
     let text = benchmark(&Vec::from_iter(arguments.split(' ')));
-    for job in ["sample", "sample-unfiltered", "sample-joint", "filter"] {
+    for job in [
+        "sample",
+        "sample-unfiltered",
+        "sample-joint",
+        "filter",
+        "sample-scored",
+        "sample-ids",
+        "sample-ks",
+        "log-softmax-topk",
+    ] {
         for k in [8, 300] {
             assert!(text.contains(&format!("# checked ours-{job} f32,2,300,{k}\n")), "{text}");
         }

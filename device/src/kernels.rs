@@ -182,6 +182,8 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, { sort::items::<K>() }, GRID_THREADS, 2048>[GroupOrderParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_grid" "_small", GRID_THREADS: sort::grid::run::<K, { sort::FEW_ITEMS }, GRID_THREADS, 2048>[GroupOrderParams],
+        8 => 1, 16 => 1, 32 => 1, 64 => 1;
 
     any "compact" "_collect", 256: collect::run::<K, 256>[CollectParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_collect_t32", 32: collect::run::<K, 32>[CollectParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
@@ -201,13 +203,17 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
     any "route" "_by_block", 512: route::by_block::run[RouteParams], 32 => 2;
     any "draw" "_sorted", 1024: draw::sorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
-    any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
-    any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;
+    any "draw" "_unsorted", 1024: draw::unsorted::run::<K, false>[DrawParams], 16 => 1, 32 => 1;
+    any "draw" "_unsorted_ids", 1024: draw::unsorted::run::<K, true>[DrawParams], 16 => 1, 32 => 1;
+    any "draw" "_log_softmax", 1024: draw::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
     any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
-    any "draw" "_short", 256: draw::short::draw::<K>[ShortDrawParams], 16 => 2, 32 => 2;
-    any "draw" "_short_log_softmax", 256: draw::short::log_softmax::<K>[ShortDrawParams], 16 => 2, 32 => 2;
+    any "draw" "_short", 256: draw::short::draw::<K, false>[ShortDrawParams], 16 => 2, 32 => 2;
+    any "draw" "_short_ids", 256: draw::short::draw::<K, true>[ShortDrawParams], 16 => 2, 32 => 2;
+    any "draw" "_short_log_softmax", 256: draw::short::log_softmax::<K>[ShortLogSoftmaxParams], 16 => 2, 32 => 2;
     any "draw" "_short_filter", 256: draw::short::filter::<K>[ShortFilterParams], 16 => 2, 32 => 2;
-    cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K, false>[DrawParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_unsorted_ids", 1024: draw::unsorted::run::<K, true>[DrawParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_log_softmax", 1024: draw::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
     cluster "draw_cluster" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 3, 16 => 3, 32 => 3, 64 => 3;
     any "join_lists" "_mark", 256: join_lists::mark[MarkParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;

@@ -294,6 +294,14 @@ impl Mass {
         (self.0[0].wrapping_add(self.0[1] >> 32), self.0[1] as u32)
     }
 
+    /// The same sum, with a low half of at most 32 bits.
+    #[must_use]
+    #[inline(always)]
+    pub const fn normalized(self) -> Self {
+        let (high, low) = self.carried();
+        Self([high, low as u64])
+    }
+
     /// Whether it is more than `other`.
     #[must_use]
     #[inline(always)]

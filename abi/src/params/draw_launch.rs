@@ -55,8 +55,8 @@ pub struct DrawParams {
     pub logits: u64,
     /// Device address of their columns, as many `i32`.
     pub candidates: u64,
-    /// Device address of the ids of all columns, an `i64` for each; 0 if they are the columns' numbers. Only
-    /// a draw from sorted candidates takes them.
+    /// Device address of the ids of all columns, an `i64` for each; 0 if they are the columns' numbers. Of
+    /// the kernels for whole rows, only those whose names end in `_ids` take them.
     pub ids: u64,
     /// Elements from the ids of a row to the next one's.
     pub id_pitch: u64,
@@ -96,9 +96,22 @@ pub struct DrawParams {
     pub is_top_p_of_vocabulary: u64,
     /// What is added to each id.
     pub first_id: u32,
-    /// Whether a draw writes its token's logit in place of the log-probability, 0 or 1. The kernels
-    /// `log_softmax` go on from that.
-    pub writes_logit: u32,
+    /// What is written in place of the log-probability.
+    pub hands_over: HandedOver,
+}
+
+/// What a draw writes in place of its token's log-probability, for a [log-softmax](super::LogSoftmaxParams) of
+/// the whole row that follows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum HandedOver {
+    /// No log-softmax follows a draw.
+    Nothing,
+    /// The row's largest logit, which saves the log-softmax a pass.
+    BestLogit,
+    /// The drawn token's logit. It serves if a mask may have hidden the largest from the draw, or if the
+    /// token is an id, by which its logit cannot be found.
+    DrawnLogit,
 }
 
 impl DrawParams {

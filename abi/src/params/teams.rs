@@ -1,4 +1,4 @@
-use super::{DrawParams, FilterParams};
+use super::{DrawParams, FilterParams, LogSoftmaxParams};
 
 /// How the kernels for short rows of logits divide their threads. A *team* holds one row in its registers. It
 /// is a warp or a part of one, whose threads are a power of two, or a whole block of several warps.
@@ -84,3 +84,6 @@ pub type ShortDrawParams = ShortParams<DrawParams>;
 
 /// Those of a filter.
 pub type ShortFilterParams = ShortParams<FilterParams>;
+
+/// Those of a log-softmax.
+pub type ShortLogSoftmaxParams = ShortParams<LogSoftmaxParams>;

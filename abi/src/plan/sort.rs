@@ -10,6 +10,12 @@ use crate::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, SortMemory, Wor
 /// Items that make it worth while to have another block.
 const ITEMS_PER_BLOCK: u32 = 512;
 
+/// Up to this share of a block, the kernel whose threads hold few items is the faster one.
+const SMALL_SHARE: u32 = 3500;
+
+/// A grid has a fixed cost for its sample and its barriers. In that time one block sorts so many items.
+const ITEMS_PER_GRID: u32 = 7000;
+
 /// A further launch takes as long as a block does for so many items.
 const ITEMS_PER_LAUNCH: u64 = 16_000;
 
@@ -84,10 +90,16 @@ pub(super) fn block_for_each_segment(
     Some((LaunchShape::of(segments, threads, bytes), capacity))
 }
 
-/// A block for each segment if it holds the items. Otherwise the segments share the multiprocessors.
+/// A block for each segment if it holds the items, unless idle multiprocessors save more than a grid costs.
+/// Otherwise the segments share the multiprocessors.
 pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> SortLaunch {
     let items = demand.items();
-    if let Some((shape, capacity)) = block_for_each_segment(demand, limits, items) {
+    // More segments than that are refused with the selecting launch.
+    let segments = demand.num_segments.min(u32::MAX.into()) as u32;
+    let share_of = |segments: u32| items / members_of(segments, items, limits);
+    // A grid moves each item twice, and sorts it once.
+    let is_grid_faster = share_of(segments) <= SMALL_SHARE && ITEMS_PER_GRID + 3 * share_of(segments) < items;
+    if !is_grid_faster && let Some((shape, capacity)) = block_for_each_segment(demand, limits, items) {
         let kernel = kernel_for!(demand.key_width, "sort_block");
         let rows = Workspace::of_indices(items);
         let bytes = rows.bytes(demand.num_segments);
@@ -103,12 +115,15 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> SortLaunch {
         };
     }
     let (group, word) = (GridPolicy::DEFAULT, word_bytes(demand.key_width));
-    // More segments than that are refused with the selecting launch.
-    let segments = demand.num_segments.min(u32::MAX.into()) as u32;
     let first = segments_of_first_launch(segments, items, limits);
     let members = members_of(first, items, limits);
     let start = GroupOrderMemory::of(group, word).sort;
-    let held = group.threads * SortMemory::items_per_thread(word);
+    let (kernel, items_of_thread) = if share_of(first) <= SMALL_SHARE {
+        (kernel_for!(demand.key_width, "sort_grid", "_small"), SortMemory::FEW_ITEMS)
+    } else {
+        (kernel_for!(demand.key_width, "sort_grid"), SortMemory::items_per_thread(word))
+    };
+    let held = group.threads * items_of_thread;
     let fitting = SortMemory::greatest_capacity(word, start, limits.smem_per_block_optin_bytes);
     // If not even a warp's items fit, the driver refuses the launch.
     let capacity = fitting.clamp(SortMemory::capacity_for(word, 1), held);
@@ -127,7 +142,6 @@ pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> SortLaunch {
             exchange: behind_exchanges(first),
         }
     });
-    let kernel = kernel_for!(demand.key_width, "sort_grid");
     SortLaunch {
         kernel,
         shape: shape_of(first * members),

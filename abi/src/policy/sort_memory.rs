@@ -37,6 +37,10 @@ impl SortMemory {
     /// The items that are compared at a time. The list has room for so many more than the capacity.
     pub const COMPARED: u32 = 4;
 
+    /// The items that a thread of the kernel `sort_grid_*_small` holds. A thread works on its items in turn, so a
+    /// block with a small share is done sooner if all of its threads hold a few.
+    pub const FEW_ITEMS: u32 = 4;
+
     /// The items that a thread holds in registers, if ordered keys take `word_bytes`, 4 or 8.
     #[must_use]
     #[inline(always)]

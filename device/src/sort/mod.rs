@@ -20,3 +20,6 @@ use cluster_topk_abi::policy::SortMemory;
 pub const fn items<K: Key>() -> usize {
     SortMemory::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
 }
+
+/// The same for a grid whose blocks have small shares.
+pub const FEW_ITEMS: usize = SortMemory::FEW_ITEMS as usize;

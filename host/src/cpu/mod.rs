@@ -29,7 +29,7 @@ mod runtime;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use draw::{Row, Scratch, Search, Sorted, Vocabulary, Winner, keep_survivors};
+pub(crate) use draw::{Row, RowRace, Scratch, Search, Sorted, Vocabulary, Winner, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
@@ -39,6 +39,7 @@ pub use runtime::scratch::filled;
 pub(crate) use runtime::scratch::{collected, reserve};
 #[cfg(feature = "forced-level")]
 pub use runtime::simd::FORCED_LEVEL;
+pub(crate) use runtime::simd::{Simd, Vectorized, dispatch};
 pub(crate) use runtime::strided::read_strided;
 
 use crate::call::{Call, Spec};

@@ -82,7 +82,7 @@ names! {
         MinPs = "the buffer of min-p",
         /// Its top-p.
         TopPs = "the buffer of top-p",
-        /// The tokens drawn.
+        /// The tokens drawn or selected.
         Tokens = "the output of tokens",
         /// The tokens that they are drawn from.
         Survivors = "the output of surviving tokens",
@@ -94,7 +94,7 @@ names! {
         IdOffsets = "the buffer of id offsets",
         /// The ids written.
         IdsOut = "the output of ids",
-        /// The log-probabilities of the tokens drawn.
+        /// The log-probabilities of the tokens drawn or selected.
         LogProbabilities = "the output of log-probabilities",
         /// The flags of the tokens that are padding.
         Padding = "the buffer of padding flags",
@@ -104,6 +104,8 @@ names! {
         Sparse = "the output of sparse rows",
         /// The offsets of packed rows.
         OffsetsOut = "the output of offsets",
+        /// The log-sum-exp of each row.
+        LogSumExps = "the output of log-sum-exps",
     }
 }
 

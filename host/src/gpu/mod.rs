@@ -30,7 +30,7 @@ pub(crate) use launch::beside::{Beside, Part, Scratch};
 #[doc(hidden)]
 pub use launch::pack_mask::BooleanRows;
 pub(crate) use launch::planned::Planned;
-pub(crate) use launch::search::{Search, SearchKernels};
+pub(crate) use launch::search::{Bisects, Search, SearchKernels};
 pub(crate) use launch::shard_candidates::Sampled;
 
 use crate::error::{ArgumentName, Error};

@@ -7,7 +7,6 @@ use crate::call::{Call, Form};
 use crate::cpu::{Sorted, Vocabulary, collected, filled};
 use crate::env::Engine;
 use crate::error::Error;
-use crate::ids::IdRows;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
@@ -92,18 +91,6 @@ impl<K: Logit> Best<K> {
             }
         }
         Ok(self)
-    }
-
-    /// The same with the checked `ids` of rows of this `length` in place of the columns.
-    pub(super) fn with_ids(mut self, ids: IdRows<'_, HostMemory>, length: usize) -> Self {
-        for (row, tokens) in self.tokens.chunks_mut(self.pitch.max(1)).enumerate() {
-            let ids = ids.of(row, length);
-            tokens
-                .iter_mut()
-                .filter(|token| **token >= 0)
-                .for_each(|token| *token = ids[*token as usize] as i32);
-        }
-        self
     }
 
     /// The largest logit of a row, or −∞.

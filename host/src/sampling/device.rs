@@ -2,15 +2,18 @@
 //! kernel that searches whole rows.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::ids::DrawMarks;
+use super::log_softmax::summation;
 use super::parameter::Place;
 use super::{Candidates, MOST_SORTED, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
+use crate::args::Source;
 use crate::call::{Call, Form};
 use crate::composite::Outline;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels};
-use crate::ids::{IdTable, mark_kernel};
+use crate::gpu::{
+    Beside, Bisects, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels,
+};
+use crate::ids::{IdTable, Marks, mark_kernel};
 use crate::job::job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -20,12 +23,14 @@ use crate::rows::{Rows, mask_covers};
 use crate::table::Stated;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSource, TableRows, Vocabulary};
+use cluster_topk_abi::params::{
+    DrawParams, Eligibility, HandedOver, LogSoftmaxParams, RowParameter, ScalarSource, TableRows, Vocabulary,
+};
 use cluster_topk_abi::plan::KernelName;
 
 /// What comes before a draw from sorted candidates, on parts of the workspace.
 struct Sorting<'i, K: Logit> {
-    marks: Option<DrawMarks<Part<u32>>>,
+    marks: Option<Marks<Part<u32>>>,
     selection: Call<'i, 'static, K, DeviceMemory>,
     /// The addresses of its logits and columns.
     outputs: [u64; 2],
@@ -85,10 +90,22 @@ pub(super) fn plan_of_search<K: Logit>(
     }
 }
 
-/// Whether a team draws from a row in less time than it takes to sort `max_k` candidates and give them a
-/// block. The rows do not count, so that a first call loads the kernels for a batch of any size.
-fn is_faster_unsorted(Shape { length, max_k, .. }: Shape) -> bool {
-    length <= 64 || length <= (8 * max_k).min(MOST_SORTED)
+/// Whether a search takes less time than it takes to sort `max_k` candidates and give them a block. The limits
+/// come from timings of both ways on an H200.
+fn is_faster_unsorted(gpu: &Gpu, Shape { rows, length, max_k }: Shape, bisects: Bisects) -> bool {
+    /// Sorting more candidates of a row takes longer than a bisection, however few the rows are.
+    const MOST_QUICKLY_SORTED: usize = 768;
+    // The steps of a bisection wait for each other, so it takes several microseconds even on an idle GPU. In that
+    // time a multiprocessor sorts and draws from so many candidates, of which each row counts for a warp at least.
+    let as_long = match bisects {
+        Bisects { for_top_k: true, for_top_p: true, .. } => 1024,
+        Bisects { for_top_k: true, .. } => 512,
+        Bisects { for_top_p: true, .. } => 320,
+        _ => 0,
+    };
+    let is_quickly_sorted = max_k <= MOST_QUICKLY_SORTED
+        && rows.max(1) * max_k.max(32) <= as_long * gpu.multiprocessors() as usize;
+    (length <= 64 || length <= (5 * max_k).min(MOST_SORTED)) && !is_quickly_sorted
 }
 
 job!(
@@ -102,13 +119,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
 
     fn sorting(&self, gpu: &Gpu, shape: Shape, scratch: &mut Scratch) -> Result<Sorting<'i, K>, Error> {
         let Shape { rows, length, max_k } = shape;
-        let marks = match self.ids.of_columns {
-            Some(ids) if rows > 0 && length > 0 => Some(self.draw_marks(|mask| {
-                Ok(ids.room_for_marks(mask.is_some(), [rows, length], |count| scratch.take(count)))
-            })?),
-            _ => None,
-        };
-        let mask = marks.map(|marks| marks.allowed.mask()).or(self.candidates.mask);
+        let has_mask = self.candidates.mask.is_some();
+        let ids = self.ids.of_columns.filter(|_| rows > 0 && length > 0);
+        let marks = ids.map(|ids| ids.room_for_marks(has_mask, [rows, length], |count| scratch.take(count)));
+        let mask = marks.map(|marks| marks.mask()).or(self.candidates.mask);
         let all = rows.saturating_mul(max_k);
         let (logits, columns) = (scratch.take::<K>(all), scratch.take::<i32>(all));
         let selection =
@@ -156,13 +170,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let sorts = self.preferred_search(gpu, shape)?.is_none();
         // Short rows get both ways, since the `k` of a capture may be given later. So may the workspace.
-        let may_do_either = !self.must_sort() && shape.length <= MOST_SORTED && !self.rule.needs_vocabulary();
+        let may_do_either = self.may_do_either(shape);
         if sorts || may_do_either {
             self.outline(gpu, shape)?.prepare(gpu)?;
         }
         if may_do_either || self.chosen_search(gpu, shape)?.is_some() {
-            self.search(gpu)?.prepare(gpu)?;
+            self.search(gpu, shape)?.prepare(gpu)?;
         }
+        gpu.prepare_kernel(Self::SORTED)?;
         self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
     }
 
@@ -184,18 +199,21 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 
     fn log_softmax(&self, gpu: &Gpu, Shape { rows, length, .. }: Shape) -> Option<Search> {
-        let width = K::TYPE.width();
-        let kernels =
-            [kernel_for!(width, "draw", "_short_log_softmax"), kernel_for!(width, "draw", "_log_softmax")];
-        self.wants_log_softmax().then(|| gpu.summation(kernels, [rows, length]))
+        self.wants_log_softmax().then(|| summation::<K>(gpu, [rows, length]))
+    }
+
+    /// Whether the rows are so short that their number and `k` decide between a sort and a search.
+    fn may_do_either(&self, shape: Shape) -> bool {
+        !self.must_sort() && shape.length <= MOST_SORTED && !self.rule.needs_vocabulary()
     }
 
     /// The search of whole rows, unless a call with enough workspace sorts its candidates.
     fn preferred_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
-        let prefers_search = self.rule.needs_vocabulary() || is_faster_unsorted(shape);
+        let prefers_search =
+            self.rule.needs_vocabulary() || is_faster_unsorted(gpu, shape, self.bisects(shape));
         let sorts = self.must_sort() || shape.max_k <= MOST_SORTED && !prefers_search;
-        (!sorts).then(|| self.search(gpu)).transpose()
+        (!sorts).then(|| self.search(gpu, shape)).transpose()
     }
 
     /// The search that the call runs with the workspace that it was given, unless it sorts.
@@ -207,20 +225,42 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let given = self.workspace.as_ref().map_or(0, DeviceMemory::view_mut_len);
         let mut scratch = Scratch::of_length(Some(given));
         self.sorting(gpu, shape, &mut scratch)?;
-        scratch.is_too_small().then(|| self.search(gpu)).transpose()
+        scratch.is_too_small().then(|| self.search(gpu, shape)).transpose()
     }
 
     /// The search of whole rows. It checks what a selection of the candidates would.
-    fn search(&self, gpu: &Gpu) -> Result<Search, Error> {
+    fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Search, Error> {
         let dimensions @ [rows, length] = Rows::Apart(self.candidates.logits).dimensions()?;
         mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
         let width = K::TYPE.width();
-        let kernels = SearchKernels {
-            for_teams: kernel_for!(width, "draw", "_short"),
-            for_blocks: kernel_for!(width, "draw", "_unsorted"),
-            for_clusters: kernel_for!(width, "draw_cluster", "_unsorted"),
+        let kernels = match self.ids.of_columns {
+            Some(_) => SearchKernels {
+                for_teams: kernel_for!(width, "draw", "_short_ids"),
+                for_blocks: kernel_for!(width, "draw", "_unsorted_ids"),
+                for_clusters: kernel_for!(width, "draw_cluster", "_unsorted_ids"),
+            },
+            None => SearchKernels {
+                for_teams: kernel_for!(width, "draw", "_short"),
+                for_blocks: kernel_for!(width, "draw", "_unsorted"),
+                for_clusters: kernel_for!(width, "draw_cluster", "_unsorted"),
+            },
         };
-        Ok(gpu.search(kernels, dimensions))
+        Ok(gpu.search(kernels, dimensions, self.bisects(shape)))
+    }
+
+    fn bisects(&self, Shape { length, max_k, .. }: Shape) -> Bisects {
+        self.rule.bisects::<K>(length, max_k)
+    }
+
+    /// What the draw leaves for the log-softmax behind it.
+    const fn handed_over(&self) -> HandedOver {
+        if !self.wants_log_softmax() {
+            HandedOver::Nothing
+        } else if self.candidates.mask.is_some() || self.ids.of_columns.is_some() {
+            HandedOver::DrawnLogit
+        } else {
+            HandedOver::BestLogit
+        }
     }
 
     /// # Safety
@@ -233,11 +273,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         let whole_rows = self.candidates.logits.lower();
         let log_softmax = self.log_softmax(gpu, shape);
-        let search = self.chosen_search(gpu, shape)?;
-        let mut workspace = self.workspace.take();
+        let mut search = self.chosen_search(gpu, shape)?;
+        // After any first call on short rows, a graph can capture a batch of any size.
+        let substitute = self.may_do_either(shape).then(|| self.search(gpu, shape)).transpose()?;
+        let (mut workspace, hands_over) = (self.workspace.take(), self.handed_over());
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
-        [search, log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
+        [search.or(substitute), log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
+        gpu.prepare_kernel(Self::SORTED)?;
         let mut scratch = launch.scratch(&mut workspace)?;
         let sorting = search.is_none().then(|| self.sorting(gpu, shape, &mut scratch)).transpose()?;
         let (marks, [logits, candidates]) =
@@ -270,7 +313,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: masked(unmasked, marks.map_or(given, |marks| marks.allowed.lowered())),
+            vocabulary: masked(unmasked, marks.map_or(given, |marks| marks.lowered())),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -283,22 +326,24 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             is_top_p_of_vocabulary: needs_vocabulary.into(),
             first_id: self.ids.offset as u32,
-            writes_logit: log_softmax.is_some().into(),
+            hands_over,
         };
         launch.begin(&scratch)?;
         if let Some(marks) = marks {
             launch.turn_to(mark_kernel::<K>())?;
             // SAFETY: `checked` has found the ids and the mask long enough.
-            unsafe { marks.allowed.write(&launch, ids, given) }?;
-            if let Some(unmasked) = marks.unmasked {
-                // SAFETY: as above.
-                unsafe { unmasked.write(&launch, ids, Eligibility::ALL) }?;
-            }
+            unsafe { marks.write(&launch, ids, given) }?;
             launch.turn_to(Self::SORTED)?;
         }
         if let Some(Sorting { selection, .. }) = sorting {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
-            unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
+            match unsafe { gpu.select(selection, &SPEC, lifetimes) } {
+                Err(Error::NotPrepared) if let Some(substitute) = substitute => {
+                    launch.turn_to(substitute.kernel)?;
+                    search = Some(substitute);
+                }
+                selected => selected?,
+            }
         }
         match search {
             // SAFETY: `checked` has found all buffers long enough, and `search` the mask.
@@ -311,31 +356,64 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         if let Some(sum) = log_softmax {
             launch.turn_to(sum.kernel)?;
-            let vocabulary =
-                marks.map_or(unmasked, |marks| masked(unmasked, marks.of_log_softmax().lowered()));
+            let params = LogSoftmaxParams {
+                vocabulary: unmasked,
+                ids: ids.address,
+                id_pitch: ids.pitch,
+                temperature: RowParameter { address: 0, step: 0, bits: 1f32.to_bits().into() },
+                tokens: params.tokens,
+                log_probabilities: params.log_probabilities,
+                log_sum_exps: 0,
+                k: 1,
+                token_words: 1,
+                first_id: params.first_id,
+                handed_over: hands_over,
+                is_bf16: params.is_bf16,
+                reserved: 0,
+            };
             // SAFETY: as above, behind the draw.
-            unsafe {
-                sum.launch(&launch, DrawParams { vocabulary, threads: DrawParams::THREADS, ..params })
-            }?;
+            unsafe { sum.launch(&launch, params) }?;
         }
         Ok(())
     }
 }
 
 impl Rule<'_, DeviceMemory> {
+    /// The filters for which a team might bisect a row of `K` with this `length`, and up to `max_k` candidates.
+    pub(super) fn bisects<K: Logit>(&self, length: usize, max_k: usize) -> Bisects {
+        let may_have_top_k = max_k < length || !matches!(self.k.source, Source::Immediate(_));
+        // The only candidate is the best, which takes no bisection.
+        let has_choice = max_k > 1;
+        Bisects {
+            for_top_k: has_choice && may_have_top_k,
+            for_top_p: has_choice && self.may_have_top_p(),
+            has_many_ties: size_of::<K>() < size_of::<f32>(),
+        }
+    }
+
     /// `k`, and temperature, min-p and top-p.
     pub(super) fn lower<'s>(
         &'s self,
         launch: &mut Beside<'s>,
         rows: usize,
     ) -> Result<(ScalarSource, [RowParameter; 3]), Error> {
-        let float = |value: f32| value.to_bits().into();
         let floats = [
-            self.temperature.lower(launch, BufferName::Temperatures, rows, float)?,
-            self.min_p.lower(launch, BufferName::MinPs, rows, float)?,
-            self.top_p.lower(launch, BufferName::TopPs, rows, float)?,
+            self.temperature.lower_float(launch, BufferName::Temperatures, rows)?,
+            self.min_p.lower_float(launch, BufferName::MinPs, rows)?,
+            self.top_p.lower_float(launch, BufferName::TopPs, rows)?,
         ];
         Ok((launch.number(BufferName::Ks, &self.k, rows)?, floats))
+    }
+}
+
+impl Parameter<'_, f32, DeviceMemory> {
+    pub(super) fn lower_float<'s>(
+        &'s self,
+        launch: &mut Beside<'s>,
+        name: BufferName,
+        rows: usize,
+    ) -> Result<RowParameter, Error> {
+        self.lower(launch, name, rows, |value| value.to_bits().into())
     }
 }
 

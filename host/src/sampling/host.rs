@@ -1,13 +1,13 @@
 //! Sampling from logits in host memory.
 
 use super::best::Best;
-use super::ids::DrawMarks;
 use super::rule::RowRule;
 use super::{Among, Candidates, Sampling, Shape, Survivors};
-use crate::cpu::{Row, Scratch, Sorted, Winner, filled};
+use crate::cpu::{Row, RowRace, Scratch, Sorted, Winner, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
+use crate::ids::Marks;
 use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
@@ -27,6 +27,14 @@ struct Drawn {
 
 impl Drawn {
     const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, Mass::of(0)) };
+}
+
+/// The marks of a draw whose ids leave some places empty.
+struct DrawMarks {
+    /// Those of the selection and the draw.
+    allowed: Marks<Vec<u32>>,
+    /// Those of a log-softmax that must ignore the caller's mask.
+    unmasked: Option<Marks<Vec<u32>>>,
 }
 
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
@@ -60,10 +68,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let rules = self.rule.of_rows(rows, max_k)?;
         let marks = self.marks(shape)?;
         let [allowed, all] = self.with_marks(marks.as_ref());
-        let mut best = self.best(shape, &rules)?.selected(engine, allowed, length)?;
-        if let Some(ids) = self.ids.of_columns {
-            best = best.with_ids(ids, length);
-        }
+        let best = self.best(shape, &rules)?.selected(engine, allowed, length)?;
 
         let reads_all = self.wants_log_softmax() || self.rule.needs_vocabulary();
         let work = if reads_all { (rows * length) as u64 } else { best.work(&rules, length) };
@@ -91,7 +96,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
                 for rank in 0..max_k {
                     (tokens[row * max_k + rank], probabilities[row * max_k + rank]) = match rank < count {
                         true => (
-                            candidates[rank] + self.ids.offset as i32,
+                            self.ids.of(row, candidates[rank] as u32),
                             rule.probability(logits[rank].into(), total),
                         ),
                         false => (-1, 0.0),
@@ -107,25 +112,29 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     }
 
     /// Checks the ids, and gives their marks if some places are empty.
-    fn marks(&self, Shape { rows, length, .. }: Shape) -> Result<Option<DrawMarks<Vec<u32>>>, Error> {
+    fn marks(&self, Shape { rows, length, .. }: Shape) -> Result<Option<DrawMarks>, Error> {
         let dimensions = [rows, length];
-        self.ids.check_each(dimensions)?;
-        let Some(ids) = self.ids.of_columns.filter(|ids| ids.have_empty_places(dimensions)) else {
+        let has_empty_places = self.ids.check_each(dimensions)?;
+        let Some(ids) = self.ids.of_columns.filter(|_| has_empty_places) else {
             return Ok(None);
         };
         // The rows of the mask must be checked before they are read.
         HostShape::resolve(&self.candidates.selection(0, &mut [], &mut []))?;
-        self.draw_marks(|mask| ids.marks(mask, dimensions)).map(Some)
+        let mask = self.candidates.mask;
+        let allowed = ids.marks(mask, dimensions)?;
+        let needs_both = mask.is_some() && self.wants_log_softmax();
+        let unmasked = needs_both.then(|| ids.marks(None, dimensions)).transpose()?;
+        Ok(Some(DrawMarks { allowed, unmasked }))
     }
 
     /// The rows that are drawn from, and those of a log-softmax.
-    fn with_marks<'s>(&self, marks: Option<&'s DrawMarks<Vec<u32>>>) -> [Candidates<'s, K, HostMemory>; 2]
+    fn with_marks<'s>(&self, marks: Option<&'s DrawMarks>) -> [Candidates<'s, K, HostMemory>; 2]
     where
         'i: 's,
     {
         let Candidates { logits, mask } = self.candidates.shortened();
         let allowed = marks.map(|marks| marks.allowed.mask()).or(mask);
-        let all = marks.map(|marks| marks.of_log_softmax().mask());
+        let all = marks.map(|marks| marks.unmasked.as_ref().unwrap_or(&marks.allowed).mask());
         [allowed, all].map(|mask| Candidates { logits, mask })
     }
 
@@ -141,10 +150,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
         let race = || {
             let (seed, position) = (self.seed.of(number), self.position.of(number));
-            Race {
-                first_id: self.ids.offset as u32,
-                ..Race::new(seed, position, number as u32, !self.seed.is_per_row())
-            }
+            let race = Race::new(seed, position, number as u32, !self.seed.is_per_row());
+            let ids = self.ids.of_columns.map(|ids| ids.of(number, length));
+            RowRace { race: Race { first_id: self.ids.offset as u32, ..race }, ids }
         };
         let needs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0;
         let Winner { token, logit, survivors } = match (k, best.sorted(number, k)) {
@@ -152,7 +160,6 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             (1, _) => Winner::best(best.place(number)),
             (_, Some(sorted)) if !needs_vocabulary => Winner::among(sorted, (rule, None), race(), scratch)?,
             (_, sorted) => {
-                // A check goes by columns, which the ids have replaced.
                 let needs_survivors = self.must_sort() || among == Some(Among::Survivors);
                 let (whole, best, race) = (allowed.row(number, length), best.place(number), race());
                 Row { whole, sorted, best, rule, k, needs_vocabulary, needs_survivors, race }
@@ -161,11 +168,12 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         };
         let log_probability = match among {
             Some(Among::Survivors) => rule.log_probability(logit, survivors.1),
-            Some(Among::Vocabulary) => all
-                .row(number, length)
-                .log_softmax(logit, self.candidates.mask.is_none().then_some(rule.best)),
+            Some(Among::Vocabulary) => {
+                let best = self.candidates.mask.is_none().then_some(rule.best);
+                all.row(number, length).log_softmax(best, 1.0).of(logit)
+            }
             None => 0.0,
         };
-        Ok(Drawn { token: token as i32 + self.ids.offset as i32, log_probability, survivors })
+        Ok(Drawn { token: self.ids.of(number, token), log_probability, survivors })
     }
 }

@@ -1,11 +1,9 @@
 //! The ids of tokens, where they are not the numbers of their columns.
 
-use super::Sampling;
+use crate::cpu::{Simd, Vectorized, dispatch};
 use crate::error::{ArgumentName, Error};
-use crate::ids::{IdRows, Marks, NO_ID};
-use crate::logit::Logit;
+use crate::ids::{IdRows, NO_ID};
 use crate::memory::{HostMemory, Memory};
-use crate::table::Mask;
 
 /// The last column of the longest row has it.
 const MOST: i64 = i32::MAX as i64 - 1;
@@ -33,39 +31,40 @@ impl<M: Memory> Ids<'_, M> {
 }
 
 impl Ids<'_, HostMemory> {
-    /// Checks each id, after [`check`](Self::check).
-    pub(super) fn check_each(&self, dimensions: [usize; 2]) -> Result<(), Error> {
+    /// Checks each id, after [`check`](Self::check). Returns whether any place is empty.
+    pub(super) fn check_each(&self, dimensions: [usize; 2]) -> Result<bool, Error> {
         let valid = NO_ID..=MOST - self.offset as i64;
-        let mut ids = self.of_columns.into_iter().flat_map(|ids| ids.distinct(dimensions)).flatten();
-        ids.find(|id| !valid.contains(id))
-            .map_or(Ok(()), |&id| expect_id(i128::from(id) + if id < 0 { 0 } else { self.offset as i128 }))
+        let mut has_empty_places = false;
+        for ids in self.of_columns.into_iter().flat_map(|ids| ids.distinct(dimensions)) {
+            let [least, most] = dispatch(Extremes(ids));
+            let is_valid = valid.contains(&least) && valid.contains(&most);
+            if !is_valid && let Some(&id) = ids.iter().find(|id| !valid.contains(id)) {
+                expect_id(i128::from(id) + if id < 0 { 0 } else { self.offset as i128 })?;
+            }
+            has_empty_places |= least == NO_ID;
+        }
+        Ok(has_empty_places)
+    }
+
+    /// The id of a token of a row, with the offset.
+    pub(super) fn of(&self, row: usize, token: u32) -> i32 {
+        let id = self.of_columns.map_or(token.into(), |ids| ids.ids[row * ids.pitch + token as usize]);
+        (id + self.offset as i64) as i32
     }
 }
 
-/// The marks of a draw whose columns have ids.
-#[derive(Clone, Copy)]
-pub(super) struct DrawMarks<W> {
-    /// Those of the selection and the draw.
-    pub(super) allowed: Marks<W>,
-    /// Those of a log-softmax that must ignore the caller's mask.
-    pub(super) unmasked: Option<Marks<W>>,
-}
+/// Finds the least and the largest of some ids and 0. A scalar loop would take longer than the draw.
+struct Extremes<'a>(&'a [i64]);
 
-impl<W> DrawMarks<W> {
-    pub(super) fn of_log_softmax(&self) -> &Marks<W> {
-        self.unmasked.as_ref().unwrap_or(&self.allowed)
-    }
-}
+impl Vectorized for Extremes<'_> {
+    type Output = [i64; 2];
 
-impl<'i, K: Logit, M: Memory> Sampling<'i, '_, K, M> {
-    /// `under` gives the marks of the ids under a mask.
-    pub(super) fn draw_marks<W>(
-        &self,
-        mut under: impl FnMut(Option<Mask<'i, M>>) -> Result<Marks<W>, Error>,
-    ) -> Result<DrawMarks<W>, Error> {
-        let mask = self.candidates.mask;
-        let allowed = under(mask)?;
-        let unmasked = (mask.is_some() && self.wants_log_softmax()).then(|| under(None)).transpose()?;
-        Ok(DrawMarks { allowed, unmasked })
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> [i64; 2] {
+        let (mut least, mut most) = (0, 0);
+        for &id in self.0 {
+            (least, most) = (least.min(id), most.max(id));
+        }
+        [least, most]
     }
 }

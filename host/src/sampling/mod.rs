@@ -36,16 +36,17 @@
 //! do. With equal logits the result is the same on every engine, bit for bit.
 //! Penalties and a logit bias are the caller's: apply them to the logits first.
 //!
-//! [`filter_logits`] stops before the draw, for a program that has its own.
+//! [`filter_logits`] stops before the draw, for a program that has its own. [`log_softmax_topk`] gives the
+//! most likely tokens with their log-probabilities.
 //!
-//! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
-//! passes over the row, without a sort, unless the call has [`survivors`](Sampling::survivors) or ids. A GPU
-//! does that with any `k` if top-p is a share of the vocabulary, and below 1 or in a buffer, or if a row has
-//! at most 64 logits. It also does so for rows of up to 4,096 logits if they are at most 8 times as long as
-//! the bound of `k`, and for any rows if the [`workspace`](Sampling::workspace) is missing or too small for
-//! the sort. So it needs a workspace only for those two.
-//! The CPU decides for each row. It also does without a sort for more than 1,024 candidates that exceed a
-//! sixteenth of the row, and in a row of more than 12 logits that has no top-k.
+//! # Sorting or searching
+//!
+//! An engine either selects and sorts a row's candidates, or searches the whole row in a few passes. Both give
+//! the same token, and the engine takes the faster way: it sorts few candidates, and searches for more than
+//! 4,096, or for a large part of a short row. A call with [`survivors`](Sampling::survivors) always sorts.
+//!
+//! A GPU sorts in the [`workspace`](Sampling::workspace), and searches if that is missing or too small. So only
+//! a call with `survivors` requires one. It also searches if top-p is a share of the vocabulary.
 
 mod best;
 #[cfg(feature = "gpu")]
@@ -53,13 +54,15 @@ mod device;
 mod filtering;
 mod host;
 mod ids;
+mod log_softmax;
 mod parameter;
 mod rule;
 
 pub use filtering::{Filtering, filter_logits, filter_logits_in_place};
+pub use log_softmax::{LogSoftmaxTopK, log_softmax_topk};
 pub use parameter::{IntoParameter, Parameter};
 
-use crate::args::KArg;
+use crate::args::{Argument, KArg};
 use crate::call::{Call, Spec};
 use crate::entry::max_keys_and_indices;
 use crate::env::BackendOverride;
@@ -68,6 +71,7 @@ use crate::ids::IdRows;
 use crate::key::NanOrder;
 use crate::logit::Logit;
 use crate::memory::{Input, Memory, Output};
+use crate::request::Request;
 use crate::requirement::Contract;
 use crate::rows::{dimensions, mask_covers};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
@@ -124,8 +128,8 @@ pub enum Among {
     /// gives 0.
     Survivors,
     /// All tokens, whatever the filters leave. For top-p mask and temperature still apply. A log-probability
-    /// is taken from the softmax of the row's logits as they are, without these, and costs two more passes
-    /// over the row.
+    /// is taken from the softmax of the row's logits as they are, without these. It is as accurate as that of
+    /// [`log_softmax_topk`], and costs one more pass over the row, or two with a mask or ids.
     Vocabulary,
 }
 
@@ -241,8 +245,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// which is now only these columns.
     ///
     /// The ids of a row should differ. They are from 0 to 2^31 − 2, and −1 marks an empty place, whatever its
-    /// logit. Any other is [`Error::OutOfBounds`] in host memory, and wraps around in device memory. All
-    /// candidates are sorted, so a GPU needs a [`workspace`](Self::workspace), and a large row should have a `k`.
+    /// logit. Any other is [`Error::OutOfBounds`] in host memory, and wraps around in device memory.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -348,9 +351,9 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Only sorted candidates give the survivors, or look their ids up.
+    /// Only sorted candidates give the survivors.
     const fn must_sort(&self) -> bool {
-        self.survivors.is_some() || self.ids.of_columns.is_some()
+        self.survivors.is_some()
     }
 
     const fn wants_log_softmax(&self) -> bool {
@@ -390,7 +393,14 @@ impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         let request = max_keys_and_indices(self.logits, k, logits, tokens);
-        let request = request.nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1);
+        self.restricted(request.nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1))
+    }
+
+    /// The call of a request under the mask.
+    fn restricted<'o, S: Argument<'i, M>, O>(
+        self,
+        request: Request<'i, 'o, K, M, S, O>,
+    ) -> Call<'i, 'o, K, M> {
         match self.mask {
             Some(mask) => request.mask(mask).call,
             None => request.call,

@@ -2,7 +2,9 @@
 
 use crate::args::{Deferred, DeferredSequence, Number};
 use crate::error::{BufferName, Error};
+use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
+use crate::validate::filters::{Range, within};
 use crate::validate::long_enough;
 
 /// A parameter in any of its [forms](IntoParameter), for a program that chooses the form at run time.
@@ -43,6 +45,23 @@ impl<T: Copy> Parameter<'_, T, HostMemory> {
             Place::Shared(value) => value[0],
             Place::Rows(values) => values[row],
         }
+    }
+}
+
+impl<M: Memory> Parameter<'_, f32, M> {
+    /// Checks what the host knows in any memory: that it covers the rows, and the range of an immediate.
+    pub(super) fn check(&self, buffer: BufferName, range: Range, rows: usize) -> Result<(), Error> {
+        self.covers(buffer, rows)?;
+        self.immediate().map_or(Ok(()), |value| in_default_float_mode(|| within(range, None, value)))
+    }
+}
+
+impl Parameter<'_, f32, HostMemory> {
+    /// Checks the numbers in the buffer of a [checked](Self::check) parameter.
+    pub(super) fn check_each(&self, range: Range, rows: usize) -> Result<(), Error> {
+        let is_each = self.is_per_row();
+        let count = if is_each { rows } else { rows.min(1) };
+        (0..count).try_for_each(|row| within(range, is_each.then_some(row), self.of(row)))
     }
 }
 

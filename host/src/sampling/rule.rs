@@ -5,10 +5,9 @@ use super::parameter::{IntoParameter, Parameter};
 use crate::args::{Lowered, Source};
 use crate::cpu::collected;
 use crate::error::{BufferName, Error};
-use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
-use crate::validate::filters::{RANGES, Range, within};
+use crate::validate::filters::{RANGES, Range};
 use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
 
@@ -35,7 +34,11 @@ impl<'i, M: Memory> Rule<'i, M> {
 
     /// Whether a row may have a top-p that is a share of its whole vocabulary.
     pub(super) fn needs_vocabulary(&self) -> bool {
-        self.top_p_among == Among::Vocabulary && self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
+        self.top_p_among == Among::Vocabulary && self.may_have_top_p()
+    }
+
+    pub(super) fn may_have_top_p(&self) -> bool {
+        self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
     }
 
     /// Whether the bounds of a `k` in a buffer let a row turn top-k off.
@@ -60,10 +63,7 @@ impl<'i, M: Memory> Rule<'i, M> {
         };
         let max_k = top_k(bound, length);
         for (parameter, buffer, range) in self.floats() {
-            parameter.covers(buffer, rows)?;
-            parameter
-                .immediate()
-                .map_or(Ok(()), |value| in_default_float_mode(|| within(range, None, value)))?;
+            parameter.check(buffer, range, rows)?;
         }
         Ok(max_k)
     }
@@ -86,18 +86,15 @@ pub(super) struct RowRule {
 impl Rule<'_, HostMemory> {
     /// Checks the numbers in the buffers of a checked rule.
     pub(super) fn check_buffers(&self, rows: usize) -> Result<(), Error> {
-        let count = |is_each: bool| if is_each { rows } else { rows.min(1) };
         for (parameter, _, range) in self.floats() {
-            let is_each = parameter.is_per_row();
-            (0..count(is_each))
-                .try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
+            parameter.check_each(range, rows)?;
         }
         let Lowered { source, lo, hi } = self.k;
         let is_each = matches!(source, Source::Sequence(_));
         if matches!(source, Source::Immediate(_)) || self.admits_no_top_k() {
             return Ok(());
         }
-        (0..count(is_each)).try_for_each(|row| {
+        (0..if is_each { rows } else { rows.min(1) }).try_for_each(|row| {
             known_k(is_each.then_some(row), source.get(row).unwrap_or(0), lo, hi).map(drop)
         })
     }

@@ -6,12 +6,11 @@ use crate::float_mode::in_default_float_mode;
 /// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
 pub(crate) type Range = (ArgumentName, f32, &'static str);
 
+pub(crate) const TEMPERATURES: Range = (ArgumentName::Temperature, f32::INFINITY, "be 0 or more");
+
 /// Those of temperature, min-p and top-p.
-pub(crate) const RANGES: [Range; 3] = [
-    (ArgumentName::Temperature, f32::INFINITY, "be 0 or more"),
-    (ArgumentName::MinP, 1.0, "be from 0 to 1"),
-    (ArgumentName::TopP, 1.0, "be from 0 to 1"),
-];
+pub(crate) const RANGES: [Range; 3] =
+    [TEMPERATURES, (ArgumentName::MinP, 1.0, "be from 0 to 1"), (ArgumentName::TopP, 1.0, "be from 0 to 1")];
 
 /// Checks the temperatures, min-ps and top-ps of the rows.
 ///

@@ -7,7 +7,7 @@ macro_rules! ambiguous_calls {
         use cluster_topk::Direction::Largest;
         use cluster_topk::merging::Accumulator;
         use cluster_topk::prelude::*;
-        use cluster_topk::sampling::{Draw, filter_logits, sample};
+        use cluster_topk::sampling::{Draw, filter_logits, log_softmax_topk, sample};
         use cluster_topk::sparsity::sparsify;
         use cluster_topk::{Error, MaskBits};
         use std::assert_matches;
@@ -54,6 +54,7 @@ macro_rules! ambiguous_calls {
             let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
             assert_eq!(sample(rows, 2, draw, &mut tokens).mask(mask).run($env), misfit);
             assert_eq!(filter_logits(rows, 2, &mut dense).mask(mask).run($env), misfit);
+            assert_eq!(log_softmax_topk(rows, 1, &mut best, &mut tokens).mask(mask).run($env), misfit);
             assert_eq!(sparsify(Largest, rows, 2, &mut dense).mask(mask).run($env), misfit);
             let mut accumulator = Accumulator::new(Largest, [2, 1], &mut best, &mut ids);
             assert_eq!(accumulator.add(rows).mask(mask).run($env), misfit);

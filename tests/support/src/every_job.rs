@@ -8,7 +8,7 @@ macro_rules! every_job {
         use cluster_topk::Direction::{Largest, Smallest};
         use cluster_topk::merging::{Accumulator, Lists, merge};
         use cluster_topk::routing::GroupedRouter;
-        use cluster_topk::sampling::{Draw, filter_logits, sample};
+        use cluster_topk::sampling::{Draw, filter_logits, log_softmax_topk, sample};
         let keys = $upload(&[0.1f32, 0.9, 0.4, /*  */ 0.7, 0.2, 0.8][..]);
         let rows = cluster_topk::Segments::rows(&keys, 2, 3);
         let (mut best, mut indices) = ($upload(&[0f32; 2][..]), $upload(&[0u32; 2][..]));
@@ -21,6 +21,8 @@ macro_rules! every_job {
         let mut filtered = $upload(&[0f32; 6][..]);
         assert_eq!($serve(filter_logits(rows, 2, &mut filtered), $env), [2, 3, 2]);
         assert_eq!($download(&filtered), [f32::NEG_INFINITY, 0.9, 0.4, 0.7, f32::NEG_INFINITY, 0.8]);
+        assert_eq!($serve(log_softmax_topk(rows, 1, &mut best, &mut indices), $env), [2, 3, 1]);
+        assert_eq!($download(&indices), [1, 2]);
         let router = GroupedRouter { experts: 3, groups: 1, best_groups: 1, k: 1 };
         assert_eq!($serve(router.route(&keys, 2, &mut indices, &mut best), $env), [2, 3, 1]);
         assert_eq!($download(&indices), [1, 2]);

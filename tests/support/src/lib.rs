@@ -18,6 +18,7 @@ pub mod generators;
 pub mod harness;
 pub mod key;
 pub mod layout;
+pub mod log_softmax;
 pub mod logit_routing;
 pub mod masked_outputs;
 pub mod merging;

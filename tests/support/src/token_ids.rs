@@ -15,7 +15,7 @@ fn checked(whole: &Case) -> Drawn {
     drawn
 }
 
-/// The tokens of a case, which has a top-k, between empty places; and what they should give. Tokens that are no
+/// The tokens of a case between empty places; and what they should give. Tokens that are no
 /// candidates are left out, unless a share of the vocabulary counts them.
 #[must_use]
 pub fn between_empty_places(whole: &Case) -> (Case, Drawn) {
@@ -69,8 +69,12 @@ pub fn cases(seed: u64, (rows, length, max_k): (usize, usize, usize)) -> Vec<(Ca
     let case = if seed % 3 == 2 { case.among_vocabulary() } else { case };
     let (shard, drawn) = as_shard(&case, 1 + 37 * seed as usize);
     let mut all = vec![shard.without_survivors(drawn.clone())];
-    if case.max_k < length {
-        let (with_ids, of_ids) = between_empty_places(&case);
+    let (with_ids, of_ids) = between_empty_places(&case);
+    if case.max_k == length {
+        // Top-k stays off in the longer rows. It is a top-k of all tokens if the ks say so.
+        let ks = case.ks.iter().map(|&k| if k as usize > length { -1 } else { k }).collect();
+        all.push(Case { max_k: with_ids.length, ks, ..with_ids }.without_survivors(of_ids));
+    } else {
         let columns = (0..rows * length).map(|at| (at % length) as i64).collect();
         all.push(with_ids.without_survivors(of_ids.clone()));
         all.extend([

@@ -5,7 +5,7 @@ use cluster_topk::Direction::Largest;
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
-use cluster_topk::sampling::{Draw, filter_logits, sample};
+use cluster_topk::sampling::{Draw, filter_logits, log_softmax_topk, sample};
 use cluster_topk::sparsity::sparsify;
 use cluster_topk::{Mask, NanOrder, Top};
 use std::any::{type_name, type_name_of_val};
@@ -69,6 +69,7 @@ fn methods_of(function: &str) -> BTreeSet<&'static str> {
         ),
         "sample" => methods!(sample(keys, 1, Draw { seed: 0, position: 0 }, &mut [0])),
         "filter_logits" => methods!(filter_logits(keys, 1, &mut *out)),
+        "log_softmax_topk" => methods!(log_softmax_topk(keys, 1, &mut *out, &mut *ids)),
         "route" => methods!(router.route(keys, 1, &mut [0u32], &mut *out)),
         other => panic!("the table has a column for `{other}`"),
     }

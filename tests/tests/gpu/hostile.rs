@@ -51,6 +51,13 @@ pub(crate) fn add(tests: &mut Tests) {
             jobs::reach_every_team(Device::get().unwrap().runner.gpu());
         })
         .long();
+    tests
+        .add_on_emulated("hostile::logits_change_under_ids_and_a_log_softmax", &[(CHANGING, "1")], || {
+            let gpu = Device::get().unwrap().runner.gpu();
+            jobs::reach_every_kernel_with_ids(gpu);
+            jobs::log_softmax_of_long_rows(gpu);
+        })
+        .long();
 }
 
 fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
@@ -88,6 +95,8 @@ fn barriers(file: &str) {
     if mutated.iter().any(|kernel| kernel.starts_with("draw")) {
         jobs::reach_every_step(gpu);
         jobs::reach_every_team(gpu);
+        jobs::reach_every_kernel_with_ids(gpu);
+        jobs::log_softmax_of_long_rows(gpu);
     }
     if is_chosen("sampled_cooperative_32") {
         partition::much_of_a_row::<f32>(gpu, 2..3);

@@ -12,7 +12,7 @@ use cluster_topk::half::{bf16, f16};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Among, Draw, filter_logits, sample};
+use cluster_topk::sampling::{Among, Draw, filter_logits, log_softmax_topk, sample};
 use cluster_topk::{Direction, Gpu, Logit};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
@@ -33,6 +33,14 @@ pub(crate) enum Job {
     /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: a draw with a k for each
     /// row, as the adapter calls it.
     SampleJoint,
+    /// `sample-unfiltered` with the token's log-probability among the vocabulary.
+    SampleScored,
+    /// `sample-unfiltered` with one list of ids for all rows, as for a draft model's vocabulary.
+    SampleIds,
+    /// vLLM's batch with a top-k and a top-p: a draw with a k for each row, as the adapter calls it.
+    SampleKs,
+    /// The k best log-probabilities of rows of logits.
+    LogSoftmaxTopk,
     /// Rows of logits to rows with −∞ for the tokens that `sample` would remove.
     Filter,
     /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4
@@ -64,7 +72,10 @@ impl Job {
                 ],
             ),
             Self::SampleJoint => (Dtype::F32, &[(1, ALL, 50), (32, ALL, 50), (256, ALL, 50)]),
-            Self::SampleUnfiltered | Self::Filter => {
+            Self::SampleKs | Self::LogSoftmaxTopk => {
+                (Dtype::F32, &[(1, ALL, 20), (32, ALL, 20), (256, ALL, 20)])
+            }
+            Self::SampleUnfiltered | Self::SampleScored | Self::SampleIds | Self::Filter => {
                 (Dtype::F32, &[(1, ALL, ALL), (32, ALL, ALL), (256, ALL, ALL)])
             }
             Self::Route => {
@@ -140,8 +151,12 @@ impl Timed<'_> {
             (0..count).map(|_| self.gpu.stream().clone_htod(&keys)).collect::<Result<Vec<_>, _>>()?;
         let env = &Env::gpu(self.gpu.clone());
         let (is_right, time) = match self.job {
-            Job::Sample | Job::SampleUnfiltered => self.sample(env, &keys, &copies)?,
-            Job::SampleJoint => self.sample_joint(env, &keys, &copies)?,
+            Job::Sample | Job::SampleUnfiltered | Job::SampleScored | Job::SampleIds => {
+                self.sample(env, &keys, &copies)?
+            }
+            Job::SampleJoint => self.sample_with_ks(env, &keys, &copies, Among::Vocabulary)?,
+            Job::SampleKs => self.sample_with_ks(env, &keys, &copies, Among::Survivors)?,
+            Job::LogSoftmaxTopk => self.log_softmax_topk(env, &keys, &copies)?,
             Job::Filter => self.filter(env, &keys, &copies)?,
             Job::Route | Job::RouteSoftmax => self.route(env, &keys, &copies)?,
             Job::Merge => self.merge(env, &keys, &copies)?,
@@ -189,29 +204,37 @@ impl Timed<'_> {
         let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
         let (k, top_p) = if matches!(self.job, Job::Sample) { (k, TOP_P) } else { (length, 1.0) };
         macro_rules! call {
-            ($logits:expr, $seeds:expr, $tokens:expr) => {{
+            ($logits:expr, $seeds:expr, $ids:expr, $out:expr) => {{
                 let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
-                sample(Segments::rows($logits, rows, length), k, draw, $tokens)
+                let call = sample(Segments::rows($logits, rows, length), k, draw, &mut $out.0)
                     .temperature(TEMPERATURE)
-                    .top_p(top_p)
+                    .top_p(top_p);
+                match self.job {
+                    Job::SampleScored => call.log_probabilities(Among::Vocabulary, &mut $out.1),
+                    Job::SampleIds => call.ids($ids),
+                    _ => call,
+                }
             }};
         }
-        let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);
-        let (seeds_in, mut out) = (stream.clone_htod(&seeds)?, stream.clone_htod(&tokens)?);
-        call!(keys, &seeds, &mut tokens).run(&Env::cpu())?;
+        let (seeds, ids) = (Vec::from_iter(0..rows as u64), Vec::from_iter((0..length as i64).rev()));
+        let mut drawn = (vec![-1; rows], vec![0.0; rows]);
+        let (seeds_in, ids_in) = (stream.clone_htod(&seeds)?, stream.clone_htod(&ids)?);
+        let mut out = (stream.clone_htod(&drawn.0)?, stream.clone_htod(&drawn.1)?);
+        call!(keys, &seeds, &ids, drawn).run(&Env::cpu())?;
         let mut workspace =
-            stream.alloc_zeros(call!(&copies[0], &seeds_in, &mut out).workspace_bytes(env)?.max(1))?;
+            stream.alloc_zeros(call!(&copies[0], &seeds_in, &ids_in, out).workspace_bytes(env)?.max(1))?;
         let time = self.graph(copies, |logits, action| {
-            perform!(call!(logits, &seeds_in, &mut out).workspace(&mut workspace), env, action)
+            perform!(call!(logits, &seeds_in, &ids_in, out).workspace(&mut workspace), env, action)
         })?;
-        Ok((stream.clone_dtoh(&out)? == tokens, time))
+        Ok((stream.clone_dtoh(&out.0)? == drawn.0 && are_close(&stream.clone_dtoh(&out.1)?, &drawn.1), time))
     }
 
-    fn sample_joint<K: Logit + DeviceRepr>(
+    fn sample_with_ks<K: Logit + DeviceRepr>(
         &self,
         env: &Env<Gpu>,
         keys: &[K],
         copies: &[CudaSlice<K>],
+        among: Among,
     ) -> Outcome {
         let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
         // As the adapter rounds it up.
@@ -223,7 +246,7 @@ impl Timed<'_> {
                 sample(Segments::rows($logits, rows, length), ks, draw, $tokens)
                     .temperature(TEMPERATURE)
                     .top_p(DeferredSequence::new($top_ps))
-                    .top_p_among(Among::Vocabulary)
+                    .top_p_among(among)
             }};
         }
         let (ks, top_ps) = (vec![k as i32; rows], vec![TOP_P; rows]);
@@ -231,10 +254,38 @@ impl Timed<'_> {
         let (ks_in, top_ps_in) = (stream.clone_htod(&ks)?, stream.clone_htod(&top_ps)?);
         let (seeds_in, mut out) = (stream.clone_htod(&seeds)?, stream.clone_htod(&tokens)?);
         call!(keys, &ks, &top_ps, &seeds, &mut tokens).run(&Env::cpu())?;
+        let bytes = call!(&copies[0], &ks_in, &top_ps_in, &seeds_in, &mut out).workspace_bytes(env)?;
+        let mut workspace = stream.alloc_zeros(bytes.max(1))?;
         let time = self.graph(copies, |logits, action| {
-            perform!(call!(logits, &ks_in, &top_ps_in, &seeds_in, &mut out), env, action)
+            perform!(
+                call!(logits, &ks_in, &top_ps_in, &seeds_in, &mut out).workspace(&mut workspace),
+                env,
+                action
+            )
         })?;
         Ok((stream.clone_dtoh(&out)? == tokens, time))
+    }
+
+    fn log_softmax_topk<K: Logit + DeviceRepr>(
+        &self,
+        env: &Env<Gpu>,
+        keys: &[K],
+        copies: &[CudaSlice<K>],
+    ) -> Outcome {
+        let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        macro_rules! call {
+            ($logits:expr, $out:expr) => {
+                log_softmax_topk(Segments::rows($logits, rows, length), k, &mut $out.0, &mut $out.1)
+            };
+        }
+        let mut best = (vec![0.0; rows * k], vec![-1i64; rows * k]);
+        let mut out = (stream.clone_htod(&best.0)?, stream.clone_htod(&best.1)?);
+        call!(keys, best).run(&Env::cpu())?;
+        let mut workspace = stream.alloc_zeros(call!(&copies[0], out).workspace_bytes(env)?.max(1))?;
+        let time = self.graph(copies, |logits, action| {
+            perform!(call!(logits, out).workspace(&mut workspace), env, action)
+        })?;
+        Ok((are_close(&stream.clone_dtoh(&out.0)?, &best.0) && stream.clone_dtoh(&out.1)? == best.1, time))
     }
 
     fn filter<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
@@ -331,6 +382,14 @@ impl Timed<'_> {
         })?;
         Ok((stream.clone_dtoh(&out.1)? == best.1, time))
     }
+}
+
+/// Whether two engines agree on log-probabilities, whose last bit may differ.
+fn are_close(found: &[f32], expected: &[f32]) -> bool {
+    found
+        .iter()
+        .zip(expected)
+        .all(|(found, expected)| (expected.next_down()..=expected.next_up()).contains(found))
 }
 
 /// Whether the result is right, and the microseconds of a call.

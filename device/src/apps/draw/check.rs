@@ -41,8 +41,7 @@ pub(super) unsafe fn first_survivor<K: Scalar>(
         let (leader, best) =
             (race.leader((logits, Tiles::MAX), (filters().rule, last), slots.next()), filters().rule.best);
         if leader.logit >= sure
-            || leader.logit == best
-                && logits.first_with(best, race.own_best(), slots.next()) == leader.token()
+            || leader.logit == best && logits.first_with(best, race.own_best(), slots.next()) == leader.token
         {
             return Some(leader);
         }
@@ -85,7 +84,7 @@ unsafe fn verdicts<K: Scalar>(
             before = from_fn(|nth| if logit >= least[nth] { before[nth] + weight } else { before[nth] });
         }
         // One tile of a thread may have ties on both sides of the leader.
-        if must_count | (first < leader.token()) & (leader.token() <= last) {
+        if must_count | (first < leader.token) & (leader.token <= last) {
             for_marked(tile, marks_of(tile, |logit| (logit >= leader.logit).into()), |logit, item| {
                 let is_before = Check::is_before(logit, first + item * WARP, leader.place());
                 before[0] += if is_before & (logit < least[0]) {

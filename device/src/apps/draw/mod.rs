@@ -1,7 +1,7 @@
 //! Draws a token for each row: [`sorted`] behind a selection of its candidates, with a block of
-//! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw.
-//! The latter two may share a row among the blocks of a cluster. [`short`] does the work of both for rows
-//! that fit the registers of a few threads.
+//! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw,
+//! and [`log_softmax`] follows one. The latter three may share a row among the blocks of a cluster. [`short`]
+//! does their work for rows that fit the registers of a few threads.
 //!
 //! Every other kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Several threads
 //! or blocks read a row's parameters, each for itself, so nobody may write them meanwhile.
@@ -38,6 +38,7 @@ mod exponents;
 pub mod filter;
 mod group;
 mod interval;
+pub mod log_softmax;
 mod parameters;
 mod race;
 mod search;
@@ -47,13 +48,13 @@ pub mod sorted;
 mod steps;
 mod tile;
 pub mod unsorted;
-pub mod vocabulary;
+mod vocabulary;
 mod walk;
 
 use crate::arch::global::Global;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::widened;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Race, RowParameter};
+use cluster_topk_abi::params::{DrawParams, DrawRule, HandedOver, Race, RowParameter};
 use race::Leader;
 
 /// The bits of the token −1.
@@ -63,23 +64,36 @@ const NO_TOKEN: u32 = u32::MAX;
 const THREADS: u32 = DrawParams::THREADS;
 
 /// Writes what a row has drawn: the id of its `leader`, and its `log_probability` among the survivors if that is
-/// wanted. One thread.
+/// wanted. `best` is the largest logit that the mask allows. One thread.
 ///
 /// # Safety
 ///
 /// `params` describes live device memory, and has that row.
 #[inline(always)]
-unsafe fn write(params: &DrawParams, row: u32, leader: Leader, log_probability: impl FnOnce() -> f32) {
+unsafe fn write(
+    params: &DrawParams,
+    row: u32,
+    (leader, best): (Leader, f32),
+    log_probability: impl FnOnce() -> f32,
+) {
     let of_row = |address: u64| Global::<u32>::new(address + u64::from(row) * 4, 1);
-    let (token, logit) = (leader.token(), leader.logit);
-    of_row(params.tokens)
-        .store(0, if token == NO_TOKEN { token } else { token.wrapping_add(params.first_id) });
+    let id = leader.id();
+    of_row(params.tokens).store(0, if id == NO_TOKEN { id } else { id.wrapping_add(params.first_id) });
     if params.log_probabilities != 0 {
-        // A row without a token has the logit −∞.
-        let is_logit = (params.writes_logit != 0) | (token == NO_TOKEN);
-        let number = if is_logit { logit } else { log_probability() };
+        let number = match params.hands_over {
+            HandedOver::BestLogit => best,
+            HandedOver::Nothing if id != NO_TOKEN => log_probability(),
+            // A row without a token has the logit −∞.
+            _ => leader.logit,
+        };
         of_row(params.log_probabilities).store(0, number.to_bits());
     }
+}
+
+/// Whether a draw writes its token's log-probability among the survivors, for which it must add them up.
+#[inline(always)]
+fn needs_survivors(params: &DrawParams) -> bool {
+    (params.log_probabilities != 0) & (params.hands_over == HandedOver::Nothing)
 }
 
 /// The bits of a parameter of a row.

@@ -23,30 +23,34 @@ use core::array::from_fn;
 /// Of the tokens that have been given an entry the one that leads.
 #[derive(Clone, Copy)]
 pub(super) struct Leader {
+    /// Its low half is the id.
     pub(super) entry: u64,
     pub(super) logit: f32,
+    /// The column.
+    pub(super) token: u32,
 }
 
 impl Leader {
-    pub(super) const NONE: Self = Self { entry: Race::NO_ENTRY, logit: f32::NEG_INFINITY };
+    pub(super) const NONE: Self = Self { entry: Race::NO_ENTRY, logit: f32::NEG_INFINITY, token: NO_TOKEN };
 
-    /// Gives a survivor its entry.
+    /// Gives a survivor its entry. Columns with the same id can have the same entry, and then go by their place.
     #[inline(always)]
-    pub(super) fn meet(&mut self, rule: DrawRule, race: Race, logit: f32, token: u32) {
-        let entry = rule.entry(race, logit, token);
-        *self = if entry < self.entry { Self { entry, logit } } else { *self };
+    pub(super) fn meet(&mut self, (rule, race): (DrawRule, Race), logit: f32, [token, id]: [u32; 2]) {
+        let other = Self { entry: rule.entry(race, logit, id), logit, token };
+        let leads = (other.entry < self.entry) | (other.entry == self.entry) & (other.place() < self.place());
+        *self = if leads { other } else { *self };
     }
 
     /// It is −1 if no token has raced.
     #[inline(always)]
-    pub(super) const fn token(self) -> u32 {
+    pub(super) const fn id(self) -> u32 {
         self.entry as u32
     }
 
     /// Its [place](DrawRule::place).
     #[inline(always)]
     pub(super) const fn place(self) -> u64 {
-        DrawRule::place(self.logit, self.token())
+        DrawRule::place(self.logit, self.token)
     }
 }
 
@@ -82,23 +86,29 @@ impl Prospect {
 
     /// The same with the tile that begins with the token `first`.
     #[inline(always)]
-    pub(super) fn with_tile(self, bounds: ScoreBounds, tile: Tile, first: u32) -> Self {
+    fn with_tile(self, bounds: ScoreBounds, (tile, ids): (Tile, Tile<u32>), first: u32) -> Self {
         (0..).zip(&tile).fold(self, |prospect, (item, &logit)| {
-            let token = first + item * WARP;
-            prospect.with(bounds.ceiling(logit, token), logit, token)
+            prospect.with(bounds.ceiling(logit, ids[item as usize]), logit, first + item * WARP)
         })
     }
 
-    /// The bar of some threads, if `least` finds the least of their words. The survivors end at `last`.
+    /// The favourite's column.
+    #[inline(always)]
+    pub(super) const fn token(self) -> u32 {
+        self.token
+    }
+
+    /// The bar of some threads, if `least` finds the least of their words. The survivors end at `last`, and `id`
+    /// is the favourite's.
     #[inline(always)]
     pub(super) fn bar(
         self,
         (rule, last): (DrawRule, u64),
-        bounds: ScoreBounds,
+        (bounds, id): (ScoreBounds, u32),
         least: impl FnOnce(u32) -> u32,
     ) -> f32 {
         let Self { token, logit, .. } = self;
-        let floor = bounds.floor(logit, token);
+        let floor = bounds.floor(logit, id);
         number_of(least(descending(if rule.may_win(logit, token, last) { floor } else { f32::NEG_INFINITY })))
     }
 }
@@ -137,6 +147,8 @@ impl<'p> LongRace<'p> {
 
     /// The first pass over the row. If it is given the `temperature`, it also finds the favourites.
     ///
+    /// Also returns whether this thread may have met an empty place.
+    ///
     /// # Safety
     ///
     /// That of [`Logits::extremes`].
@@ -146,14 +158,21 @@ impl<'p> LongRace<'p> {
         logits: &Logits<'_, K>,
         temperature: Option<f32>,
         slot: GroupSlot,
-    ) -> Extremes {
-        let mut own = Prospect::UNKNOWN;
+    ) -> (Extremes, bool) {
+        let (mut own, mut has_empty_place) = (Prospect::UNKNOWN, temperature.is_none());
         let extremes = match temperature {
             Some(temperature) => {
                 let bounds = ScoreBounds::from_zero(self.race(), temperature);
                 own = Prospect::EMPTY;
-                let extremes =
-                    logits.extremes_with(slot, |tile, first| own = own.with_tile(bounds, tile, first));
+                // The ceilings need the ids anyway, so they are loaded once, here.
+                let extremes = logits.without_empty_places().extremes_with(slot, |tile, first| {
+                    let ids = logits.ids_of_tile(first);
+                    let is_empty = |nth: usize| logits.has_ids() & (ids[nth] == NO_TOKEN);
+                    has_empty_place |= (0..tile.len()).fold(false, |any, nth| any | is_empty(nth));
+                    let tile = from_fn(|nth| if is_empty(nth) { f32::NAN } else { tile[nth] });
+                    own = own.with_tile(bounds, (tile, ids), first);
+                    tile
+                });
                 if !ScoreBounds::are_from_zero(DrawRule {
                     temperature,
                     ..DrawRule::plain(extremes.of_row.largest)
@@ -166,7 +185,7 @@ impl<'p> LongRace<'p> {
         };
         self.keep(own);
         self.prospects.get_mut().store(4 * THREADS + afresh::thread_index(), extremes.own_best.to_bits());
-        extremes
+        (extremes, has_empty_place)
     }
 
     #[inline(always)]
@@ -222,33 +241,39 @@ impl<'p> LongRace<'p> {
             own = Prospect::EMPTY;
             logits.stream(tiles, |tile, first| {
                 let heavy = tile.map(|logit| if logit >= least { logit } else { f32::NAN });
-                own = own.with_tile(bounds, heavy, first);
+                own = own.with_tile(bounds, (heavy, logits.ids_of_tile(first)), first);
                 Some(false)
             });
             self.keep(own);
         }
         let for_bar = self.for_bar.behind_barrier();
-        let bar = own.bar((rule, last), bounds, |word| for_bar.least(THREADS, word));
+        let own_id = logits.id(own.token);
+        let bar = own.bar((rule, last), (bounds, own_id), |word| for_bar.least(THREADS, word));
 
         let contends = |logit: f32, ceiling: f32| (logit >= least) & ScoreBounds::reaches(ceiling, bar);
         let mut leader = Leader::NONE;
-        let mut meet = |logit: f32, token: u32| {
+        let mut meet = |logit: f32, token: u32, id: u32| {
             if rule.may_win(logit, token, last) {
-                leader.meet(rule, race, logit, token);
+                leader.meet((rule, race), logit, [token, id]);
             }
         };
         if (tiles != 0) & ScoreBounds::reaches(own.of_others, bar) {
             logits.visit_tiles(tiles, |tile, first| {
-                let ceiling = |nth: usize| bounds.ceiling(tile[nth], first + nth as u32 * WARP);
+                let ids = logits.ids_of_tile(first);
+                let ceiling = |nth: usize| bounds.ceiling(tile[nth], ids[nth]);
                 let marks = marks_of(from_fn(|nth| contends(tile[nth], ceiling(nth))), u32::from);
-                for_marked(tile, marks, |logit, item| meet(logit, first + item * WARP));
+                for_marked(tile, marks, |logit, item| {
+                    let token = first + item * WARP;
+                    meet(logit, token, logits.id(token));
+                });
                 false
             });
         } else if contends(own.logit, own.ceiling) {
-            meet(own.logit, own.token);
+            meet(own.logit, own.token, own_id);
         }
         // A block that read the logit for itself might see another, and then take other branches.
-        let (entry, logit) = slot.least_with(leader.entry, leader.logit.to_bits());
-        Leader { entry, logit: f32::from_bits(logit) }
+        let [entry, place] = slot.least_with(leader.entry, leader.place());
+        let token = if logits.has_ids() { place } else { entry } as u32;
+        Leader { entry, logit: DrawRule::logit_at(place), token }
     }
 }

@@ -216,20 +216,19 @@ impl GroupSlot {
         (all, [of_warp, of_block])
     }
 
-    /// The least of the values of all threads, and the word that its thread has `beside` it. Of several such
-    /// words it gives the least.
+    /// The least of the values of all threads, and the number that its thread has `beside` it. Of several such
+    /// numbers it gives the least.
     ///
     /// # Safety
     ///
     /// See [`GroupSlot`].
     #[inline(always)]
-    pub(super) unsafe fn least_with(self, value: u64, beside: u32) -> (u64, u32) {
+    pub(super) unsafe fn least_with(self, value: u64, beside: u64) -> [u64; 2] {
         let of_lanes = |[value, beside]: [u64; 2]| {
             let least = least_of_lanes(value);
-            [least, warp::reduce_min(ALL, if value == least { beside as u32 } else { u32::MAX }).into()]
+            [least, least_of_lanes(if value == least { beside } else { u64::MAX })]
         };
-        let [least, beside] = self.reduce_all([value, beside.into()], u64::MAX, of_lanes).0;
-        (least, beside as u32)
+        self.reduce_all([value, beside], u64::MAX, of_lanes).0
     }
 
     /// For each of the values the sum of all threads'. Each sum is below 2^59.

@@ -9,7 +9,7 @@
 use super::race::Leader;
 use super::slots::BlockSlot;
 use super::vocabulary::Logits;
-use super::{NO_TOKEN, logit, race_of, rule_of, write};
+use super::{NO_TOKEN, logit, needs_survivors, race_of, rule_of, write};
 use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
 use crate::primitives::segment::read;
@@ -103,12 +103,13 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         }
     }
     let mut total = Mass::default();
-    if params.survivors != 0 || params.log_probabilities != 0 && params.writes_logit == 0 {
+    if params.survivors != 0 || needs_survivors(params) {
         total = Mass(for_survivors.prefix_sums(params.threads, units.0)[1]);
     }
 
     let mut own = Leader::NONE;
-    (first..surviving).for_each(|rank| own.meet(rule, race, logit(rank), token(rank)));
+    // Of equal entries the earlier stays in the lead, so the rank can stand in for the column.
+    (first..surviving).for_each(|rank| own.meet((rule, race), logit(rank), [rank, token(rank)]));
     let winner = for_winner.least_wide(params.threads, own.entry);
     let mut writes = own.entry == winner;
     // Columns with the same id can have the same entry, and without a survivor all threads have.
@@ -117,7 +118,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         writes = for_writer.least(params.threads, claim) == thread::index();
     }
     if writes {
-        write(params, thread::block_index(), own, || rule.log_probability(own.logit, total));
+        write(params, thread::block_index(), (own, rule.best), || rule.log_probability(own.logit, total));
     }
     if params.survivors != 0 {
         for rank in first..surviving {

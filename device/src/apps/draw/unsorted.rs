@@ -16,25 +16,29 @@ use super::slots::{AlternatingSlots, GroupSlot};
 use super::steps::{Filters, Step};
 use super::vocabulary::{Extremes, Logits};
 use super::walk::Tiles;
-use super::{NO_TOKEN, group, write};
+use super::{NO_TOKEN, group, needs_survivors, write};
 use crate::arch::{Scalar, block};
 use cluster_topk_abi::params::DrawParams;
 
 /// # Safety
 ///
 /// Launched as [`SearchMemory`](cluster_topk_abi::params::SearchMemory) says; `params` describes live device
-/// memory.
+/// memory, and has ids if `HAS_IDS`.
 #[inline(always)]
-pub unsafe fn run<K: Scalar>(params: &DrawParams) {
+pub unsafe fn run<K: Scalar, const HAS_IDS: bool>(params: &DrawParams) {
     let [for_extremes, for_passes, for_list, for_bar, one, other] = GroupSlot::all();
     let (mut memory, mut slots) =
         (Memory::new(for_passes, for_list.of_block()), AlternatingSlots::new([one, other]));
     let parameters =
         Parameters::fetch([&params.temperature, &params.min_p, &params.top_p], &params.k, params.max_k);
     let mut race = LongRace::new(params, for_bar.of_block());
-    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
+    let mut logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
+    if HAS_IDS {
+        logits = logits.with_known_ids([params.ids, params.id_pitch], group::row());
+    }
 
-    let extremes = race.first_pass(&logits, early_temperature(params, &logits, &parameters), for_extremes);
+    let (extremes, has_empty_place) =
+        race.first_pass(&logits, early_temperature(params, &logits, &parameters), for_extremes);
     let filters = || {
         let (rule, k) = parameters.with(extremes.of_row.largest);
         Filters { rule, k: k as u32, is_top_p_of_vocabulary: params.is_top_p_of_vocabulary != 0 }
@@ -46,20 +50,29 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         let token =
             if candidates == 0 { NO_TOKEN } else { logits.first_with(best, extremes.own_best, slots.next()) };
         if writes() {
-            write(params, group::row(), Leader { entry: token.into(), logit: best }, || 0.0);
+            let leader = Leader {
+                entry: if token == NO_TOKEN { token } else { logits.id(token) }.into(),
+                logit: best,
+                token,
+            };
+            write(params, group::row(), (leader, best), || 0.0);
         }
         return;
     }
 
     let has_filters = (filters().k < logits.length()) | filters().has_top_p();
-    let needs_total = (params.log_probabilities != 0) & (params.writes_logit == 0);
+    let needs_total = needs_survivors(params);
+    // The ids are twice the bytes of the logits, so further passes skip them if they can.
+    if HAS_IDS && has_filters | needs_total && slots.next().sum(has_empty_place.into()) == 0 {
+        logits = logits.without_empty_places();
+    }
     if has_filters & !needs_total
         && let Some(last) = last_of_likely_race(&logits, filters(), extremes, &mut memory)
         && let Some(winner) = check::first_survivor((&logits, last), filters, &mut race, &mut slots)
     {
         if writes() {
             // Nobody wants its log-probability.
-            write(params, group::row(), winner, || f32::NAN);
+            write(params, group::row(), (winner, filters().rule.best), || f32::NAN);
         }
         return;
     }
@@ -73,7 +86,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let winner = race.leader((&logits, tiles), (filters().rule, last), slots.next());
     if writes() {
         let log_probability = || filters().rule.log_probability(winner.logit, memory.totals().survivors());
-        write(params, group::row(), winner, log_probability);
+        write(params, group::row(), (winner, filters().rule.best), log_probability);
     }
 }
 

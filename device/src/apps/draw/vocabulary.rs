@@ -7,14 +7,14 @@ use super::walk::{Tiles, Walk, first_token, tile_step};
 use super::{NO_TOKEN, THREADS, group};
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
-use crate::arch::thread::{self, WARP};
+use crate::arch::thread::WARP;
 use crate::arch::{Scalar, opaque};
 use crate::primitives::afresh;
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::logits::{is_possible, widened};
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, ScalarForm, Vocabulary};
+use cluster_topk_abi::logits::widened;
+use cluster_topk_abi::params::{DrawRule, Mass, ScalarForm, Vocabulary};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
 use core::ops::Range;
@@ -29,6 +29,7 @@ pub(super) struct Extremes {
 }
 
 /// The logits of a row.
+#[derive(Clone, Copy)]
 pub(super) struct Logits<'p, K> {
     all: &'p Vocabulary,
     is_bf16: bool,
@@ -36,6 +37,10 @@ pub(super) struct Logits<'p, K> {
     /// The logits that are there to be read.
     readable: u32,
     mask: Option<Global<u32>>,
+    /// Two words for each column. The first is its id, or −1 in an empty place.
+    ids: Option<Global<u32>>,
+    /// Whether the passes must load the ids to leave out the empty places.
+    has_empty_places: bool,
 }
 
 impl<'p, K: Scalar> Logits<'p, K> {
@@ -70,7 +75,63 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let elements = Global::new(all.logits, all.elements).slice(first, all.elements - first);
         let mask = (all.mask != 0 && !has_none)
             .then(|| Global::new(all.mask + 4 * word, readable.div_ceil(32).into()));
-        Self { all, is_bf16: is_bf16 != 0, elements, readable, mask }
+        Self { all, is_bf16: is_bf16 != 0, elements, readable, mask, ids: None, has_empty_places: false }
+    }
+
+    /// The same with the ids of this `row`, given the address of all ids and their pitch.
+    ///
+    /// # Safety
+    ///
+    /// They describe live device memory, and have that row.
+    #[inline(always)]
+    pub(super) unsafe fn with_known_ids(self, [address, pitch]: [u64; 2], row: u32) -> Self {
+        let ids = Global::new(address + 8 * u64::from(row) * pitch, 2 * self.all.length);
+        Self { ids: Some(ids), has_empty_places: true, ..self }
+    }
+
+    /// The same if there are ids, whose address is otherwise 0.
+    ///
+    /// # Safety
+    ///
+    /// That of [`with_known_ids`](Self::with_known_ids).
+    #[inline(always)]
+    pub(super) unsafe fn with_ids(self, ids @ [address, _]: [u64; 2], row: u32) -> Self {
+        if address == 0 { self } else { self.with_known_ids(ids, row) }
+    }
+
+    /// The same row, for passes that need not look for empty places.
+    #[inline(always)]
+    pub(super) const fn without_empty_places(self) -> Self {
+        Self { has_empty_places: false, ..self }
+    }
+
+    #[inline(always)]
+    pub(super) const fn has_ids(&self) -> bool {
+        self.ids.is_some()
+    }
+
+    /// The id of a token, which is the token itself in a row without ids. Behind the row it is any number but −1.
+    #[inline(always)]
+    pub(super) fn id(&self, token: u32) -> u32 {
+        self.ids.map_or(token, |ids| ids.load_once_below(2 * u64::from(token), token, self.readable, 0))
+    }
+
+    /// The ids of the tile that begins with the token `first`.
+    #[inline(always)]
+    pub(super) fn ids_of_tile(&self, first: u32) -> Tile<u32> {
+        let left = self.readable.saturating_sub(first);
+        from_fn(|item| {
+            let behind = item as u32 * WARP;
+            let at = 2 * u64::from(first) + 2 * u64::from(behind);
+            self.ids.map_or(first + behind, |ids| ids.load_once_below(at, behind, left, 0))
+        })
+    }
+
+    /// The logit of a token, whatever the mask says. Behind the row it is a NaN.
+    #[inline(always)]
+    pub(super) fn at(&self, token: u32) -> f32 {
+        let at = u64::from(token).wrapping_mul(self.all.stride);
+        self.widened([self.elements.load_once_below(at, token, self.readable, Self::absent())])[0]
     }
 
     /// A row of the same length whose logits are all absent.
@@ -91,6 +152,19 @@ impl<'p, K: Scalar> Logits<'p, K> {
     pub(super) fn visit_all(&self, mut each: impl FnMut(Tile)) {
         for first in strided(first_token(), self.readable, tile_step()) {
             each(self.widened(self.tile(first)));
+        }
+    }
+
+    /// The same in any order, with each tile's first token. It is for a pass that waits for memory, and has
+    /// two tiles in flight.
+    #[inline(always)]
+    pub(super) fn visit_eagerly(&self, mut each: impl FnMut(Tile, u32)) {
+        for first in strided(first_token(), self.readable, 2 * tile_step()) {
+            let (one, second) = (self.tile(first), first + tile_step());
+            if second < self.readable {
+                each(self.widened(self.tile(second)), second);
+            }
+            each(self.widened(one), first);
         }
     }
 
@@ -176,33 +250,29 @@ impl<'p, K: Scalar> Logits<'p, K> {
     /// The whole group calls it together, before any other exchange.
     #[inline(always)]
     pub(super) unsafe fn extremes(&self, slot: GroupSlot) -> Extremes {
-        self.extremes_with(slot, |_, _| {})
+        self.extremes_with(slot, |tile, _| tile)
     }
 
-    /// The same, which also calls `each` with each of this thread's tiles, and its first token.
+    /// The same, which also calls `each` with each of this thread's tiles, and its first token. The tiles that
+    /// it returns count.
     ///
     /// # Safety
     ///
     /// That of [`extremes`](Self::extremes).
     #[inline(always)]
-    pub(super) unsafe fn extremes_with(&self, slot: GroupSlot, mut each: impl FnMut(Tile, u32)) -> Extremes {
+    pub(super) unsafe fn extremes_with(
+        &self,
+        slot: GroupSlot,
+        mut each: impl FnMut(Tile, u32) -> Tile,
+    ) -> Extremes {
         // A block must have started before another writes to it.
         group::arrive_relaxed();
         let mut own = Interval::EMPTY;
-        let mut with = |own: Interval, bits, first| {
-            let tile = self.widened(bits);
-            each(tile, first);
+        self.visit_eagerly(|tile, first| {
+            let tile = each(tile, first);
             // The product makes a NaN of an infinity.
-            own.with(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)))
-        };
-        // This pass waits for memory, so it has two tiles in flight.
-        for first in strided(first_token(), self.readable, 2 * tile_step()) {
-            let (one, second) = (self.tile(first), first + tile_step());
-            if second < self.readable {
-                own = with(own, self.tile(second), second);
-            }
-            own = with(own, one, first);
-        }
+            own = own.with(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)));
+        });
         group::wait();
         Extremes { own_best: own.largest, of_row: own.of_group(slot) }
     }
@@ -266,15 +336,16 @@ impl<'p, K: Scalar> Logits<'p, K> {
     }
 
     #[inline(always)]
-    pub(super) const fn has_mask(&self) -> bool {
-        self.mask.is_some()
+    pub(super) const fn may_exclude(&self) -> bool {
+        self.mask.is_some() | self.has_empty_places
     }
 
-    /// Whether there is a mask that excludes a token.
+    /// Whether a mask excludes a token, or its place is empty.
     #[inline(always)]
     pub(super) fn excludes(&self, token: u32) -> bool {
         let word = |mask: Global<u32>| mask.load_once_below((token / 32).into(), token, self.readable, 0);
         self.mask.is_some_and(|mask| word(mask) >> (token % 32) & 1 == 0)
+            | (self.has_empty_places && self.id(token) == NO_TOKEN)
     }
 
     /// In each type of logits these are the bits of a NaN.
@@ -290,12 +361,15 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let left = self.readable.saturating_sub(first);
         // The mask comes first: beside the logits its words would have no registers. Without one the marks
         // are unused, but undefined ones would hold a register throughout any loop around the pass.
-        let allowed = self.mask.map_or(opaque(0), |mask| {
+        let mut allowed = self.mask.map_or(opaque(u32::MAX), |mask| {
             let word = |item: usize| {
                 mask.load_once_below(u64::from(first / 32) + item as u64, item as u32 * WARP, left, 0)
             };
             marks_of(from_fn(word), |word| word >> (first % 32) & 1)
         });
+        if self.has_empty_places {
+            allowed &= marks_of(self.ids_of_tile(first), |id| (id != NO_TOKEN).into());
+        }
         let bits: Tile<K> = if stride == 1 && (TILE - 1) * WARP < left {
             from_fn(|item| self.elements.load_once(u64::from(first) + item as u64 * u64::from(WARP)))
         } else {
@@ -309,7 +383,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
                 bits
             })
         };
-        if self.mask.is_none() {
+        if !self.may_exclude() {
             return bits;
         }
         // The compiler must not do this for all rows to save the branch.
@@ -321,37 +395,5 @@ impl<'p, K: Scalar> Logits<'p, K> {
     pub(super) fn widened<const N: usize>(&self, bits: [K; N]) -> [f32; N] {
         let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
         if self.is_bf16 { widen(true) } else { widen(false) }
-    }
-}
-
-/// Replaces the [logit](DrawParams::writes_logit) of each drawn token by its log-probability under the softmax
-/// of the row.
-///
-/// # Safety
-///
-/// Launched with a block of [`DrawParams::THREADS`] for each row, behind a draw; `params` describes live
-/// device memory, and has log-probabilities.
-#[inline(always)]
-pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
-    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
-    let [for_extremes, for_units, ..] = GroupSlot::all();
-    let rule = DrawRule::plain(logits.extremes(for_extremes).of_row.largest);
-    let total = logits.units(rule, for_units.of_block());
-    if thread::index() == 0 {
-        write_log_softmax(params, thread::block_index(), rule, total);
-    }
-}
-
-/// The last step of that, for a `row` with `total` units. One thread.
-///
-/// # Safety
-///
-/// `params` describes live device memory, and has that row and log-probabilities.
-#[inline(always)]
-pub(super) unsafe fn write_log_softmax(params: &DrawParams, row: u32, rule: DrawRule, total: Mass) {
-    let out = Global::<u32>::new(params.log_probabilities + 4 * u64::from(row), 1);
-    let logit = f32::from_bits(out.load(0));
-    if is_possible(logit) {
-        out.store(0, rule.log_probability(logit, total).to_bits());
     }
 }

@@ -54,9 +54,11 @@ impl<W: OrderedKey, const ITEMS: usize> Sorter<W, ITEMS> {
     /// The launch provides `memory`, and has whole warps that hold at least its capacity.
     #[inline(always)]
     pub unsafe fn carve(memory: SortMemory, threads: u32) -> Self {
-        const { assert!(ITEMS as u32 == SortMemory::items_per_thread(W::BYTES)) };
-        let (capacity, holders) = (memory.capacity, memory.capacity / ITEMS as u32);
-        let fine_per_thread = ITEMS as u32 / SortMemory::ITEMS_PER_BUCKET;
+        const { assert!(ITEMS as u32 <= SortMemory::items_per_thread(W::BYTES)) };
+        // The histograms have the same layout even if more threads share the items.
+        let most_items = const { SortMemory::items_per_thread(W::BYTES) };
+        let (capacity, holders) = (memory.capacity, memory.capacity / most_items);
+        let fine_per_thread = most_items / SortMemory::ITEMS_PER_BUCKET;
         Self {
             threads,
             extremes: Shared::carve(memory.extremes, const { extremes_words(SortMemory::MAX_THREADS) }),

@@ -14,8 +14,12 @@ use core::num::NonZero;
 /// Buckets for as many items as a block holds, if the histogram has enough. Small buckets make full runs.
 const BUCKETS_PER_RUN: u32 = 6;
 
-/// Sampled items for each bucket, if a block holds so many.
-const OVERSAMPLING: u32 = 12;
+/// Sampled items for as many items as a block holds. Every block loads and sorts the whole sample, so a larger
+/// one would take most of the time of a short row.
+const SAMPLES_PER_RUN: u32 = 48;
+
+/// The fewest and the most sampled items for each bucket, if a block holds so many.
+const OVERSAMPLING: [u32; 2] = [4, 12];
 
 /// Items that a thread loads before it counts them.
 const BATCH: usize = 4;
@@ -55,7 +59,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         part: Part,
     ) -> Shared<u32> {
         let capacity = self.sorter.capacity();
-        let wanted = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(2 * grid.size());
+        let wanted = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(grid.size());
         let most = part.count.min(BUCKETS).min(self.sorter.fine.len);
         let levels = wanted.bit_length().min((most / 2).bit_length());
         grid.clear();
@@ -86,7 +90,10 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     /// All threads of the block call it together. The part has an item for each bucket.
     #[inline(always)]
     unsafe fn choose_splitters<K: Key<Ordered = W>>(&self, row: &Row<'_, K>, part: Part, levels: u32) {
-        let per_bucket = OVERSAMPLING.min(part.count.min(self.sorter.capacity()) >> levels);
+        let capacity = self.sorter.capacity();
+        let wanted = (part.count.div_ceil(capacity.max(1)) * SAMPLES_PER_RUN).div_ceil(1 << levels);
+        let per_bucket =
+            wanted.clamp(OVERSAMPLING[0], OVERSAMPLING[1]).min(part.count.min(capacity) >> levels);
         let per_bucket = NonZero::new(per_bucket).unwrap_or(NonZero::<u32>::MIN);
         let count = per_bucket.get() << levels;
         let stride = part.count / count.max(1);

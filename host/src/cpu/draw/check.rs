@@ -1,7 +1,7 @@
 //! A draw that [checks](Check) the leaders of its races, and so needs no search.
 
 use super::{BLOCK, Vocabulary};
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, is_wide};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::error::Error;
 use crate::logit::Logit;
 use cluster_topk_abi::params::{Check, RoughSums, Verdict};
@@ -70,8 +70,7 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
 /// The rough weight of the `logits` that count, and of those from `least` on.
 #[inline(always)]
 fn weigh<S: Simd>(check: Check, logits: &[f32], least: f32) -> [f32; 2] {
-    // Without the instruction a fused one would be a call.
-    let is_fused = is_wide::<S>() || cfg!(target_arch = "aarch64");
+    let is_fused = has_fused_multiply_add::<S>();
     let multiply_add = |a: f32, b: f32, c: f32| if is_fused { a.mul_add(b, c) } else { a * b + c };
     let (chunks, rest) = logits.as_chunks::<LANES>();
     let mut padded = None;

@@ -1,11 +1,13 @@
 //! The steps of a draw or a filter that follow the selection. None of them sorts or copies a row of logits.
 
 mod check;
+mod log_softmax;
 mod race;
 mod row;
 mod search;
 mod sorted;
 
+pub(crate) use race::RowRace;
 pub(crate) use row::{Row, Scratch, Winner};
 pub(crate) use search::Search;
 pub(crate) use sorted::Sorted;
@@ -14,6 +16,7 @@ use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::strided::read_strided;
 use crate::logit::{Logit, largest, widen};
+use cluster_topk_abi::logits::is_possible;
 use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
 
 /// So many logits are widened at a time. It is a multiple of the 32 that a word of a mask stands for.
@@ -34,6 +37,12 @@ impl<K: Logit> Vocabulary<'_, K> {
     pub(crate) fn logit(self, token: usize) -> f32 {
         let is_allowed = self.mask.is_none_or(|words| words[token / 32] >> (token % 32) & 1 == 1);
         if is_allowed { self.elements[token * self.stride].into() } else { f32::NEG_INFINITY }
+    }
+
+    /// The logit of a token, and −∞ for a NaN or for a token behind the row.
+    pub(crate) fn possible_logit(self, token: usize) -> f32 {
+        let logit = (token < self.length).then(|| self.logit(token));
+        logit.filter(|&logit| is_possible(logit)).unwrap_or(f32::NEG_INFINITY)
     }
 
     /// The logits of the block that begins with token `first`. They are copied to `room` if need be.
@@ -70,12 +79,6 @@ impl<K: Logit> Vocabulary<'_, K> {
     /// Those of the tokens that min-p leaves.
     pub(crate) fn admitted_units(self, rule: DrawRule) -> Mass {
         dispatch(Total { of: self, rule })
-    }
-
-    /// The log-probability of a `logit` under the softmax of the row. `best` is its largest, if that is known.
-    pub(crate) fn log_softmax(self, logit: f32, best: Option<f32>) -> f32 {
-        let rule = DrawRule::plain(best.unwrap_or_else(|| dispatch(Largest(self)).0));
-        rule.log_probability(logit, self.units(rule))
     }
 }
 

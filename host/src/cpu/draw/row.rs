@@ -1,10 +1,10 @@
 //! The ways in which a row with several candidates finds its token.
 
 use super::sorted::Weights;
-use super::{Search, Sorted, Vocabulary};
+use super::{RowRace, Search, Sorted, Vocabulary};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::params::{Check, DrawRule, Mass, Race};
+use cluster_topk_abi::params::{Check, DrawRule, Mass};
 
 /// A row takes 1 − ln(chance) races in the mean. With a lower chance a search is faster.
 const LEAST_CHANCE: f32 = 0.2;
@@ -25,7 +25,7 @@ pub(crate) struct Row<'a, K> {
     pub(crate) needs_vocabulary: bool,
     /// Whether [`Winner::survivors`] is wanted.
     pub(crate) needs_survivors: bool,
-    pub(crate) race: Race,
+    pub(crate) race: RowRace<'a>,
 }
 
 pub(crate) struct Winner {
@@ -45,7 +45,7 @@ impl Winner {
     pub(crate) fn among<K: Logit>(
         sorted: Sorted<'_, K>,
         (rule, vocabulary): (DrawRule, Option<Mass>),
-        race: Race,
+        race: RowRace<'_>,
         scratch: &mut Scratch,
     ) -> Result<Self, Error> {
         let (rank, count, total) = sorted.draw((rule, vocabulary), race, &mut scratch.weights)?;
@@ -116,7 +116,6 @@ impl<K: Logit> Row<'_, K> {
 
     /// The place of the first in the race among the tokens up to the place `last`.
     fn leader(&self, last: u64) -> u64 {
-        let token = self.whole.winner(self.rule, self.race, last);
-        DrawRule::place(self.whole.logit(token as usize), token)
+        self.whole.winner(self.rule, self.race, last)
     }
 }

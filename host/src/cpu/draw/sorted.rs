@@ -1,5 +1,6 @@
 //! The filters and the race among candidates that are sorted. They are few, so each gets a score.
 
+use super::RowRace;
 use crate::cpu::runtime::scratch::reserve;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
@@ -39,7 +40,7 @@ impl<K: Logit> Sorted<'_, K> {
     pub(super) fn draw(
         self,
         (rule, vocabulary): (DrawRule, Option<Mass>),
-        race: Race,
+        race: RowRace<'_>,
         weights: &mut Weights,
     ) -> Result<(usize, usize, Mass), Error> {
         let admits = |&logit: &K| rule.admits(logit.into());
@@ -58,7 +59,7 @@ struct Draw<'a, K> {
     admitted: Sorted<'a, K>,
     rule: DrawRule,
     vocabulary: Option<Mass>,
-    race: Race,
+    race: RowRace<'a>,
     weights: &'a mut Weights,
 }
 
@@ -80,9 +81,12 @@ impl<K: Logit> Vectorized for Draw<'_, K> {
 
         let (mut rank, mut least) = (0, Race::NO_ENTRY);
         for (nth, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
-            let (all, mut scores) = (padded(tokens, i32::cast_unsigned), [0.0; LANES]);
+            let (mut all, mut scores) = (padded(tokens, i32::cast_unsigned), [0.0; LANES]);
+            if race.ids.is_some() {
+                all = all.map(|token| race.id(token));
+            }
             for lane in 0..LANES {
-                scores[lane] = race.score(weights[lane], all[lane]);
+                scores[lane] = race.race.score(weights[lane], all[lane]);
             }
             for lane in 0..tokens.len() {
                 let entry = Race::entry(scores[lane], all[lane]);

@@ -80,6 +80,11 @@ pub(crate) const fn is_wide<S: Simd>() -> bool {
     S::u8s::LEN >= 32
 }
 
+/// Whether `mul_add` is one instruction of the set `S`, and not a call.
+pub(crate) const fn has_fused_multiply_add<S: Simd>() -> bool {
+    is_wide::<S>() || cfg!(target_arch = "aarch64")
+}
+
 /// [`is_wide`] for the instruction set that [`dispatch`] chooses.
 #[inline(always)]
 pub(crate) fn has_wide_registers() -> bool {

@@ -1,11 +1,11 @@
-//! The launch of the kernels that search whole rows of logits, for a draw or a filter.
+//! The launch of the kernels that search whole rows of logits, for a draw, a filter or a log-softmax.
 #![allow(unsafe_code, reason = "a launch is unsafe")]
 
 use crate::error::Error;
 use crate::gpu::{Beside, Gpu};
 use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
-use cluster_topk_abi::params::{DrawParams, SearchMemory, ShortParams, Teams};
+use cluster_topk_abi::params::{DrawParams, LogSoftmaxParams, SearchMemory, ShortParams, Teams};
 use cluster_topk_abi::plan::{
     CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner, weighed_by_width,
 };
@@ -18,8 +18,6 @@ const CLUSTER_COST: u64 = 8_000;
 /// The fewest logits for a block of a cluster. With fewer, most of its warps have none.
 const FEWEST_LOGITS: u64 = 4096;
 
-/// The longest rows that teams take however few they are. A block's search is as fast for a longer one.
-const ALWAYS_SHORT: u64 = 4096;
 /// The threads that keep a multiprocessor busy. Each thread of a team repeats the work that does not depend
 /// on the row's length, so teams grow no further than that.
 const BUSY_THREADS: u64 = 256;
@@ -30,6 +28,32 @@ pub(crate) struct SearchKernels {
     pub(crate) for_teams: KernelName,
     pub(crate) for_blocks: KernelName,
     pub(crate) for_clusters: KernelName,
+}
+
+/// The filters for which a team may have to bisect its row. Each makes it slower, whereas the time of a block's
+/// search hardly depends on the length of a short row.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Bisects {
+    pub(crate) for_top_k: bool,
+    pub(crate) for_top_p: bool,
+    /// Whether the logits have 16 bits. A bisection then mostly ends among equal ones, and has to count them.
+    pub(crate) has_many_ties: bool,
+}
+
+impl Bisects {
+    /// The longest rows for which teams are faster than blocks, from timings of both on an H200.
+    const fn longest_for_teams(self, rows: u64, multiprocessors: u64) -> u64 {
+        let has_blocks_to_spare = rows <= multiprocessors;
+        match self {
+            Self { for_top_p: true, .. } if has_blocks_to_spare => 384,
+            Self { for_top_k: true, .. } if has_blocks_to_spare => 1536,
+            _ if has_blocks_to_spare => 4096,
+            Self { for_top_p: true, has_many_ties, .. } if has_many_ties || rows <= 16 * multiprocessors => {
+                4096
+            }
+            _ => Teams::LONGEST_ROW as u64,
+        }
+    }
 }
 
 /// A kernel that searches rows, and its launch.
@@ -45,37 +69,32 @@ pub(crate) struct Search {
 }
 
 impl Gpu {
-    /// The search of `rows` of `length` logits. A GPU with clusters takes the kernel for these even with a
-    /// block for each row, so that one kernel serves all long rows.
-    pub(crate) fn search(&self, kernels: SearchKernels, [rows, length]: [usize; 2]) -> Search {
-        let (rows, length) = (rows as u64, length as u64);
-        let (for_long_rows, cluster_width) = match self.planner.capability.cluster_capable() {
-            true => (kernels.for_clusters, fastest_width(&self.planner, rows, length)),
-            false => (kernels.for_blocks, 1),
-        };
-        let of_blocks =
-            LaunchShape::of(rows as u32 * cluster_width, DrawParams::THREADS, SearchMemory::BYTES);
-        let shape = LaunchShape { cluster_width, ..of_blocks };
-        self.teams_or(kernels.for_teams, (for_long_rows, shape), [rows, length])
+    /// The search of `[rows, length]` logits.
+    pub(crate) fn search(&self, kernels: SearchKernels, dimensions: [usize; 2], bisects: Bisects) -> Search {
+        self.over_whole_rows(kernels, dimensions, bisects, SearchMemory::BYTES)
     }
 
-    /// The same for a job that only adds up a row, for which a block needs no more than its reductions.
-    pub(crate) fn summation(
+    /// The same for a job that only adds up each row.
+    pub(crate) fn summation(&self, kernels: SearchKernels, dimensions: [usize; 2]) -> Search {
+        self.over_whole_rows(kernels, dimensions, Bisects::default(), LogSoftmaxParams::SHARED_BYTES)
+    }
+
+    /// A GPU with clusters takes the kernel for these even with a block for each row, so that one kernel serves
+    /// all long rows.
+    fn over_whole_rows(
         &self,
-        [for_teams, for_blocks]: [KernelName; 2],
+        SearchKernels { for_teams, for_blocks, for_clusters }: SearchKernels,
         [rows, length]: [usize; 2],
+        bisects: Bisects,
+        shared_bytes: u32,
     ) -> Search {
-        let shape = LaunchShape::of(rows as u32, DrawParams::THREADS, DrawParams::REDUCTION_BYTES);
-        self.teams_or(for_teams, (for_blocks, shape), [rows as u64, length as u64])
-    }
-
-    fn teams_or(
-        &self,
-        for_teams: KernelName,
-        (for_long_rows, shape): (KernelName, LaunchShape),
-        [rows, length]: [u64; 2],
-    ) -> Search {
-        let Some(teams) = teams_for(&self.planner.limits, rows, length) else {
+        let (rows, length) = (rows as u64, length as u64);
+        let has_clusters = self.planner.capability.cluster_capable();
+        let for_long_rows = if has_clusters { for_clusters } else { for_blocks };
+        let Some(teams) = teams_for(&self.planner.limits, [rows, length], bisects) else {
+            let cluster_width = if has_clusters { fastest_width(&self.planner, rows, length) } else { 1 };
+            let of_blocks = LaunchShape::of(rows as u32 * cluster_width, DrawParams::THREADS, shared_bytes);
+            let shape = LaunchShape { cluster_width, ..of_blocks };
             return Search { kernel: for_long_rows, shape, teams: None, other_kernel: for_teams, length };
         };
         let shape = LaunchShape::of(teams.blocks(), teams.block_threads(), Teams::SHARED_BYTES);
@@ -128,9 +147,9 @@ impl Search {
 
 /// The teams for rows that are short. Many rows get the fewest threads that hold one, which takes the fewest
 /// instructions. Few rows get more, down to a chunk for each thread.
-fn teams_for(limits: &DeviceLimits, rows: u64, length: u64) -> Option<Teams> {
+fn teams_for(limits: &DeviceLimits, [rows, length]: [u64; 2], bisects: Bisects) -> Option<Teams> {
     let multiprocessors = u64::from(limits.multiprocessors);
-    if length > if rows > multiprocessors { Teams::LONGEST_ROW.into() } else { ALWAYS_SHORT } {
+    if length > bisects.longest_for_teams(rows, multiprocessors) {
         return None;
     }
     let busy = (multiprocessors * BUSY_THREADS / rows.max(1)).max(1).isolate_highest_one();
@@ -180,7 +199,9 @@ mod tests {
 
     #[test]
     fn the_threads_of_a_short_row_follow_its_length_and_the_rows() {
-        let threads = |rows, length| teams_for(&DeviceLimits::H200, rows, length).map(|teams| teams.threads);
+        let threads = |rows, length| {
+            teams_for(&DeviceLimits::H200, [rows, length], Bisects::default()).map(|teams| teams.threads)
+        };
         let lengths = [0, 5, 32, 33, 1024, 2049, 8192, 8193];
         let of_many = [Some(1), Some(1), Some(1), Some(2), Some(32), Some(96), Some(256), None];
         assert_eq!(lengths.map(|length| threads(1 << 20, length)), of_many);

@@ -17,27 +17,27 @@ job!(['o, K: Logit, R, A, D, B] Filtering<'_, 'o, K, DeviceMemory>: 'o, DeviceMe
 
 #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
-    fn search(gpu: &Gpu, Shape { rows, length, .. }: Shape) -> Search {
+    fn search(&self, gpu: &Gpu, Shape { rows, length, max_k, .. }: Shape) -> Search {
         let width = K::TYPE.width();
         let kernels = SearchKernels {
             for_teams: kernel_for!(width, "draw", "_short_filter"),
             for_blocks: kernel_for!(width, "draw", "_filter"),
             for_clusters: kernel_for!(width, "draw_cluster", "_filter"),
         };
-        gpu.search(kernels, [rows, length])
+        gpu.search(kernels, [rows, length], self.rule.bisects::<K>(length, max_k))
     }
 
     /// [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let shape @ Shape { rows, length, max_k, pitch, .. } = self.checked()?;
-        let of_gpu = Self::search(&env.engine, shape).describe(&env.engine);
+        let of_gpu = self.search(&env.engine, shape).describe(&env.engine);
         let reason = "logits are filtered where their buffers are";
         Ok(plan_of_search::<K>(of_gpu, [rows, length, max_k, pitch], reason))
     }
 
     /// [`Job::prepare`](crate::Job::prepare). It prepares all calls with logits of this size.
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        Self::search(&env.engine, self.checked()?).prepare(&env.engine)
+        self.search(&env.engine, self.checked()?).prepare(&env.engine)
     }
 
     /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in
@@ -66,7 +66,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
             return gpu.check_capture(lifetimes);
         }
         let apart = if let Rows::Apart(logits) = self.logits { Some(logits.lower()) } else { None };
-        let search = Self::search(gpu, shape);
+        let search = self.search(gpu, shape);
         let mut launch = gpu.beside(search.kernel, lifetimes)?;
         search.load(gpu)?;
         let out = launch.write(BufferName::Filtered, &mut self.out, written)?.address;

@@ -5,6 +5,7 @@ mod every_job;
 mod filtering;
 #[cfg(all(target_arch = "x86_64", target_os = "linux"))]
 mod float_modes;
+mod log_softmax;
 mod merging;
 mod race;
 mod routing;

@@ -3,6 +3,7 @@
 
 mod checks;
 mod filtering;
+mod log_softmax;
 mod masks;
 mod merging;
 mod race;
@@ -13,10 +14,12 @@ mod token_ids;
 mod whole_rows;
 
 pub(crate) use filtering::filter;
+pub(crate) use log_softmax::log_softmax_of_long_rows;
 pub(crate) use merging::{merge_parts, merge_several_spans};
 pub(crate) use routing::route;
 pub(crate) use sampling::draw;
 pub(crate) use short_rows::reach_every_team;
+pub(crate) use token_ids::reach_every_kernel_with_ids;
 pub(crate) use whole_rows::reach_every_step;
 
 use crate::harness::Tests;
@@ -32,6 +35,7 @@ pub(crate) fn add(tests: &mut Tests) {
     checks::add(tests);
     token_ids::add(tests);
     filtering::add(tests);
+    log_softmax::add(tests);
     short_rows::add(tests);
     whole_rows::add(tests);
     routing::add(tests);

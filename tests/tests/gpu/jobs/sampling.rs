@@ -3,7 +3,7 @@
 use super::filtering::{check_filter, filtered, with_gaps};
 use super::{captured, download, env, upload, workspace};
 use crate::harness::Tests;
-use crate::hostile::changing;
+use crate::hostile::{are_changing, changing};
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, sample, sample_all};
@@ -155,11 +155,30 @@ fn from_scattered_rows(gpu: &Gpu, length: usize) {
     assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
 }
 
+/// What the GPU draws. Short rows that it sorts with a workspace are also searched without one, which must give
+/// the same.
 pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,
 ) -> sampling::Drawn {
+    let (drawn, has_sorted) = drawn_with(gpu, case, convert, true);
+    if has_sorted && !case.wants_survivors && case.length <= 4096 {
+        assert!(
+            drawn_with(gpu, case, convert, false).0 == drawn || are_changing(),
+            "a search differs from a sort"
+        );
+    }
+    drawn
+}
+
+/// Also returns whether the call asks for a workspace.
+fn drawn_with<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+    has_workspace: bool,
+) -> (sampling::Drawn, bool) {
     let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
     let [temperatures, min_ps, top_ps] =
         [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
@@ -188,9 +207,11 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     if let Some((words, mask)) = &mask {
         sampling = sampling.mask(mask.mask_in(words));
     }
-    let mut workspace = workspace(gpu, sampling.workspace_bytes(&env(gpu)));
-    sampling.workspace(&mut workspace).run(&env(gpu)).unwrap();
-    (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2), download(gpu, &log_probabilities))
+    let bytes = sampling.workspace_bytes(&env(gpu)).unwrap();
+    let mut workspace = workspace(gpu, Ok(bytes));
+    if has_workspace { sampling.workspace(&mut workspace) } else { sampling }.run(&env(gpu)).unwrap();
+    let [tokens, survivors] = [&out.0, &out.1].map(|out| download(gpu, out));
+    ((tokens, survivors, download(gpu, &out.2), download(gpu, &log_probabilities)), bytes > 0)
 }
 
 /// In rows for a team, and in rows for a block.

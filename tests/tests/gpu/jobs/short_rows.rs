@@ -25,7 +25,10 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::short_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
     tests.add("small::short_rows_give_stored_results", |device| stored_results(device.runner.gpu()));
     // A process of its own has loaded no kernel.
-    for k in [100, 128] {
+    tests.add_on_emulated("small::short_rows_are_captured_in_any_batch", &[], || {
+        few_rows_after_many(&crowded(Device::get().unwrap().runner.gpu()));
+    });
+    for k in [100, 800] {
         let name = format!("gpus::short_rows_with_a_small_workspace_prepared_for_{k}");
         tests
             .add_on_emulated(&name, &[("EMULATED_GPU", "H200")], move || {
@@ -40,12 +43,12 @@ fn crowded(gpu: &Gpu) -> Gpu {
     gpu.clone().with_max_multiprocessors(1).unwrap()
 }
 
-/// The kernel of a draw, its blocks, and their threads.
+/// The kernel of a draw with a top-p and no workspace, its blocks, and their threads.
 fn launch_of(gpu: &Gpu, rows: usize, length: usize) -> (&'static str, usize, usize) {
     let (logits, mut tokens) = (upload(gpu, &vec![0.0f32; rows * length]), upload(gpu, &vec![0; rows]));
     let seeds = upload(gpu, &vec![0; rows]);
     let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
-    let sampling = sample_all(Segments::rows(&logits, rows, length), draw, &mut tokens);
+    let sampling = sample_all(Segments::rows(&logits, rows, length), draw, &mut tokens).top_p(0.5);
     let plan = sampling.plan(&env(gpu)).unwrap();
     let plan = of_gpu(&plan);
     (plan.kernel, plan.blocks as usize, plan.threads_per_block as usize)
@@ -82,7 +85,8 @@ fn every_team(gpu: &Gpu) {
         (256, 8192),
     ];
     for (seed, (threads, length)) in (0..).zip(threads_and_lengths) {
-        let rows = 128 / threads + 2;
+        // With a top-p, only a long queue of such rows goes to teams.
+        let rows = if length > 4096 { 17 } else { 128 / threads + 2 };
         let block = if threads > 32 { threads } else { 128 };
         assert_eq!(
             launch_of(&crowded, rows, length),
@@ -96,7 +100,7 @@ fn every_team(gpu: &Gpu) {
         }
     }
     // Few rows get larger teams.
-    for (seed, length) in (20..).zip([1, 3, 18, 130, 700]) {
+    for (seed, length) in (20..).zip([1, 3, 18, 130, 380]) {
         check(gpu, &Case::random(seed, 3, length, length), bf16::from_f32, seed % 2 == 0);
     }
 }
@@ -106,7 +110,8 @@ fn stored_results(gpu: &Gpu) {
     let (engines, rules) = ([gpu.clone(), crowded(gpu)], Vec::from_iter(0..RULES.len()));
     for length in TEAM_LENGTHS {
         for (engine, kind) in engines.iter().cycle().zip(Kind::ALL) {
-            assert_eq!(launch_of(engine, rules.len(), length).0, "draw_32_short");
+            let is_block_faster = length > 384 && rules.len() <= engine.multiprocessors() as usize;
+            assert_eq!(launch_of(engine, rules.len(), length).0 == "draw_32_short", !is_block_faster);
             check_stored(engine, Batch { kind, length, rules: &rules }, &CALLS);
         }
     }
@@ -192,6 +197,29 @@ fn without_a_workspace(gpu: &Gpu) {
     assert_eq!(download(gpu, &tokens), [-1; 2]);
 }
 
+/// Many rows are searched, and few are sorted. A capture must not fail for lack of the sort's kernels.
+fn few_rows_after_many(gpu: &Gpu) {
+    let (env, host) = (env(gpu), Vec::from_iter((0..40 * 16).map(noise)));
+    let (logits, mut tokens, mut expected) = (upload(gpu, &host), upload(gpu, &[-7; 40]), [-7; 40]);
+    macro_rules! sampling {
+        ($logits:expr, $rows:expr, $seed:expr, $tokens:expr) => {
+            sample(Segments::rows($logits, $rows, 16), 8, Draw { seed: $seed, position: 0 }, $tokens)
+                .top_p(0.9)
+        };
+    }
+    assert_eq!(sampling!(&logits, 40, 1, &mut tokens).workspace_bytes(&env), Ok(0));
+    let mut workspace = workspace(gpu, sampling!(&logits, 8, 2, &mut tokens).workspace_bytes(&env));
+    assert!(workspace.len() > 1);
+    sampling!(&logits, 40, 1, &mut tokens).run(&env).unwrap();
+    let few = sampling!(&logits, 8, 2, &mut tokens).workspace(&mut workspace);
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    let graph = captured(gpu, || unsafe { few.capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    sampling!(&host, 40, 1, &mut expected).run(&Env::cpu()).unwrap();
+    sampling!(&host, 8, 2, &mut expected).run(&Env::cpu()).unwrap();
+    assert_eq!(download(gpu, &tokens), expected);
+}
+
 /// A program sizes its workspace once, for its largest `k`. That one needs no sort, but a smaller one prefers
 /// it.
 fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
@@ -216,7 +244,7 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
         sampling!(&host, &[3, 4], k, &mut expected).run(&Env::cpu()).unwrap();
         expected
     };
-    let mut small = workspace(gpu, sampling!(128).workspace_bytes(&env));
+    let mut small = workspace(gpu, sampling!(800).workspace_bytes(&env));
     let mut enough = workspace(gpu, sampling!(100).workspace_bytes(&env));
     assert!(small.len() < enough.len());
     for (workspace, is_searched) in [(&mut small, true), (&mut enough, false)] {
@@ -233,7 +261,7 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
         graph.launch().unwrap();
         assert_eq!(download(gpu, &tokens), on_cpu(100));
     }
-    for k in [1, 50, 127, 128] {
+    for k in [1, 50, 768, 769, 800] {
         sampling!(k).workspace(&mut small).run(&env).unwrap();
         assert_eq!(download(gpu, &tokens), on_cpu(k));
     }
@@ -247,7 +275,7 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
 /// For the tests in `hostile`: calls with every step, for teams within a warp and of several warps.
 pub(crate) fn reach_every_team(gpu: &Gpu) {
     for (rows, length, top_p_among) in
-        [(40, 20, Among::Survivors), (2, 600, Among::Survivors), (2, 600, Among::Vocabulary)]
+        [(40, 20, Among::Survivors), (2, 380, Among::Survivors), (2, 380, Among::Vocabulary)]
     {
         // Top-p of the vocabulary ends so close to its end that units decide.
         let top_p = if top_p_among == Among::Vocabulary { 0.999_999 } else { 0.8 };

@@ -1,28 +1,31 @@
 //! Draws whose tokens have ids.
 
-use super::sampling::drawn;
+use super::sampling::{all_filters, drawn};
 use super::whole_rows::engines;
-use super::{captured, download, env, upload, workspace};
+use super::{captured, download, env, upload};
 use crate::harness::Tests;
+use crate::hostile::are_changing;
+use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, sample_all};
-use cluster_topk::{Error, Gpu};
 use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, unweighed};
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::Kind;
 use cluster_topk_tests::token_ids::cases;
 use half::bf16;
-use std::assert_matches;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_with_ids", |device| as_the_whole_row(device.runner.gpu()));
     tests.add("small::draws_with_shared_ids", |device| shared_ids(device.runner.gpu()));
     tests.add("small::draws_with_repeated_ids", |device| repeated_ids(device.runner.gpu()));
+    tests.add("small::draws_with_ids_and_each_filter", |device| {
+        reach_every_kernel_with_ids(device.runner.gpu())
+    });
 }
 
 /// At an infinite temperature, columns with the same id tie in the race. The most likely of them is drawn.
 fn repeated_ids(gpu: &Gpu) {
-    for length in [2, 40, 3000] {
+    for length in [2, 40, 3000, 9000] {
         let mut logits = vec![1.0; length + 1];
         logits[length / 2] = 3.0;
         let case = Case {
@@ -62,6 +65,31 @@ fn as_the_whole_row(gpu: &Gpu) {
     assert_eq!(drawn(gpu, &case, |logit| logit).0, case.on_cpu(|logit| logit).0);
 }
 
+/// Teams, blocks and clusters, with and without empty places: no filter, a top-p that is checked, one that is
+/// searched, a top-k, and a greedy row.
+pub(crate) fn reach_every_kernel_with_ids(gpu: &Gpu) {
+    let [_, narrow, blocks] = engines(gpu);
+    for (engine, length, has_empty_places) in
+        [(gpu, 300, true), (&narrow, 33_000, false), (&blocks, 8300, true)]
+    {
+        let is_empty = |at: usize| has_empty_places && at % 3 == 0;
+        let case = Case {
+            ids: Some(
+                (0..5 * length).map(|at| if is_empty(at) { -1 } else { (9 * length - at) as i64 }).collect(),
+            ),
+            ks: vec![-1, -1, -1, 40, -1],
+            top_ps: vec![1.0, 0.8, 0.3, 1.0, 1.0],
+            temperatures: vec![1.0, 1.0, 1.0, 1.0, 0.0],
+            among: Among::Vocabulary,
+            wants_survivors: false,
+            ..all_filters(5, length).spread()
+        };
+        let (found, sorted) =
+            (drawn(engine, &case, |x| x), Case { wants_survivors: true, ..case }.on_cpu(|x| x));
+        assert!(are_changing() || (found.0, found.3) == (sorted.0, sorted.3), "rows of {length}");
+    }
+}
+
 /// A graph reads the ids anew at each launch.
 fn shared_ids(gpu: &Gpu) {
     let (logits, mut ids, mut tokens) =
@@ -72,11 +100,10 @@ fn shared_ids(gpu: &Gpu) {
             sample_all(Segments::rows(&logits, 2, 3), Draw { seed: 0, position: 0 }, &mut tokens).ids(&ids)
         };
     }
-    assert_matches!(sampling!().run(&env), Err(Error::WorkspaceMissing { .. }));
-    let mut workspace = workspace(gpu, sampling!().workspace_bytes(&env));
+    assert_eq!(sampling!().workspace_bytes(&env), Ok(0));
     sampling!().prepare(&env).unwrap();
     // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
-    let graph = captured(gpu, || unsafe { sampling!().workspace(&mut workspace).capture(&env) }.unwrap());
+    let graph = captured(gpu, || unsafe { sampling!().capture(&env) }.unwrap());
     for (given, token) in [([-1, 7, -1, 0], 7), ([-1, -1, 1 << 30, 0], 1 << 30), ([-1, -1, -1, 0], -1)] {
         gpu.stream().memcpy_htod(&given, &mut ids).unwrap();
         graph.launch().unwrap();

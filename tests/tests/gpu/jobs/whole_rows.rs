@@ -33,7 +33,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::whole_rows_need_no_workspace", |device| without_a_workspace(device.runner.gpu()));
     // The widest clusters; narrow ones; the least shared memory, with clusters and without.
     let gpus = [
-        ("H200", 16, Kind::Flat),
+        ("H200", 8, Kind::Flat),
         ("H100-MIG-1g", 4, Kind::MaskedBf16),
         ("RTX-5090", 8, Kind::FlatBf16),
         ("RTX-3090", 1, Kind::Peaked),

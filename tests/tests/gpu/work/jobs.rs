@@ -41,6 +41,18 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
 
     let unfiltered = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
     assert_eq!(counted(stream, &logits, || unfiltered.run(&env).unwrap()).read, 4 * 151_936);
+
+    // The log-softmax gets the best logit from the draw, and so reads the row once, and the drawn logit again.
+    let mut log_probability = stream.alloc_zeros(1).unwrap();
+    let scored = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
+    let scored = scored.log_probabilities(Among::Vocabulary, &mut log_probability);
+    let work = counted(stream, &logits, || scored.run(&env).unwrap());
+    assert!(work.read == 4 * (2 * 151_936 + 1) && work.most_read < 4 * 151_936 / 4, "{work:?}");
+
+    let ids = stream.clone_htod(&Vec::from_iter(0..151_936i64)).unwrap();
+    let with_ids = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token).ids(&ids);
+    let work = counted(stream, &logits, || with_ids.run(&env).unwrap());
+    assert!(work.steps == ["draw_cluster_32_unsorted_ids"] && work.read == 4 * 151_936, "{work:?}");
 }
 
 /// A block draws from 16 rows of 256 logits, or filters them. Neither a distant logit nor ties cost much

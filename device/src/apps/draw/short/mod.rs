@@ -11,8 +11,9 @@ mod bisection;
 mod row;
 mod team;
 
+use super::log_softmax::Items;
 use super::slots::least_by_halves;
-use super::vocabulary::{Logits, write_log_softmax};
+use super::vocabulary::Logits;
 use super::{race_of, rule_of, write};
 use crate::arch::Scalar;
 use crate::arch::global::Global;
@@ -20,7 +21,8 @@ use crate::primitives::segment::read;
 use crate::primitives::strided;
 use bisection::{Bisection, ties_behind};
 use cluster_topk_abi::params::{
-    DrawRule, FilterRule, Race, ShortDrawParams, ShortFilterParams, ShortParams, Teams, Vocabulary,
+    DrawRule, FilterRule, Race, ShortDrawParams, ShortFilterParams, ShortLogSoftmaxParams, ShortParams,
+    Teams, Vocabulary,
 };
 use core::array::from_fn;
 use row::Row;
@@ -30,11 +32,15 @@ use team::{Team, any_team};
 ///
 /// # Safety
 ///
-/// Launched as the [`Teams`] say; `params` describes live device memory.
+/// Launched as the [`Teams`] say; `params` describes live device memory, and has ids if `HAS_IDS`.
 #[inline(always)]
-pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
+pub unsafe fn draw<K: Scalar, const HAS_IDS: bool>(ShortParams { call: params, teams }: &ShortDrawParams) {
     let team = Team::new(*teams);
-    let mut row = Row::load(&team, &logits_of::<K>(&team, &params.vocabulary, params.is_bf16));
+    let mut logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
+    if HAS_IDS {
+        logits = logits.with_known_ids([params.ids, params.id_pitch], team.row());
+    }
+    let mut row = Row::load(&team, &logits);
     let given = rule_of([&params.temperature, &params.min_p, &params.top_p], team.row());
     let k = read(&params.k, team.row().into());
     let race = race_of(params, team.row());
@@ -47,11 +53,17 @@ pub unsafe fn draw<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawPar
     let all = row.sums(k);
     let bisection = Bisection::new(&row, rule, (extremes, all), k > 0);
     let (last, total) = rule.survivors((k, all, vocabulary), bisection);
-    let own = row.own_leader((rule, if k == 0 { FilterRule::NO_TOKEN } else { last }), race);
-    let winner = least_by_halves(own.entry, |half| team.least([half])[0]);
+    let last = if k == 0 { FilterRule::NO_TOKEN } else { last };
+    let own = row.own_leader((rule, last), race, |token| logits.id(token));
+    let least = |number: u64| least_by_halves(number, |half| team.least([half])[0]);
+    let winner = least(own.entry);
+    let mut leads = own.entry == winner;
+    if HAS_IDS {
+        leads &= own.place() == least(if leads { own.place() } else { u64::MAX });
+    }
     // A team without a row has no entry.
-    if (own.entry == winner) & ((winner != Race::NO_ENTRY) | team.writes()) {
-        write(params, team.row(), own, || rule.log_probability(own.logit, total));
+    if leads & ((winner != Race::NO_ENTRY) | team.writes()) {
+        write(params, team.row(), (own, rule.best), || rule.log_probability(own.logit, total));
     }
 }
 
@@ -99,23 +111,23 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
     }
 }
 
-/// As [`log_softmax`](super::vocabulary::log_softmax).
+/// As [`log_softmax`](super::log_softmax). A team has its row in registers, so it finds the best logit itself.
 ///
 /// # Safety
 ///
-/// Launched as the [`Teams`] say, behind a draw; `params` describes live device memory, and has
-/// log-probabilities.
+/// Launched as the [`Teams`] say, behind the kernel that writes the tokens; `params` describes live device
+/// memory.
 #[inline(always)]
-pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortDrawParams) {
+pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortLogSoftmaxParams) {
     let team = Team::new(*teams);
     let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
-    let mut row = Row::load(&team, &logits);
-    let rule = DrawRule::plain(row.extremes().largest);
-    row.weigh(rule, false);
-    let total = row.units();
-    if team.writes() {
-        write_log_softmax(params, team.row(), rule, total);
-    }
+    let logits = logits.with_ids([params.ids, params.id_pitch], team.row());
+    let (row, items) = (Row::load(&team, &logits), Items::of(params, &logits, team.row()));
+    // A team without a row gets a rank behind all items.
+    let own = if team.has_row() { team.token(0) } else { u32::MAX };
+    let own_logit = items.logit(own);
+    let softmax = items.softmax(row.extremes().largest);
+    items.write((softmax, row.total(softmax)), (own, own_logit), team.threads());
 }
 
 /// The logits of a team's row. One without a row reads none: another team may be writing them.

@@ -7,7 +7,7 @@ use crate::apps::draw::race::{Leader, Prospect};
 use crate::apps::draw::vocabulary::Logits;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::{descending, exp, number_of};
-use cluster_topk_abi::params::{DrawRule, Mass, Race, ScoreBounds, Sums, Teams};
+use cluster_topk_abi::params::{DrawRule, Mass, Race, ScoreBounds, Softmax, Sums, Teams};
 use core::array::from_fn;
 
 const ITEMS: usize = Teams::ITEMS as usize;
@@ -78,7 +78,7 @@ impl<'t> Row<'t> {
                 (0..CHUNK).for_each(|nth| logits[first + nth] = chunk[nth]);
             });
         }
-        if from.has_mask() {
+        if from.may_exclude() {
             for_items!(heavy, items, |item| {
                 logits[item] = if from.excludes(team.token(item as u32)) { f32::NAN } else { logits[item] }
             });
@@ -142,13 +142,18 @@ impl<'t> Row<'t> {
     }
 
     /// The leader of this thread's contenders in a row that [is weighed](Self::weigh), and whose survivors
-    /// end at `last`.
+    /// end at `last`. `id_of` gives the id of a token.
     ///
     /// # Safety
     ///
     /// See [`Row`].
     #[inline(always)]
-    pub(super) unsafe fn own_leader(self, (rule, last): (DrawRule, u64), race: Race) -> Leader {
+    pub(super) unsafe fn own_leader(
+        self,
+        (rule, last): (DrawRule, u64),
+        race: Race,
+        id_of: impl Fn(u32) -> u32,
+    ) -> Leader {
         let Self { team, items, logits, weights, .. } = self;
         let bounds = ScoreBounds::new(race, rule);
         // They take the registers of the weights.
@@ -157,11 +162,12 @@ impl<'t> Row<'t> {
         for_items!(heavy, items, |item| {
             let (logit, token) = (logits[item], team.token(item as u32));
             let survives = (weights[item] >= DrawRule::LIGHTEST) & DrawRule::is_within(logit, token, last);
-            ceilings[item] = if survives { bounds.ceiling(logit, token) } else { f32::NAN };
+            let id = id_of(token);
+            ceilings[item] = if survives { bounds.ceiling(logit, id) } else { f32::NAN };
             survivors |= Marks::from(survives) << item;
             prospect = prospect.with(ceilings[item], logit, token);
         });
-        let bar = prospect.bar((rule, last), bounds, |word| team.least([word])[0]);
+        let bar = prospect.bar((rule, last), (bounds, id_of(prospect.token())), |word| team.least([word])[0]);
         let mut contenders: Marks = 0;
         for_items!(light, items, |item| contenders |=
             Marks::from(ScoreBounds::reaches(ceilings[item], bar)) << item);
@@ -172,9 +178,22 @@ impl<'t> Row<'t> {
             let (next, mut logit) = (contenders.trailing_zeros(), 0.0);
             contenders &= contenders - 1;
             for_items!(light, items, |item| logit = if item as u32 == next { logits[item] } else { logit });
-            leader.meet(rule, race, logit, team.token(next));
+            leader.meet((rule, race), logit, [team.token(next), id_of(team.token(next))]);
         }
         leader
+    }
+
+    /// The sum of the row's terms in a softmax.
+    ///
+    /// # Safety
+    ///
+    /// See [`Row`].
+    #[inline(always)]
+    pub(super) unsafe fn total(&self, softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>) -> Mass {
+        let mut own = Mass::default();
+        for_chunks!(heavy, self.items, |first| own =
+            own.and(softmax.sum(&self.logits[first..first + CHUNK])));
+        self.team.mass(own)
     }
 
     /// The sums of all possible tokens. Only a top-k needs their number, so without one it may be the length.

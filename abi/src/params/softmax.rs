@@ -1,0 +1,204 @@
+//! The log-softmax of a row: its sum of exponentials, and the log-probabilities that follow from that sum.
+//!
+//! Each term is rounded to a multiple of 2^−45 on its own, and the terms are added as integers. So the sum does
+//! not depend on how a row is divided among threads, blocks or vector lanes.
+//!
+//! # Error
+//!
+//! A log-probability is within 2e-6 of the exact one before its final rounding, for up to 2^26 logits:
+//!
+//! * A term is off by 3e-7 of itself from the polynomial, and by 6e-8 times its exponent from the subtraction
+//!   of the best logit. Terms with an exponent below −16 carry little of the sum.
+//! * Rounding 2^26 terms to fixed point changes the sum, which is at least 1, by less than 1e-6.
+//! * The logarithm of the sum and the last subtraction are carried out in pairs of floats.
+
+use super::{DrawRule, HandedOver, Mass, RowParameter, SearchMemory, Vocabulary};
+use crate::logits::{is_possible, ln_in_parts};
+use core::f32::consts::LOG2_E;
+
+/// A number as the sum of a float and a much smaller one.
+type Pair = [f32; 2];
+
+/// The softmax of a row at a temperature. `F` is a fused multiply-add, which `core` does not offer.
+#[derive(Clone, Copy, Debug)]
+pub struct Softmax<F> {
+    /// Only its best logit and its temperature count.
+    rule: DrawRule,
+    /// log2(e) divided by the temperature.
+    doublings_per_logit: Pair,
+    /// A logit that is further below the best has the term 0.
+    least_difference: f32,
+    multiply_add: F,
+}
+
+/// The most logits that [`Softmax::sum`] takes at once.
+pub const MOST_TERMS: usize = 256;
+
+impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
+    /// The softmax of a row whose largest logit is `best`. A negative or NaN temperature counts as 0.
+    #[must_use]
+    #[inline(always)]
+    pub fn new(best: f32, temperature: f32, multiply_add: F) -> Self {
+        /// What `LOG2_E` lacks.
+        const REST_OF_LOG2_E: f32 = 1.925_963e-8;
+        let temperature = if temperature > 0.0 { temperature } else { 0.0 };
+        let rule = DrawRule { temperature, ..DrawRule::plain(best) };
+        // Under an unusual rule, `sum` has already divided each difference by the temperature.
+        let divisor = if rule.is_usual() { temperature } else { 1.0 };
+        let doublings_per_logit = divided([LOG2_E, REST_OF_LOG2_E], divisor, multiply_add);
+        Self { rule, doublings_per_logit, least_difference: -40.0 * divisor, multiply_add }
+    }
+
+    /// The sum of the terms of up to [`MOST_TERMS`] logits, in units of 2^−45. NaNs and −∞ add nothing.
+    #[must_use]
+    #[inline(always)]
+    pub fn sum(self, logits: &[f32]) -> Mass {
+        if self.rule.is_usual() {
+            self.sum_by(logits, |logit| logit - self.rule.best)
+        } else {
+            self.sum_by(logits, |logit| self.rule.exponent(logit))
+        }
+    }
+
+    #[inline(always)]
+    fn sum_by(self, logits: &[f32], difference_of: impl Fn(f32) -> f32) -> Mass {
+        /// Adding it rounds to an integer, and leaves the biased exponent of 2^integer in the low bits.
+        const ROUNDS: f32 = ((3 << 22) + 127) as f32;
+        /// The minimax polynomial for (2^x − 1) / x from −1/2 to 1/2. The best logit gets exactly 1.
+        const POWER: [f32; 5] = [0.693_147, 0.240_222_42, 0.055_507_34, 0.009_671_534, 0.001_326_47];
+        /// Floats near it are 2^−45 apart.
+        const FINE_ORIGIN: f32 = 3.0 / (1 << 23) as f32;
+
+        let Self { doublings_per_logit: [high, low], least_difference, multiply_add, .. } = self;
+        let (mut coarse_sum, mut fine_sum) = (0u32, 0u32);
+        for &logit in logits {
+            let difference = difference_of(logit);
+            let difference = if difference > least_difference { difference } else { least_difference };
+            let rounded = multiply_add(difference, high, ROUNDS);
+            let x = multiply_add(difference, low, multiply_add(difference, high, ROUNDS - rounded));
+            let tail = multiply_add(multiply_add(POWER[4], x, POWER[3]), x, POWER[2]);
+            let power = multiply_add(multiply_add(multiply_add(tail, x, POWER[1]), x, POWER[0]), x, 1.0);
+            let scale = f32::from_bits(rounded.to_bits() << 23);
+            // Conversions to integers are slow. Instead the bits of 1 + term count units of 2^−23, and those
+            // of the rounding error plus `FINE_ORIGIN` count units of 2^−45.
+            let coarse = multiply_add(power, scale, 1.0);
+            let fine = multiply_add(power, scale, (1.0 + FINE_ORIGIN) - coarse);
+            coarse_sum = coarse_sum.wrapping_add(coarse.to_bits());
+            fine_sum = fine_sum.wrapping_add(fine.to_bits());
+        }
+        let above =
+            |sum: u32, origin: f32| sum.wrapping_sub(origin.to_bits().wrapping_mul(logits.len() as u32));
+        let fine = above(fine_sum, FINE_ORIGIN).cast_signed();
+        Mass::of((u64::from(above(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
+    }
+
+    /// The log-softmax of the row, given the [sum](Self::sum) of all its terms.
+    #[must_use]
+    #[inline(always)]
+    pub fn with_total(self, total: Mass) -> LogSoftmax<F> {
+        let Mass([high, low]) = total.normalized();
+        let sum = high as f32 / (1 << 13) as f32 + low as u32 as f32 / (1u64 << 45) as f32;
+        let [of_exponent, of_fraction] = ln_in_parts(sum);
+        let log_sum = exact_sum(of_exponent, of_fraction);
+        LogSoftmax { rule: self.rule, log_sum, multiply_add: self.multiply_add }
+    }
+}
+
+/// A [`Softmax`] whose terms have been added.
+#[derive(Clone, Copy, Debug)]
+pub struct LogSoftmax<F> {
+    rule: DrawRule,
+    /// The logarithm of the sum. The term of the best logit is 1.
+    log_sum: Pair,
+    multiply_add: F,
+}
+
+impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
+    /// The log-probability of one of the row's logits; −∞ for a NaN.
+    #[must_use]
+    #[inline(always)]
+    pub fn of(self, logit: f32) -> f32 {
+        let [high, low] = self.log_sum;
+        let precise = self.scaled_plus(exact_sum(logit, -self.rule.best), [-high, -low]);
+        // Infinities leave a NaN in the low half of a pair.
+        let number = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
+        if is_possible(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY }
+    }
+
+    /// The logarithm of the sum of e^(logit / temperature). It is the best logit if that is infinite.
+    #[must_use]
+    #[inline(always)]
+    pub fn log_sum_exp(self) -> f32 {
+        let DrawRule { best, temperature, .. } = self.rule;
+        let precise = self.scaled_plus([best, 0.0], self.log_sum);
+        if !best.is_finite() {
+            best
+        } else if precise.is_nan() {
+            (if best == 0.0 { 0.0 } else { best / temperature }) + self.log_sum[0]
+        } else {
+            precise
+        }
+    }
+
+    /// `number` / temperature + `addend`, rounded once.
+    #[inline(always)]
+    fn scaled_plus(self, number: Pair, addend: Pair) -> f32 {
+        let quotient = divided(number, self.rule.temperature, self.multiply_add);
+        let [sum, lost] = exact_sum(quotient[0], addend[0]);
+        sum + (lost + quotient[1] + addend[1])
+    }
+}
+
+/// The rounded sum and its rounding error, by Knuth's TwoSum.
+#[inline(always)]
+const fn exact_sum(one: f32, other: f32) -> Pair {
+    let sum = one + other;
+    let of_other = sum - one;
+    [sum, (one - (sum - of_other)) + (other - of_other)]
+}
+
+#[inline(always)]
+fn divided([high, low]: Pair, divisor: f32, multiply_add: impl Fn(f32, f32, f32) -> f32) -> Pair {
+    let quotient = high / divisor;
+    [quotient, (multiply_add(-quotient, divisor, high) + low) / divisor]
+}
+
+/// Parameters of the kernels that write log-probabilities behind a selection or a draw.
+///
+/// That for long rows is launched with [`SHARED_BYTES`](Self::SHARED_BYTES), and a block or a cluster of
+/// [`DrawParams::THREADS`](super::DrawParams::THREADS) for each row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct LogSoftmaxParams {
+    /// The logits.
+    pub vocabulary: Vocabulary,
+    /// As [`DrawParams::ids`](super::DrawParams::ids). They only say which places are empty.
+    pub ids: u64,
+    /// Elements from the ids of a row to the next one's.
+    pub id_pitch: u64,
+    /// An `f32`.
+    pub temperature: RowParameter,
+    /// Device address of `k` tokens for each row. Those whose logit is impossible become −1.
+    pub tokens: u64,
+    /// Device address of their log-probabilities, as many `f32`.
+    pub log_probabilities: u64,
+    /// Device address of an `f32` for each row; 0 if the log-sum-exps are not wanted.
+    pub log_sum_exps: u64,
+    /// The tokens of a row. It is 1 behind a draw.
+    pub k: u32,
+    /// The 32-bit words of a token, 1 or 2.
+    pub token_words: u32,
+    /// What has been added to each token's column.
+    pub first_id: u32,
+    /// What a draw has left in `log_probabilities`. Otherwise the tokens are sorted, the best first.
+    pub handed_over: HandedOver,
+    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
+    pub is_bf16: u32,
+    /// Zero.
+    pub reserved: u32,
+}
+
+impl LogSoftmaxParams {
+    /// The dynamic shared memory of a block: its reductions, and the exchanges within its cluster.
+    pub const SHARED_BYTES: u32 = SearchMemory::HISTOGRAMS;
+}

@@ -1,0 +1,134 @@
+//! Writes the log-probabilities of the tokens that a selection or a draw has found.
+//!
+//! That kernel has usually found the row's best logit, too, so one pass over the row is enough.
+
+use super::slots::GroupSlot;
+use super::vocabulary::Logits;
+use super::{NO_TOKEN, THREADS, group, of_row};
+use crate::arch::float::multiply_add;
+use crate::arch::global::Global;
+use crate::arch::{Scalar, thread};
+use crate::primitives::strided;
+use cluster_topk_abi::logits::is_possible;
+use cluster_topk_abi::params::{HandedOver, LogSoftmaxParams, Mass, Softmax};
+
+/// # Safety
+///
+/// Launched as [`LogSoftmaxParams`] says, behind the kernel that writes the tokens; `params` describes live
+/// device memory.
+#[inline(always)]
+pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
+    let [for_best, for_total, ..] = GroupSlot::all();
+    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
+    let logits = logits.with_ids([params.ids, params.id_pitch], group::row());
+    let items = Items::of(params, &logits, group::row());
+    let own = group::rank() * THREADS + thread::index();
+    // Loaded before the pass, so that nothing waits for it afterwards.
+    let own_logit = items.logit(own);
+    let best = match params.handed_over {
+        HandedOver::BestLogit => Some(items.handed_over()),
+        HandedOver::Nothing if params.k > 0 => Some(items.logit(0)),
+        _ => None,
+    };
+    // A block must have started before another writes to it. The pass for the extremes sees to that itself.
+    if best.is_some() {
+        group::arrive_relaxed();
+    }
+    let largest = best.unwrap_or_else(|| logits.extremes(for_best).of_row.largest);
+    let softmax = items.softmax(largest);
+    let mut total = Mass::default();
+    logits.visit_eagerly(|tile, _| total = total.and(softmax.sum(&tile)));
+    if best.is_some() {
+        group::wait();
+    }
+    // Behind the barrier of this reduction, no thread reads the first item any more.
+    let total = Mass(for_total.wide_sums(total.normalized().0));
+    items.write((softmax, total), (own, own_logit), group::width() * THREADS);
+}
+
+/// The tokens of a row, and their log-probabilities.
+pub(super) struct Items<'p, K> {
+    params: &'p LogSoftmaxParams,
+    logits: &'p Logits<'p, K>,
+    row: u32,
+    token_words: Global<u32>,
+    log_probabilities: Global<u32>,
+}
+
+impl<'p, K: Scalar> Items<'p, K> {
+    /// # Safety
+    ///
+    /// `params` describes live device memory, and has that row.
+    #[inline(always)]
+    pub(super) unsafe fn of(params: &'p LogSoftmaxParams, logits: &'p Logits<'p, K>, row: u32) -> Self {
+        let part = |address: u64, words: u64| Global::new(address + 4 * u64::from(row) * words, words);
+        let token_words = part(params.tokens, u64::from(params.k) * u64::from(params.token_words));
+        Self {
+            params,
+            logits,
+            row,
+            token_words,
+            log_probabilities: part(params.log_probabilities, params.k.into()),
+        }
+    }
+
+    /// The softmax of the row, given its `best` logit.
+    #[inline(always)]
+    pub(super) fn softmax(&self, best: f32) -> Softmax<impl Fn(f32, f32, f32) -> f32 + Copy + use<K>> {
+        // SAFETY: the promise made with the items.
+        let temperature = unsafe { of_row(&self.params.temperature, self.row) };
+        Softmax::new(best, f32::from_bits(temperature), multiply_add)
+    }
+
+    #[inline(always)]
+    fn handed_over(&self) -> f32 {
+        f32::from_bits(self.log_probabilities.load(0))
+    }
+
+    #[inline(always)]
+    fn first_word(&self, rank: u32) -> u64 {
+        u64::from(rank) * u64::from(self.params.token_words)
+    }
+
+    /// The logit of the item with this rank, or −∞ if there is none or its logit is a NaN.
+    #[inline(always)]
+    pub(super) fn logit(&self, rank: u32) -> f32 {
+        let LogSoftmaxParams { k, first_id, handed_over, .. } = *self.params;
+        let logit = if handed_over == HandedOver::DrawnLogit && rank == 0 {
+            self.handed_over()
+        } else {
+            let token = self.token_words.load_once_below(self.first_word(rank), rank, k, NO_TOKEN);
+            self.logits.at(token.wrapping_sub(first_id))
+        };
+        if is_possible(logit) { logit } else { f32::NEG_INFINITY }
+    }
+
+    /// Writes every `step`-th item from the rank `first` on, whose logit is given. The thread with the rank 0
+    /// also writes the log-sum-exp.
+    #[inline(always)]
+    pub(super) fn write(
+        &self,
+        (softmax, total): (Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>, Mass),
+        (first, first_logit): (u32, f32),
+        step: u32,
+    ) {
+        let LogSoftmaxParams { k, token_words, log_sum_exps, .. } = *self.params;
+        if first >= k.max(1) {
+            return;
+        }
+        let log_softmax = softmax.with_total(total);
+        for rank in strided(first, k, step) {
+            let logit = if rank == first { first_logit } else { self.logit(rank) };
+            self.log_probabilities.store(rank.into(), log_softmax.of(logit).to_bits());
+            if !is_possible(logit) {
+                self.token_words.store(self.first_word(rank), NO_TOKEN);
+                self.token_words.store(self.first_word(rank) + u64::from(token_words) - 1, NO_TOKEN);
+            }
+        }
+        if (first == 0) & (log_sum_exps != 0) {
+            // SAFETY: the promise made with the items.
+            let out = unsafe { Global::<u32>::new(log_sum_exps + 4 * u64::from(self.row), 1) };
+            out.store(0, log_softmax.log_sum_exp().to_bits());
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The best log-probabilities of logits in host memory.
+
+use super::LogSoftmaxTopK;
+use crate::cpu::{collected, filled};
+use crate::env::{Engine, Env};
+use crate::error::Error;
+use crate::float_mode::in_default_float_mode;
+use crate::job::job;
+use crate::logit::Logit;
+use crate::memory::HostMemory;
+use crate::payload::Index;
+use crate::plan::Plan;
+use crate::sampling::SPEC;
+use crate::validate::filters::TEMPERATURES;
+use cluster_topk_abi::logits::is_possible;
+
+job!(
+    ['o, K: Logit, I: Index, E: Engine<HostMemory>, R, A, D, B]
+    LogSoftmaxTopK<'_, 'o, K, I, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>
+);
+
+impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
+    /// The [plan](crate::Request::plan) of the selection.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        let [rows, _] = self.checked()?;
+        in_default_float_mode(|| self.temperature.check_each(TEMPERATURES, rows))?;
+        let mut tokens = filled(I::zeroed(), rows * self.k)?;
+        env.engine.plan(&self.candidates.shortened().tokens(self.k, &mut tokens[..]), &SPEC)
+    }
+
+    /// Selects on the engine of `env`, and adds up the rows on the CPU.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). Nothing is
+    /// written then.
+    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        in_default_float_mode(|| self.run_on(&env.engine))
+    }
+
+    fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
+        let [rows, length] = self.checked()?;
+        let Self { candidates, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
+        temperature.check_each(TEMPERATURES, rows)?;
+        // Allocated first, since nothing may fail once the selection has written its indices.
+        let mut outputs = collected((0..rows).map(|_| RowOutputs::<I>::default()))?;
+        engine.run(candidates.shortened().tokens(k, &mut *indices), &SPEC)?;
+
+        let items = log_probabilities.chunks_mut(k.max(1)).zip(indices.chunks_mut(k.max(1)));
+        for (out, (log_probabilities, tokens)) in outputs.iter_mut().zip(items) {
+            (out.log_probabilities, out.tokens) = (&mut log_probabilities[..k], &mut tokens[..k]);
+        }
+        let cpu = engine.cpu();
+        cpu.share(
+            &mut outputs,
+            (rows * length) as u64,
+            rows.div_ceil(4 * cpu.threads()),
+            |first, outputs| {
+                for (number, out) in (first..).zip(outputs) {
+                    let row = candidates.row(number, length);
+                    let logit_of = |token: I| row.possible_logit(token.widen() as usize);
+                    let best = out.tokens.first().map(|&token| logit_of(token));
+                    let log_softmax = row.log_softmax(best, temperature.of(number));
+                    for (log_probability, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
+                        let logit = logit_of(*token);
+                        *log_probability = log_softmax.of(logit);
+                        if !is_possible(logit) {
+                            bytemuck::bytes_of_mut(token).fill(u8::MAX);
+                        }
+                    }
+                    out.log_sum_exp = log_softmax.log_sum_exp();
+                }
+            },
+        );
+        for (to, out) in log_sum_exps.into_iter().flatten().zip(&outputs) {
+            *to = out.log_sum_exp;
+        }
+        Ok(())
+    }
+}
+
+struct RowOutputs<'o, I> {
+    log_probabilities: &'o mut [f32],
+    tokens: &'o mut [I],
+    log_sum_exp: f32,
+}
+
+impl<I> Default for RowOutputs<'_, I> {
+    fn default() -> Self {
+        Self { log_probabilities: &mut [], tokens: &mut [], log_sum_exp: 0.0 }
+    }
+}

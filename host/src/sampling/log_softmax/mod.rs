@@ -1,0 +1,150 @@
+//! The best log-probabilities of each row, without a log-softmax of all logits.
+
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+
+#[cfg(feature = "gpu")]
+pub(super) use device::summation;
+
+use super::{Candidates, IntoParameter, Parameter};
+use crate::args::LIMIT;
+use crate::call::Call;
+use crate::entry::max_indices;
+use crate::error::{BufferName, Error};
+use crate::key::NanOrder;
+use crate::logit::Logit;
+use crate::memory::{Memory, Output};
+use crate::payload::Index;
+use crate::rows::{Rows, mask_covers};
+use crate::segments::IntoSegments;
+use crate::table::{Mask, Stated};
+use crate::validate::filters::TEMPERATURES;
+use crate::validate::{known_k, long_enough};
+
+/// Writes the `k` largest log-probabilities of each row of `logits`, the largest first, and their indices.
+///
+/// It gives what a log-softmax followed by a selection would, but writes no log-probability that is not asked
+/// for. `logits` are as for [`sample`](super::sample). A row of each output has `k` elements.
+///
+/// ```
+/// use cluster_topk::prelude::*;
+/// use cluster_topk::sampling::log_softmax_topk;
+///
+/// let logits = [1f32, 4.0, 2.0, 1.0].map(f32::ln); // the probabilities are 1/8, 1/2, 1/4 and 1/8
+/// let (mut best, mut tokens, mut log_sum_exp) = ([0.0; 2], [0i32; 2], [0.0]);
+/// log_softmax_topk(&logits, 2, &mut best, &mut tokens).log_sum_exps(&mut log_sum_exp).run(&Env::cpu())?;
+/// assert_eq!(tokens, [1, 2]);
+/// assert!((best[0].exp() - 0.5).abs() < 1e-6 && (best[1].exp() - 0.25).abs() < 1e-6);
+/// assert!(((logits[3] - log_sum_exp[0]).exp() - 0.125).abs() < 1e-6);
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
+///
+/// # Special values
+///
+/// The rules are those of [a draw](super). Equal logits go by the smaller index.
+///
+/// | a row with | gives |
+/// | --- | --- |
+/// | −∞ or NaN | these tokens have the probability 0, and are not returned |
+/// | fewer than `k` other tokens | −∞ and the index −1, which has all bits set, in the remaining places |
+/// | no other token | also the log-sum-exp −∞ |
+/// | +∞ | these tokens share all probability. The others have −∞, and the log-sum-exp is +∞ |
+///
+/// # Accuracy
+///
+/// For rows of up to 2^26 logits, each result is within 2e-6 of the exact value, plus its own rounding to `f32`.
+/// It does not depend on the batch, the launch or the number of threads. The last bit may differ between engines.
+pub fn log_softmax_topk<'i, 'o, G: IntoSegments<'i, Key: Logit>, I: Index>(
+    logits: G,
+    k: usize,
+    log_probabilities_out: impl Output<'o, Elem = f32, Memory = G::Memory>,
+    indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
+) -> LogSoftmaxTopK<'i, 'o, G::Key, I, G::Memory> {
+    LogSoftmaxTopK {
+        candidates: Candidates { logits: logits.into_segments().unbounded(), mask: None },
+        k,
+        temperature: 1.0.into_parameter(),
+        log_probabilities: log_probabilities_out.into_view_mut(),
+        indices: indices_out.into_view_mut(),
+        log_sum_exps: None,
+        workspace: None,
+    }
+}
+
+/// Log-probabilities to be computed, by `run`. Made by [`log_softmax_topk`].
+///
+/// The environment, and a temperature outside its range, count as they do for [`Sampling`](super::Sampling). The
+/// plan is that of the selection.
+#[must_use = "nothing is computed before `run`"]
+pub struct LogSoftmaxTopK<'i, 'o, K: Logit, I: Index, M: Memory> {
+    candidates: Candidates<'i, K, M>,
+    k: usize,
+    temperature: Parameter<'i, f32, M>,
+    log_probabilities: M::ViewMut<'o, f32>,
+    indices: M::ViewMut<'o, I>,
+    log_sum_exps: Option<M::ViewMut<'o, f32>>,
+    workspace: Option<M::ViewMut<'o, u8>>,
+}
+
+impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
+    /// Allows only the tokens whose bit is set. The others have the probability 0.
+    pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
+        self.candidates.mask = Some(mask);
+        self
+    }
+
+    /// Divides the logits by a number from 0 to +∞; by default 1. Both ends give the limit: at 0 the tokens with
+    /// the largest logit share all probability, and at +∞ all tokens are equally likely. The tokens are in the
+    /// order of their logits at any temperature.
+    pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { temperature: temperature.into_parameter(), ..self }
+    }
+
+    /// Also writes the log-sum-exp of each row, after mask and temperature. The log-probability of any token is
+    /// its logit divided by the temperature, minus this number.
+    pub fn log_sum_exps(self, out: impl Output<'o, Elem = f32, Memory = M>) -> Self {
+        Self { log_sum_exps: Some(out.into_view_mut()), ..self }
+    }
+
+    /// Provides the workspace of the selection, as [`Request::workspace`](crate::Request::workspace) does. Buffers
+    /// in host memory need none.
+    pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        Self { workspace: Some(bytes.into_view_mut()), ..self }
+    }
+
+    /// Checks what the host knows in any memory, and returns the number of rows and their length.
+    fn checked(&self) -> Result<[usize; 2], Error> {
+        let [rows, length] = Rows::Apart(self.candidates.logits).dimensions()?;
+        let items = rows as u128 * known_k(None, self.k as i128, 0, LIMIT.into())? as u128;
+        mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
+        self.temperature.check(BufferName::Temperatures, TEMPERATURES, rows)?;
+        long_enough(BufferName::LogProbabilities, items, M::view_mut_len::<f32>(&self.log_probabilities))?;
+        long_enough(BufferName::Tokens, items, M::view_mut_len::<I>(&self.indices))?;
+        if let Some(out) = &self.log_sum_exps {
+            long_enough(BufferName::LogSumExps, rows as u128, M::view_mut_len::<f32>(out))?;
+        }
+        Ok([rows, length])
+    }
+}
+
+impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
+    /// The selection of the `k` best tokens of each row, without their logits.
+    fn tokens<'o, I: Index>(
+        self,
+        k: usize,
+        out: impl Output<'o, Elem = I, Memory = M>,
+    ) -> Call<'i, 'o, K, M> {
+        self.restricted(max_indices(self.logits, k, out).nan_order(NanOrder::Last))
+    }
+}
+
+impl<K: Logit, I: Index, M: Memory> core::fmt::Debug for LogSoftmaxTopK<'_, '_, K, I, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("LogSoftmaxTopK")
+            .field("logits", &self.candidates.logits)
+            .field("k", &self.k)
+            .field("temperature", &self.temperature)
+            .finish_non_exhaustive()
+    }
+}

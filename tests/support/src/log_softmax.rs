@@ -1,0 +1,118 @@
+//! Calls of `log_softmax_topk`, and a reference in `f64` that sorts each row.
+
+use crate::generators::{pick, rng};
+use crate::sampling::Case;
+use cluster_topk::Logit;
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::log_softmax_topk;
+
+/// Logits, a mask and temperatures, which are those of a draw, and the `k` of all rows.
+#[derive(Clone, Debug)]
+pub struct Scoring {
+    /// Its filters do not count.
+    pub rows: Case,
+    /// It may be 0, or exceed the length.
+    pub k: usize,
+}
+
+/// The log-probabilities, their indices, and the log-sum-exps.
+pub type Scored = (Vec<f32>, Vec<i64>, Vec<f32>);
+
+impl Scoring {
+    /// Random rows with many ties, special values now and then, and temperatures from 0 to +∞.
+    #[must_use]
+    pub fn random(seed: u64, (rows, length, k): (usize, usize, usize)) -> Self {
+        let random = &mut rng(seed);
+        let choices = [0.0, 1e-30, 0.3, 0.7, 1.0, 1.0, 1.0, 5.0, 1e30, f32::INFINITY];
+        let temperatures = (0..rows).map(|_| pick(random, &choices)).collect();
+        Self { rows: Case { temperatures, ..Case::random(seed, rows, length, length) }, k }
+    }
+
+    /// One row without a mask.
+    #[must_use]
+    pub fn of_row(logits: &[f32], temperature: f32, k: usize) -> Self {
+        let rows = Case {
+            logits: [logits, &[99.0]].concat(),
+            temperatures: vec![temperature],
+            ..Case::with_tail(logits.len() - 1, 0.0, 0)
+        };
+        Self { rows, k }
+    }
+
+    /// Outputs full of numbers that no call writes.
+    #[must_use]
+    pub fn unwritten(&self) -> Scored {
+        let items = self.rows.rows * self.k;
+        (vec![7.0; items], vec![-7; items], vec![f32::NAN; self.rows.rows])
+    }
+
+    /// What the CPU engine makes of logits of type `K`, [checked](Self::check).
+    #[must_use]
+    pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Scored {
+        let Case { rows, length, .. } = self.rows;
+        let (logits, mask) =
+            (Vec::from_iter(self.rows.logits.iter().copied().map(convert)), self.rows.mask());
+        let mut out = self.unwritten();
+        let call = log_softmax_topk(
+            Segments::rows(&logits, rows, length).pitch(length + 1),
+            self.k,
+            &mut out.0,
+            &mut out.1,
+        )
+        .temperature(DeferredSequence::new(&self.rows.temperatures))
+        .log_sum_exps(&mut out.2);
+        let call = if let Some(mask) = &mask { call.mask(mask.mask()) } else { call };
+        call.run(&Env::cpu()).expect("the call is valid");
+        self.check(&out);
+        out
+    }
+
+    /// The possible tokens of a row with their logits, the best first.
+    fn sorted(&self, row: usize) -> Vec<(i64, f64)> {
+        let Case { length, logits, allowed, .. } = &self.rows;
+        let is_allowed =
+            |&token: &usize| allowed.as_ref().is_none_or(|allowed| allowed[row * length + token]);
+        let tokens = (0..*length)
+            .filter(is_allowed)
+            .map(|token| (token as i64, f64::from(logits[row * (length + 1) + token])));
+        let mut tokens = Vec::from_iter(tokens.filter(|&(_, logit)| logit > f64::NEG_INFINITY));
+        tokens.sort_by(|one, other| other.1.partial_cmp(&one.1).expect("NaNs are gone"));
+        tokens
+    }
+
+    /// Checks the indices, and that each number is within 2e-6 of the reference, plus its own rounding.
+    ///
+    /// # Panics
+    ///
+    /// If not.
+    pub fn check(&self, (log_probabilities, indices, log_sum_exps): &Scored) {
+        let is_close = |found: f32, expected: f64| {
+            let rounding = f64::from(found.abs().next_up() - found.abs()) / 2.0;
+            found == expected as f32 || (f64::from(found) - expected).abs() <= 2e-6 + rounding
+        };
+        for (row, &found) in log_sum_exps.iter().enumerate() {
+            let (tokens, temperature) = (self.sorted(row), f64::from(self.rows.temperatures[row]));
+            let best = tokens.first().map_or(f64::NEG_INFINITY, |first| first.1);
+            let exponent = |logit: f64| match best {
+                _ if logit == best => 0.0,
+                f64::INFINITY => f64::NEG_INFINITY,
+                _ => (logit - best) / temperature,
+            };
+            let log_sum = tokens.iter().map(|&(_, logit)| exponent(logit).exp()).sum::<f64>().ln();
+            let expected = match best {
+                f64::INFINITY | f64::NEG_INFINITY => best,
+                0.0 => log_sum,
+                _ => best / temperature + log_sum,
+            };
+            assert!(is_close(found, expected), "row {row}: the log-sum-exp {found} for {expected}");
+            for rank in 0..self.k {
+                let (token, expected) = tokens
+                    .get(rank)
+                    .map_or((-1, f64::NEG_INFINITY), |&(token, logit)| (token, exponent(logit) - log_sum));
+                let (index, found) = (indices[row * self.k + rank], log_probabilities[row * self.k + rank]);
+                assert_eq!(index, token, "row {row}, rank {rank}");
+                assert!(is_close(found, expected), "row {row}, rank {rank}: {found} for {expected}");
+            }
+        }
+    }
+}
