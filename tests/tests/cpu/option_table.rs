@@ -83,7 +83,7 @@ fn the_table_names_the_methods_of_each_job() {
         Vec::from_iter(line.split_terminator('|').skip(1).map(|cell| cell.trim_matches([' ', '`'])))
     };
     let table = Vec::from_iter(lines.map(cells));
-    assert_eq!(table[0].len(), 2 + 9);
+    assert_eq!(table[0].len(), 2 + 10);
     for (column, function) in table[0].iter().enumerate().skip(2) {
         let rows = table[2..].iter().filter(|row| matches!(row[column], "both" | "Rust"));
         assert_eq!(BTreeSet::from_iter(rows.map(|row| row[1])), methods_of(function), "{function}");

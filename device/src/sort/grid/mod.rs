@@ -46,10 +46,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
         return;
     }
     let selected = Selected::<K>::of(&params.order, number);
-    // Every block gets here, also one that is too late for the roll call.
-    if thread::block_index() % members == 0 {
-        selected.segment.fill(thread::index(), THREADS);
-    }
+    // A short row can leave most of its output to fill. All blocks share that, also those too late for the roll call.
+    selected.segment.fill(thread::block_index() % members * THREADS + thread::index(), members * THREADS);
     let word_bytes = <K::Ordered as Scalar>::BYTES;
     let memory = GroupOrderMemory::of(GridPolicy { threads: THREADS, buckets: BUCKETS }, word_bytes);
     let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };

@@ -73,12 +73,15 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTI
     }
     let cycles_alone = segment.len() as f32 * const { K::BYTES as f32 * CYCLES_PER_BYTE };
     let roll_call = RollCall { expected, cycles_alone };
-    if let Some(mut worker) =
-        Worker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join(params, launched.number, roll_call)
-    {
-        // SAFETY: the whole group is here.
-        unsafe { worker.select_together(&segment, segment.selected()) };
-    }
+    let group = launched.number;
+    // An `Option` of the worker would hold `params`, which the compiler would then copy to local memory.
+    let Some(grid) = Worker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join(params, group, roll_call) else {
+        return;
+    };
+    let mut worker =
+        Worker::<K, THREADS, BUCKETS, HAS_OPTIONS> { params, grid, group, of: core::marker::PhantomData };
+    // SAFETY: the whole group is here.
+    unsafe { worker.select_together(&segment, segment.selected()) };
 }
 
 /// A block of the kernel: its parameters and its place in its group.
@@ -104,14 +107,13 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
     ///
     /// As for [`run`].
     #[inline(always)]
-    unsafe fn join(params: &'p KernelParams, group: u32, roll_call: RollCall) -> Option<Self> {
+    unsafe fn join(params: &KernelParams, group: u32, roll_call: RollCall) -> Option<Grid<THREADS, BUCKETS>> {
         // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0
         // here.
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
         let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
-        let grid = Grid::join(roll_call, exchange, &memory)?;
-        Some(Self { params, grid, group, of: core::marker::PhantomData })
+        Grid::join(roll_call, exchange, &memory)
     }
 
     /// This block's shared memory, and how many selected items it has room for.
