@@ -448,11 +448,16 @@ def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
 def test_no_draw_loads_a_kernel_after_the_warm_up():
     import emulated
 
-    _draw.prepare_draw(emulated.empty((1,), "float32"), knows_most_k=False)
+    _draw.prepare_draw(emulated.empty((1,), "float32"))
     for rows, vocabulary in [(1, 32_000), (3, 262_144), (40, 128_256), (1024, 151_936)]:
         logits = emulated.broadcast_to(emulated.empty((vocabulary,), "float32"), (rows, vocabulary))
         ks, top_ps = emulated.empty((rows,), "int32"), emulated.empty((rows,), "float32")
-        for rule in ({"ks": ks}, {"top_p": top_ps}, {"ks": ks, "top_p": top_ps}):
+        for rule in (
+            {"ks": ks},
+            {"top_p": top_ps},
+            {"ks": ks, "top_p": top_ps},
+            *({"ks": ks, "max_k": k} for k in (64, 1024)),
+        ):
             # A capture refuses a kernel that is not loaded.
             with emulated.graph():
                 sample(logits, seed=emulated.empty((rows,), "int64"), position=0, **rule)
@@ -465,6 +470,33 @@ def drawn_by_their_sampler(logits, k, p, *, has_seed=False):
     own.sampling_states.get_top_k_top_p.return_value = k, p
     own.sampling_states.any_greedy.return_value, own.sampling_states.any_explicit_seed.return_value = False, has_seed
     return gpu_sampler.Sampler.sample(own, logits, *[None] * 7)[0]
+
+
+def top_k_of_requests(top_ks, batch):
+    """The tensor that their own code makes for a batch of these requests."""
+    top_ks = np.int32(top_ks)
+    top_k, top_p = SimpleNamespace(np=top_ks, gpu=torch.from_numpy(top_ks)), SimpleNamespace(np=np.ones(len(top_ks)))
+    own = SimpleNamespace(top_k=top_k, top_p=top_p, vocab_size=5000)
+    return states.SamplingStates.get_top_k_top_p(own, torch.tensor(batch), np.int32(batch))[0]
+
+
+@pytest.mark.parametrize(("batch", "bound"), [([0, 1], 64), ([2, 0], 1024), ([0, 3], None), ([4, 1], None)])
+def test_the_draw_gets_a_bound_if_every_request_has_a_top_k(monkeypatch, batch, bound):
+    def recording(logits, **rule):
+        bounds.append(rule.get("max_k"))
+        return sample(logits, **rule)
+
+    # The last request has no top-k.
+    k, logits, bounds, tokens = top_k_of_requests([20, 64, 65, 1025, 5000], batch), scores(2, 5000), [], []
+    drawn_by_their_sampler(logits, k, None)
+    monkeypatch.setattr(_draw, "sample", recording)
+    # Neither a tensor from elsewhere nor a CUDA graph may have the bound.
+    for given, is_captured in (k, False), (k.clone(), False), (k, True):
+        monkeypatch.setattr("cluster_topk._torch.framework.Torch.is_capturing", lambda *_, answer=is_captured: answer)
+        torch.manual_seed(0)
+        tokens.append(drawn_by_their_sampler(logits, given, None).tolist())
+    assert (bounds, tokens) == ([bound, None, None], tokens[:1] * 3)
+    assert top_k_of_requests([20, 5000], [1]) is None
 
 
 @pytest.mark.parametrize(("k", "p"), [(6, None), (None, 0.5), (30, 0.5), (100, 0.7), (6, 1.0)])

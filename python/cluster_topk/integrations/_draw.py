@@ -16,7 +16,7 @@ _BOUNDS = 64, 1024
 ROUNDING = 1e-5
 
 
-def prepare_draw(like: Any, *, knows_most_k: bool = True) -> None:
+def prepare_draw(like: Any) -> None:
     """Loads the kernels for float32 logits of the usual vocabularies, on the device of `like`."""
 
     def prepare() -> None:
@@ -26,7 +26,7 @@ def prepare_draw(like: Any, *, knows_most_k: bool = True) -> None:
         # Without a bound one kernel serves all shapes. With one, `sample` begins with this selection.
         sample(logits, None, seed=0, position=0)
         options: Any = {"nans": "last"}
-        for k in _BOUNDS if knows_most_k else ():
+        for k in _BOUNDS:
             sample(logits, k, seed=0, position=0)
             wanted = True, framework.allocate(like, (1, k), "int32", None), False, False, False, False, False
             _native.prepare_select(framework, (logits, k, -1, True, True, options), wanted, shapes)
@@ -34,9 +34,9 @@ def prepare_draw(like: Any, *, knows_most_k: bool = True) -> None:
     compile_once(("the draw",), like, prepare)
 
 
-def try_draw(logits: Tensor, *, knows_most_k: bool = True) -> None:
+def try_draw(logits: Tensor) -> None:
     """Raises if this rank cannot sample. It leaves torch's generator as it is."""
-    prepare_draw(logits, knows_most_k=knows_most_k)
+    prepare_draw(logits)
     drawn(logits[:1], None, seed=0, position=0, top_p=0.5)
 
 

@@ -34,10 +34,13 @@ from ._router import keys_of, routed
 
 _SAMPLER = "vllm.v1.sample.ops.topk_topp_sampler"
 _BATCH_SHARD = "vllm.v1.worker.gpu.sample.batch_shard"
+_SAMPLING_STATES = "vllm.v1.worker.gpu.sample.states:SamplingStates"
 _PARALLEL_STATE = "vllm.distributed.parallel_state"
 _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
+# The attribute under which a tensor of top-k values carries their maximum.
+_MOST_K = "_cluster_topk_most_k"
 _installed: set[Callable[..., Served]] = set()
 # While the runner samples a sharded batch, this rank's place in the tensor-parallel group. Otherwise None.
 _batch_shard: int | None = None
@@ -98,10 +101,11 @@ def _replace_sampler() -> bool:
         # What fails here fails again in the first call, which says why.
         with suppress(*REFUSALS):
             prepare_filter(like := torch.empty(0, dtype=torch.float32, device=device))
-            prepare_draw(like, knows_most_k=False)
+            prepare_draw(like)
 
-    # First, so that nothing is replaced if it fails.
+    # First, so that nothing is replaced if they fail.
     _follow_batch_sharding()
+    _follow_top_k()
     if is_replaced := _replace(_SAMPLER, *functions):
         _rebind(owner, reserve.__name__, warm_up)
     return is_replaced
@@ -128,6 +132,23 @@ def _follow_batch_sharding() -> None:
 
     _rebind(module.BatchSharder, shard.__name__, begin)
     _rebind(module, gather.__name__, end)
+
+
+@functools.cache
+def _follow_top_k() -> None:
+    """Attaches the largest top-k of a batch, which vLLM has on the host, to the tensor that its sampler gets."""
+    states = pkgutil.resolve_name(_SAMPLING_STATES)
+    original = states.get_top_k_top_p
+
+    @functools.wraps(original)
+    def with_bound(self: Any, expanded_idx_mapping: Tensor, idx_mapping_np: Any) -> Any:
+        k, p = original(self, expanded_idx_mapping, idx_mapping_np)
+        if k is not None:
+            # A request without a top-k has the size of the vocabulary here, so its batch gets no bound.
+            setattr(k, _MOST_K, int(self.top_k.np[idx_mapping_np].max()))
+        return k, p
+
+    _rebind(states, original.__name__, with_bound)
 
 
 def _groups_with_the_same_rows(*_: Any, **__: Any) -> Groups:
@@ -201,7 +222,7 @@ def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Ser
 
 
 # Its batches have no greedy or seeded request. Their temperatures and min-p have been applied.
-@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: try_draw(logits, knows_most_k=False))
+@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: try_draw(logits))
 def flashinfer_sample(
     logits: Tensor,
     k: Tensor | None,
@@ -217,8 +238,10 @@ def flashinfer_sample(
         is_among = kept.gather(1, tokens.long()[:, None]) > -torch.inf
         return Keys(kept.where(is_among, -torch.inf).double().sort(descending=True).values)
 
+    # A graph will see other requests than this step has.
+    most_k = None if is_recorded(logits) else getattr(k, _MOST_K, None)
     # All ranks seed torch's generator alike. Where they sample different rows, the position keeps them independent.
-    tokens = drawn(logits, None, position=_batch_shard or 0, **rule)
+    tokens = drawn(logits, most_k, position=_batch_shard or 0, **rule)
     return Served(tokens, keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
 
 
