@@ -4,6 +4,7 @@
 | --- | --- |
 | select the best keys of each row | `topk`; `select` for a choice of results; `plan` to see what would run |
 | draw tokens, or only filter their logits | `sample`, `filter_logits` |
+| get the best log-probabilities, and each row's log-sum-exp | `log_softmax_topk` |
 | route tokens to experts | `route` |
 | join the results of shards or chunks | `merge`, `Accumulator` |
 | get sparse or packed results | `sparsify`, `topk_packed` |
@@ -28,6 +29,7 @@ except ModuleNotFoundError:
 
 from ._functions import pickles as _pickles
 from ._functions.filter_logits import filter_logits
+from ._functions.log_softmax_topk import log_softmax_topk
 from ._functions.masks import pack_mask, token_mask
 from ._functions.merge import merge
 from ._functions.prepare import prepare, set_cooperative_share, set_dependent_launches
@@ -36,7 +38,7 @@ from ._functions.sample import sample
 from ._functions.sparsify import sparsify
 from ._functions.topk import plan, select, topk
 from ._functions.topk_packed import topk_packed
-from ._jobs import Accumulator, Merged, Routed, Sampled, Scored
+from ._jobs import Accumulator, LogSoftmaxTopK, Merged, Routed, Sampled, Scored
 from ._options import Options
 from ._sparse import Packed
 from ._topk import Selected, TopK
@@ -48,6 +50,7 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
     "plan",
     "sample",
     "filter_logits",
+    "log_softmax_topk",
     "route",
     "merge",
     "Accumulator",
@@ -64,6 +67,7 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
     "Selected",
     "Sampled",
     "Scored",
+    "LogSoftmaxTopK",
     "Routed",
     "Merged",
     "Packed",

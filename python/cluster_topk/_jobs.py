@@ -34,6 +34,17 @@ class Scored(NamedTuple):
     """As in `Sampled`."""
 
 
+class LogSoftmaxTopK(NamedTuple):
+    """The most likely tokens of each row, best first, and the row's log-sum-exp."""
+
+    log_probabilities: Any
+    """float32 of shape `(*rows, k)`, padded with -inf."""
+    indices: Any
+    """int64 of the same shape, padded with -1."""
+    log_sum_exps: Any
+    """float32, one for each row: the logarithm of the sum of `exp(logit / temperature)` over its allowed tokens."""
+
+
 class Routed(NamedTuple):
     """The experts of each token, best first, and their weights."""
 

@@ -52,8 +52,7 @@ impl<'py> Argument<'py> {
 
     /// The nearest `f32`.
     pub(crate) fn single(&self) -> PyResult<f32> {
-        let double = self.float()?;
-        Ok(in_default_float_mode(|| double as f32))
+        in_default_float_mode(|| self.float().map(|double| double as f32))
     }
 
     pub(crate) fn flag(&self) -> PyResult<bool> {

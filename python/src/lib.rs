@@ -3,11 +3,11 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
-//! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
+//! | `jobs` | sampling, filtering, log-probabilities, routing, merging, and sparse and packed rows |
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
 //! | `aten` | our selection as torch's own kernel of `topk` |
 //! | `masks` | masks from booleans and ids |
-//! | `numbers` | the library's check of the numbers in lists |
+//! | `numbers` | the numbers in lists: the library's check, and the mode in which they are rounded |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
@@ -71,17 +71,17 @@ mod _native {
         sample::sample,
     };
     #[pymodule_export]
-    use crate::jobs::{pack::topk_packed, sparsify::sparsify};
+    use crate::jobs::{log_softmax::log_softmax_topk, pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]
     use crate::masks::{bytes_of_words, pack_mask, pack_mask_on_gpu, token_mask};
     #[pymodule_export]
-    use crate::numbers::check_numbers;
+    use crate::numbers::{call_in_default_float_mode, check_numbers};
     #[pymodule_export]
     use crate::storage::Storages;
     #[pymodule_export]
     use crate::topk::{plan, prepare_select, select, topk, tuning_status, variants};
     #[pymodule_export]
-    use crate::trial::jobs::{trial_of_filter, trial_of_router, trial_of_sampler};
+    use crate::trial::jobs::{trial_of_filter, trial_of_log_softmax, trial_of_router, trial_of_sampler};
     #[pymodule_export]
     use crate::trial::rows::{trial_of_merge, trial_of_pack_mask, trial_of_sparsify};
     #[pymodule_export]

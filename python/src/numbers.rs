@@ -12,12 +12,18 @@ use crate::wording::RowNames;
 use cluster_topk::args::{DeferredSequence, LIMIT};
 use cluster_topk::numbers::{Cut, Integers, Numbers, Rows, Table, check_filters};
 use cluster_topk::sampling::{Draw, filter_logits_in_place, sample};
-use cluster_topk::{Env, KeyType, filled};
+use cluster_topk::{Env, KeyType, filled, in_default_float_mode};
 use pyo3::prelude::*;
 use std::collections::HashMap;
 
 /// By its name, the shape of each argument, and its numbers if the host has them.
 type Described<T> = HashMap<String, (Vec<usize>, Option<T>)>;
+
+/// For a framework's conversion to float32, which would flush subnormal numbers in the caller's mode.
+#[pyfunction]
+pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResult<Object<'py>> {
+    in_default_float_mode(|| function.call0())
+}
 
 /// Raises what the CPU engine would for keys of this `shape`. Only a selection has a `k` among its arguments.
 #[pyfunction]
@@ -49,7 +55,8 @@ pub(crate) fn check_numbers(
 fn check_logits(rows: &[usize], arguments: &Described<Object<'_>>) -> PyResult<()> {
     let floats = ["temperature", "min_p", "top_p"].map(|name| {
         let given = arguments.get(name).filter(|(shape, _)| shape == rows);
-        given.and_then(|(_, numbers)| numbers.as_ref()?.extract::<Vec<f32>>().ok()).unwrap_or_default()
+        let rounded = || given?.1.as_ref()?.extract::<Vec<f32>>().ok();
+        in_default_float_mode(rounded).unwrap_or_default()
     });
     check_filters(floats.each_ref().map(Vec::as_slice))
         .map_err(|error| raised_for(&error, RowNames::of(rows)))

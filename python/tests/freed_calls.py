@@ -52,6 +52,7 @@ def calls(device: str) -> list[tuple[Callable[..., Any], dict[str, Any]]]:
         (ct.sample, {**filters, "seed": each, "position": each}),
         (ct.filter_logits, {**filters, "out": x.clone()}),
         (ct.filter_logits, {**filters, "min_tokens_to_keep": 2, "keep_ties": True}),
+        (ct.log_softmax_topk, {"logits": x, "k": 2, "temperature": floats, "mask": flags}),
         (ct.route, {"logits": x, "k": 2, "activation": "sigmoid", "bias": flat, "padding": flags[:, 0]}),
         (ct.route, {"logits": x, "k": 2, "activation": "softmax", "out": (indices.int(), values.clone())}),
         (ct.merge, {"values": x, "ids": ids, "k": 2, "largest": True, "id_offsets": each}),

@@ -52,7 +52,7 @@ def watching_driver(folder: Path) -> str:
 
 
 def cooperating_blocks(call: Callable[[], object]) -> int:
-    """The most blocks that the call gives a cooperative kernel, or 0 if it gives none several. It needs that library."""
+    """The most blocks of the call's cooperative kernels, or 0 if none has several. It needs that library."""
     most = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "cooperating_blocks")
     most.value = 0
     call()

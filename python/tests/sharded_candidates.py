@@ -109,7 +109,7 @@ def selections(layout, _):
     whole = tied(ROWS, 1001)
     wanted = {"values": False, "raw_indices": True, "item_counts": True, "kth_values": True, "better_counts": True}
     assert_sends(partial(select, k=90, **wanted), whole, layout, 90)
-    for options in ({"tie_counts": True}, {"mask": whole > 0}, {"always_last": 1}, {"k": 400}):
+    for options in ({"tie_counts": True}, {"mask": whole > 0, "mask_rows": [0] * ROWS}, {"always_last": 1}, {"k": 400}):
         assert_sends(partial(select, **{"k": 20, **options}), whole, layout, None)
     assert_sends(partial(topk, k=3), torch.arange(ROWS * 300).view(ROWS, 300).to(torch.int8), layout, 3)
 
@@ -140,9 +140,9 @@ def draws(layout, _):
             ({"top_p": 0.9}, None),
             ({"ks": [0, 3, 0, 3, 3]}, None),
             ({"k": 20, "top_p": 0.1, "top_p_among": "vocabulary"}, None),
-            ({"k": 20, "log_probabilities": "vocabulary"}, None),
+            ({"top_p": 0.9, "log_probabilities": "vocabulary"}, None),
             ({"log_probabilities": "survivors"}, None),
-            ({"k": 20, "mask": whole < 2}, None),
+            ({"k": 20, "mask": whole < 2}, 20),
             ({"k": 20, "ids": torch.arange(1001).flip(0)}, None),
             ({"k": 20, "ids": torch.arange(ROWS * 1001).view(ROWS, 1001)}, None),
         ]:

@@ -14,6 +14,7 @@ import pytest
 import sharded_candidates
 import sharded_errors
 import sharded_layouts
+import sharded_log_softmax
 import torch
 from sharded_views import check_random_views, check_view, loss
 from torch import distributed
@@ -256,6 +257,7 @@ CASES = {
     **sharded_candidates.CASES,
     **sharded_errors.CASES,
     **sharded_layouts.CASES,
+    **sharded_log_softmax.CASES,
 }
 if HAS_STRIDED_VIEWS:
     CASES |= {

@@ -8,7 +8,7 @@ import pytest
 from conftest import Kind
 from oracle import assert_same, expected
 
-from cluster_topk import Accumulator, filter_logits, sample, select, sparsify, topk, topk_packed
+from cluster_topk import Accumulator, filter_logits, log_softmax_topk, sample, select, sparsify, topk, topk_packed
 
 # Equal dimensions would let a mask that is lined up wrongly pass unrefused.
 SCORES = np.random.default_rng(0).permutation(3 * 3 * 3 * 5).reshape(3, 3, 3, 5).astype("float32")
@@ -19,6 +19,7 @@ CALLS: dict[str, Callable[..., Any]] = {
     "select": lambda x, mask: select(x, 6, mask=mask, values=False, item_counts=True)[1:4:2],
     "sample": lambda x, mask: sample(x, 3, seed=1, position=0, mask=mask, survivors=True),
     "filter_logits": lambda x, mask: [filter_logits(x, 2, mask=mask)],
+    "log_softmax_topk": lambda x, mask: log_softmax_topk(x, 2, mask=mask),
     "sparsify": lambda x, mask: [sparsify(x, 2, mask=mask)],
     "sparsify of all": lambda x, mask: [sparsify(x, 20, None, mask=mask)],
     "Accumulator": lambda x, mask: Accumulator(2).add(x, mask=mask),

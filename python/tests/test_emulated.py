@@ -14,6 +14,7 @@ from cluster_topk import (
     _frameworks,
     _native,
     filter_logits,
+    log_softmax_topk,
     merge,
     pack_mask,
     route,
@@ -162,6 +163,7 @@ CAPTURED = {
     "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
     "filter": lambda x, allowed: filter_logits(FLOATS, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
     "masked filter": lambda x, allowed: filter_logits(FLOATS, 1, mask=allowed, min_tokens_to_keep=3),
+    "log_softmax": lambda x, allowed: log_softmax_topk(FLOATS, 5, temperature=x[:, 0], mask=allowed)[0],
     "starts": lambda x, allowed: topk(x, 2, starts=KS, lengths=KS, mask=allowed).indices,
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5, largest=True, id_offsets=0).indices,
     "merge of many": lambda x, allowed: (

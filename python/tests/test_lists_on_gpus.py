@@ -8,7 +8,7 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from cluster_topk import filter_logits, plan, sample, select, sparsify, topk, topk_packed
+from cluster_topk import filter_logits, log_softmax_topk, plan, sample, select, sparsify, topk, topk_packed
 
 pytestmark = pytest.mark.only("emulated", "torch-cuda", "cupy")
 X = np.arange(20, dtype="float32").reshape(2, 10)
@@ -55,6 +55,7 @@ BAD = {
     "top_p": (sample, X, {"top_p": [95, 95], "seed": 0, "position": 0}),
     "min_p": (filter_logits, X, {"min_p": [0.5, 1.5]}),
     "temperature": (filter_logits, X, {"temperature": [1, -1]}),
+    "the temperature of a log-softmax": (log_softmax_topk, X, {"temperature": [1, -1]}),
 }
 
 

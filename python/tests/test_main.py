@@ -47,7 +47,7 @@ def test_every_family_is_checked(first_round):
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
     names = list(dict.fromkeys(line.split()[0] for line in lines))
     launches = ["serving-t512", "serving-cluster-t512-w2", "serving-t512-divided"]
-    assert names[:7] == [*launches, "prefill", "sampler", "filter", "router"]
+    assert names[:8] == [*launches, "prefill", "sampler", "filter", "log_softmax", "router"]
     *listed, count = lines
     assert count == f"  {len(listed)} of {len(listed)} are right"
     last = r"All answers are right\. Left out of (\d+) checks: (\d+) for lack of time \(see --seconds\)\."
@@ -72,6 +72,7 @@ def test_every_kind_of_kernel_is_checked(first_round):
     # These share their modules with other kernels.
     for kernel in ("draw_32_short", "draw_32_short_filter", "sort_block_32", "sort_block_32_segment"):
         assert f" {kernel} for " in first_round.stdout
+    assert len(set(re.findall(r"draw_\w+_log_softmax", first_round.stdout))) >= 2
 
 
 @pytest.mark.only("emulated")
@@ -216,7 +217,7 @@ def test_a_wrong_index_of_the_indexer_is_found(monkeypatch, fault, is_ascending)
 
 
 @pytest.mark.only("emulated")
-@pytest.mark.parametrize("job", ["sampler", "filter", "router", "merge", "sparsify", "pack_mask"])
+@pytest.mark.parametrize("job", ["sampler", "filter", "log_softmax", "router", "merge", "sparsify", "pack_mask"])
 def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
     trial = getattr(_native, f"trial_of_{job}")
 
@@ -350,6 +351,7 @@ with e.graph():
             c.topk(x, k, **options)
         c.select(x, k, skip_negative_infinity=True, tie_counts=True)
         c.sample(x, k, seed=0, position=0, log_probabilities="vocabulary")
+        c.log_softmax_topk(x, k)
         c.merge([c.Accumulator(k).add(x)] * 2, k, largest=True, id_offsets=0)
     c.topk(x, 1, 0)
     c.route(x[:, :64], 4, activation="softmax")

@@ -103,7 +103,7 @@ def test_a_plan_names_the_argument_that_rules_out_the_fast_path(kind):
 @pytest.mark.only("numpy")
 def test_the_programs_are_found():
     assert len(PROGRAMS["getting-started.md"]) == 5
-    assert len(PROGRAMS["python.md"]) == 5
+    assert len(PROGRAMS["python.md"]) == 6
     assert len(PROGRAMS["patch.md"]) == 1
     assert all(PROGRAMS.values())
 

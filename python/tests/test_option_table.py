@@ -5,7 +5,18 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from cluster_topk import Accumulator, filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
+from cluster_topk import (
+    Accumulator,
+    filter_logits,
+    log_softmax_topk,
+    merge,
+    route,
+    sample,
+    select,
+    sparsify,
+    topk,
+    topk_packed,
+)
 
 # The scripts that copy the tests put the page beside them.
 _HERE = Path(__file__).parent
@@ -42,6 +53,7 @@ def calls(kind):
         "Accumulator": accumulated,
         "sample": lambda x, **options: sample(x, seed=0, position=0, survivors=True, **with_k(options)),
         "filter_logits": lambda x, **options: [filter_logits(x, **with_k(options))],
+        "log_softmax_topk": lambda x, **options: log_softmax_topk(x, 2, **options),
         "route": lambda x, **options: route(x, 2, activation="identity", **options),
     }
 

@@ -18,6 +18,7 @@ REQUIRED = {
     "merge": "values ids k largest",
     "sample": "logits seed position",
     "filter_logits": "logits",
+    "log_softmax_topk": "logits k",
     "route": "logits k activation",
     "sparsify": "x k",
     "topk_packed": "x offsets",

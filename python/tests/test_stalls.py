@@ -14,7 +14,7 @@ from conftest import IS_CUDA_EMULATED, Kind
 from holder import Holder
 from process import run
 
-from cluster_topk import filter_logits, plan, route, sample, select, sparsify, topk
+from cluster_topk import filter_logits, log_softmax_topk, plan, route, sample, select, sparsify, topk
 
 pytestmark = [
     pytest.mark.only("torch-cuda", "cupy", "jax-cuda"),
@@ -151,6 +151,7 @@ def test_the_other_functions(kind: Kind, holder: Holder, row: np.ndarray, rows: 
         "sample": lambda: [sample(x, seed=1, position=2, top_p=0.9).tokens],
         "sample with k": lambda: [sample(x, 50, seed=1, position=2).tokens],
         "filter_logits": lambda: [filter_logits(x, top_p=0.9)],
+        "log_softmax_topk": lambda: log_softmax_topk(x, 20),
         "an indexer": lambda: [select(x, 2048, lengths=lengths, order="sorted_by_index", values=False).indices],
         "sparsify": lambda: [sparsify(x, 30_000)],
         "route": lambda: route(experts, 8, activation="softmax"),

@@ -109,7 +109,7 @@ print(json.dumps({{name: [x if x is None else x.tolist() for x in result] for na
 @pytest.mark.only("torch")
 def test_an_exported_program_may_return_our_results(tmp_path: Path) -> None:
     classes = [getattr(cluster_topk, name) for name in cluster_topk.__all__]
-    assert {each.__name__ for each in classes if hasattr(each, "_fields")} == set(RESULTS)
+    assert {each.__name__ for each in classes if hasattr(each, "_fields")} == {*RESULTS, "LogSoftmaxTopK"}
     done = python(STORED / "write.py", tmp_path / "results.pt2")
     assert done.returncode == 0, done.stderr
     assert_returns_our_results(tmp_path / "results.pt2")

@@ -11,6 +11,7 @@ TUPLES = {
     "Selected": "values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts",
     "Sampled": "tokens, survivors=None, probabilities=None",
     "Scored": "tokens, log_probabilities, survivors=None, probabilities=None",
+    "LogSoftmaxTopK": "log_probabilities, indices, log_sum_exps",
     "Routed": "experts, weights",
     "Merged": "values, indices",
     "Packed": "values, indices, offsets",
@@ -46,6 +47,8 @@ OPERATORS = {
     "filter_logits": "(Tensor logits, SymInt? k, Tensor? ks=None, Tensor? temperature_array=None, "
     "Tensor? min_p_array=None, Tensor? top_p_array=None, Tensor? mask=None, *, float temperature=1., float min_p=0., "
     "float top_p=1., bool keep_ties=False) -> Tensor",
+    "log_softmax_topk": "(Tensor logits, SymInt k, Tensor? temperature_array=None, Tensor? mask=None, *, "
+    "float temperature=1.) -> (Tensor, Tensor, Tensor)",
     "sparsify": "(Tensor x, SymInt k, Tensor? ks, *, SymInt? dim, bool flags, bool largest, bool by_magnitude, "
     "str nans, str tie_break) -> Tensor",
     "topk_packed": "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, *, SymInt? size, SymInt? max_length, "

@@ -14,7 +14,7 @@ from torch._inductor.virtualized import V
 from torch.autograd import forward_ad
 
 import cluster_topk.ops  # noqa: F401
-from cluster_topk import filter_logits, route, sample, select, sparsify, topk
+from cluster_topk import filter_logits, log_softmax_topk, route, sample, select, sparsify, topk
 from cluster_topk._torch.operators import lean
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
@@ -32,6 +32,7 @@ def of_each_operator(x, lengths, padding):
         found.item_counts,
         *sample(x, None, seed=lengths, position=k, top_p=0.9, survivors=True),
         filter_logits(x, k, keep_ties=True),
+        *log_softmax_topk(x, k, temperature=0.5),
         *route(x, 2, activation="sigmoid", weight_sum=2.5),
         *route(x, k, activation="softmax", padding=padding),
         sparsify(x, k, None),

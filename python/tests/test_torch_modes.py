@@ -22,6 +22,7 @@ import cluster_topk.ops  # noqa: F401
 from cluster_topk import (
     Accumulator,
     filter_logits,
+    log_softmax_topk,
     merge,
     route,
     sample,
@@ -96,6 +97,14 @@ WITH_GRADIENT = {
     "filter_logits with a mask": (
         lambda x: filter_logits(x, 1, mask=odd(x), min_tokens_to_keep=2, keep_ties=True).clamp(min=GONE),
         lambda x: only(x, best_odd(x, 2), GONE),
+    ),
+    "log_softmax_topk": (
+        lambda x: log_softmax_topk(x, 2).log_probabilities,
+        lambda x: x.double().log_softmax(-1).topk(2).values.float(),
+    ),
+    "log-sum-exp with a mask": (
+        lambda x: log_softmax_topk(x, 1, temperature=2.0, mask=odd(x)).log_sum_exps,
+        lambda x: (x[:, 1::2].double() / 2).logsumexp(-1).float(),
     ),
     "route": (lambda x: route(x, 2, activation="identity").weights, lambda x: x.topk(2).values.float()),
     "route with padding": (
@@ -264,6 +273,7 @@ OF_EACH_OPERATOR = (
     "sparsify",
     "topk_packed",
     "filter_logits",
+    "log_softmax_topk",
     "route",
     "route with padding",
     "tokens",
@@ -454,6 +464,8 @@ def test_arrays_that_differ_within_a_batch(kind):
         lambda x, n: [sparsify(x, 2, None, ks=n[0], mask=x < 3), sparsify(x[0, 0], 1, ks=n[0] // 2, mask=n[1] > 0)],
         lambda x, n: [filter_logits(x, ks=n + 1, top_p=n[0] / 2, mask=n[:1].int() + 100)],
         lambda x, n: sample(x, seed=n, position=n[0], temperature=n + 1.0, mask=x[0] > 1, survivors=True),
+        lambda x, n: log_softmax_topk(x, 2, temperature=n + 1.0, mask=x[0] > 1),
+        lambda x, n: log_softmax_topk(x[0], 2, temperature=n[0] + 1.0, mask=n[:1].int() + 100),
         lambda x, n: route(x, 2, activation="sigmoid", padding=n > 1),
         lambda x, n: route(x, 2, activation="sigmoid", bias=x[0], unpadded_tokens=n[0]),
         lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=n, largest=True),
@@ -469,7 +481,7 @@ def test_arrays_that_differ_within_a_batch(kind):
 
 def test_vmap_makes_one_call_of_a_batch(kind):
     x = distinct(kind, 4, 3, 8)
-    for name in ("sparsify", "sparsify of all", "filter_logits", "route", "tokens", "merge"):
+    for name in ("sparsify", "sparsify of all", "filter_logits", "log_softmax_topk", "route", "tokens", "merge"):
         # Otherwise the rows of each item would count from 0 under their one seed, which takes a loop.
         randomness = "different" if name == "tokens" else "error"
         graph = make_fx(torch.vmap((WITH_GRADIENT | WITHOUT_GRADIENT)[name][0], randomness=randomness))(x).graph

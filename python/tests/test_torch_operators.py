@@ -15,7 +15,7 @@ from torch.testing import assert_close
 from torch.utils.flop_counter import FlopCounterMode
 
 import cluster_topk.ops
-from cluster_topk import filter_logits, merge, route, sample, select, token_mask, topk
+from cluster_topk import filter_logits, log_softmax_topk, merge, route, sample, select, token_mask, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 OPERATORS = torch.ops.cluster_topk
@@ -58,6 +58,7 @@ WITH_A_FLOAT = {
     "filters": lambda x, t: sample(x, 9, min_p=t, top_p=1 - t / 2, **DRAW),
     "list": lambda x, t: sample(x, 9, temperature=[t, 1, 2 * t], **DRAW),
     "filter_logits": lambda x, t: [filter_logits(x, top_p=t, ks=[3, 9, 5], max_k=9, keep_ties=True)],
+    "log_softmax_topk": lambda x, t: log_softmax_topk(x, 3, temperature=t),
     "weight_sum": lambda x, t: route(x, 3, activation="sigmoid", weight_sum=t),
     "weight_factor": lambda x, t: route(x, 3, activation="softmax", weight_factor=t),
     "sum of 0": lambda x, t: route(x[:, :2] - x[0, :2].flip(0), 2, activation="identity", weight_sum=t),
@@ -151,7 +152,7 @@ def test_a_dispatch_mode_sees_the_calls(kind):
     assert_equal(results, everything(*arguments))
 
 
-@pytest.mark.parametrize("case", range(9))
+@pytest.mark.parametrize("case", range(11))
 def test_opcheck(kind, case):
     x, numbers = distinct(kind, 3, 40) / 120, kind.put([2, 9, 40])
     operator, arguments, options = [
@@ -164,6 +165,8 @@ def test_opcheck(kind, case):
         (OPERATORS.merge, (x, (120 * x).long(), 50, numbers), {}),
         (OPERATORS.select, (x, 2, 0), {"values": False, "item_counts": True, "kth_values": True}),
         (OPERATORS.select, (x[0], 9), {"offsets": numbers, "raw_indices": True, "index_dtype": torch.int32}),
+        (OPERATORS.log_softmax_topk, (x.clone().requires_grad_(), 4), {"temperature": 0.5}),
+        (OPERATORS.log_softmax_topk, (x.bfloat16(), 50, numbers.float(), x > 0.2), {}),
     ][case]
     assert set(torch.library.opcheck(operator.default, arguments, options).values()) == {"SUCCESS"}
 

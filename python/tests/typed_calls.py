@@ -4,7 +4,21 @@ from typing import Any
 
 from typing_extensions import assert_type
 
-from cluster_topk import Accumulator, Merged, Scored, TopK, merge, plan, route, sample, sparsify, topk, topk_packed
+from cluster_topk import (
+    Accumulator,
+    LogSoftmaxTopK,
+    Merged,
+    Scored,
+    TopK,
+    log_softmax_topk,
+    merge,
+    plan,
+    route,
+    sample,
+    sparsify,
+    topk,
+    topk_packed,
+)
 
 
 def accepted(x: Any, ids: Any) -> None:
@@ -17,6 +31,7 @@ def accepted(x: Any, ids: Any) -> None:
     assert_type(merge([topk(x, 2)], 2, nans="last", largest=True), Merged)
     assert_type(merge([topk(x, 2)], k=2, largest=True), Merged)
     assert_type(sample(x, seed=0, position=0, log_probabilities="vocabulary"), Scored)
+    assert_type(log_softmax_topk(x, 2, temperature=0.5, mask=ids), LogSoftmaxTopK)
 
 
 def without_a_required_argument(x: list[float], ids: list[int]) -> None:

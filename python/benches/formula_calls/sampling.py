@@ -1,7 +1,7 @@
-"""`sample` and `filter_logits`."""
+"""`sample`, `filter_logits` and `log_softmax_topk`."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 from typing import Any
@@ -9,11 +9,13 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from cluster_topk import filter_logits, pack_mask, sample, topk
+from cluster_topk import filter_logits, log_softmax_topk, pack_mask, sample, topk
 
 from .case import DTYPES, Call, Case, between
 
 K, TOP_P, MIN_P = 50, 0.9, 0.05
+# The most log-probabilities that a request may ask the usual servers for.
+BEST = 20
 
 
 def logits_of(rows: int, length: int, is_peaked: bool) -> Tensor:
@@ -55,6 +57,22 @@ def with_log_softmax(x: Tensor) -> tuple[Tensor, Tensor]:
     return tokens, x.log_softmax(-1, dtype=torch.float32).gather(-1, tokens)
 
 
+def best_log_probabilities(x: Tensor) -> Any:
+    return topk(x.log_softmax(-1, dtype=torch.float32), BEST)
+
+
+def with_gradient(best_of: Callable[[Tensor], Any], x: Tensor) -> Tensor:
+    """A forward and a backward pass."""
+    x = x.detach().requires_grad_()
+    return torch.autograd.grad(best_of(x)[0].sum(), x)[0]
+
+
+def drawn_then_scored(x: Tensor) -> tuple[Tensor, Tensor]:
+    log_probabilities = x.log_softmax(-1, dtype=torch.float32)
+    tokens = sample(x, seed=1, position=0).tokens
+    return tokens, log_probabilities.gather(-1, tokens.long()[:, None])
+
+
 def top_p_of_vocabulary(x: Tensor) -> Tensor:
     probabilities, tokens = topk(softmax(x), K)
     return tokens.gather(-1, drawn(nucleus(probabilities)))
@@ -89,6 +107,7 @@ def calls(x: Tensor) -> dict[str, tuple[Call, Call]]:
     draw = partial(sample, x, seed=1, position=0)
     ks, half = torch.randint(20, K + 1, (rows,)), rows // 2
     one_off = torch.cat([torch.tensor([-1]), ks[1:]])
+    ids = torch.randperm(2 * length)[:length]
     half_greedy = (torch.arange(rows) >= half).float()
     allowed = torch.rand(length) < 0.5
     words, added = pack_mask(allowed), torch.zeros(length, dtype=x.dtype).masked_fill(~allowed, -torch.inf)
@@ -116,6 +135,11 @@ def calls(x: Tensor) -> dict[str, tuple[Call, Call]]:
             lambda: top_p_of_vocabulary(x),
         ),
         "no filter": (draw, lambda: drawn(softmax(x))),
+        "no filter, and log-probabilities of the vocabulary": (
+            lambda: draw(log_probabilities="vocabulary"),
+            lambda: drawn_then_scored(x),
+        ),
+        "no filter, and `ids`": (lambda: draw(ids=ids), lambda: ids[drawn(softmax(x))]),
         "top-p": (lambda: draw(top_p=TOP_P), lambda: top_k(x, length, has_top_p=True)),
         "min-p": (lambda: draw(min_p=MIN_P), lambda: min_p(x)),
         "a temperature of 0": (lambda: draw(temperature=0), lambda: topk(x, 1).indices),
@@ -127,6 +151,11 @@ def calls(x: Tensor) -> dict[str, tuple[Call, Call]]:
         "`filter_logits`, `k` = 50 and top-p": (lambda: filter_logits(x, K, top_p=TOP_P), lambda: kept(x, K, True)),
         "`filter_logits`, top-p": (lambda: filter_logits(x, top_p=TOP_P), lambda: kept(x, length, True)),
         "`filter_logits`, min-p": (lambda: filter_logits(x, min_p=MIN_P), lambda: kept_by_min_p(x)),
+        "`log_softmax_topk`, `k` = 20": (lambda: log_softmax_topk(x, BEST), lambda: best_log_probabilities(x)),
+        "`log_softmax_topk`, `k` = 20: a step": (
+            lambda: with_gradient(partial(log_softmax_topk, k=BEST), x),
+            lambda: with_gradient(best_log_probabilities, x),
+        ),
     }
 
 

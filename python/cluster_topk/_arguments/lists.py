@@ -120,7 +120,10 @@ def _listed_words(framework: Framework, like: Any, name: str, words: Sequence[An
 
 def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:
     try:
-        host = framework.on_host(numbers, dtype)
+        if dtype == "float32" and not is_compiling():
+            host = _native.call_in_default_float_mode(lambda: framework.on_host(numbers, dtype))
+        else:
+            host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
         raise ValueError(f"{name} is a list that does not make an array of {dtype}: {error}") from None
     return framework.moved(host, like)

@@ -56,7 +56,7 @@ def mask_words(
     shape = list(shape) or [1]
     dtype = framework.dtype_name(mask.dtype)
     if dtype in _WORDS:
-        _expect_words(list(mask.shape), shape, dim, options.get("max_length"))
+        expect_words(list(mask.shape), shape, dim, options.get("max_length"))
         return mask
     if dtype != "bool":
         raise wrong_dtype("mask", mask, "bool. Words of 32 keys may also be int32 or uint32")
@@ -72,7 +72,7 @@ def mask_words(
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 
 
-def _expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
+def expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
     """Refuses words of the `given` shape, unless a row needs exactly so many. The keys have this `shape`.
 
     Ids, or the words of other rows, would select other keys without any error.
@@ -133,6 +133,18 @@ def expect_one_reading(shape: Sequence[int], dim: int) -> None:
         )
 
 
+def expect_booleans(given: list[int], shape: list[int], dim: int) -> None:
+    """Refuses booleans of the `given` shape, unless they are one row along `dim`, or broadcast to the keys' `shape`."""
+    if given == [shape[dim]]:
+        expect_one_reading(shape, dim)
+    # One dimension is always a row.
+    elif len(given) == 1 and given != [1]:
+        required = f"{shape} or [{shape[dim]}]" if len(shape) > 1 else f"{shape}"
+        raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
+    elif not broadcasts(given, shape):
+        raise ValueError(f"mask has the shape {given}: as booleans it must be {shape}, or broadcast to that")
+
+
 def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has_row_map: bool) -> Any:
     """The words for the rows of an array of this shape, each from its first element on.
 
@@ -140,20 +152,14 @@ def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has
     """
     given = list(mask.shape)
     length = shape[dim]
+    if not has_row_map:
+        expect_booleans(given, shape, dim)
     # One row that all rows share, or with a row map a table of rows.
     shared_dimensions = 2 if has_row_map else 1
     if len(given) == shared_dimensions and given[-1] == length:
-        if not has_row_map:
-            expect_one_reading(shape, dim)
         return words(framework, mask)
     if has_row_map:
         raise ValueError(f"mask has the shape {given}: as booleans it must be [masks, {length}]")
-    # One dimension is always a row.
-    if len(given) == 1 and given != [1]:
-        required = f"{shape} or [{length}]" if len(shape) > 1 else f"{shape}"
-        raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
-    if not broadcasts(given, shape):
-        raise ValueError(f"mask has the shape {given}: as booleans it must be {shape}, or broadcast to that")
     distinct = [1] * (len(shape) - len(given)) + given
     distinct[dim] = length
     if distinct != given:

@@ -52,6 +52,13 @@ def from_begins(framework: Framework, packed: Any, length: int, options: Mapping
         return _in_copies(framework, pairs, begins.clip(0, length), width)
 
 
+def words_of_slice(framework: Framework, packed: Any, start: int, length: int) -> Any:
+    """The words for the `length` keys from `start` on in each row."""
+    first, count = start // 32, (length + 31) // 32
+    pairs = _pairs(framework, packed[..., first : first + count + 1])
+    return framework.converted(pairs[..., :count] >> (start % 32), "int32")
+
+
 def _longest_window(framework: Framework, starts: Any, length: int, options: Mapping[str, Any]) -> int:
     """A bound of the lengths of rows with these `starts`. It does not wait for a GPU."""
     longest = min(length, int(options.get("max_length", length)))

@@ -1,5 +1,7 @@
 """The checks of the calls that the adapters make in a server, each on a GPU against the CPU engine."""
 
+import math
+import operator
 import random
 import struct
 from array import array
@@ -192,10 +194,11 @@ class JobCase(Protocol):
 
 @dataclass(frozen=True)
 class JobCheck:
-    """A call of the native module's `trial_of_<name>`. Its results are the same on every engine."""
+    """A call of the native module's `trial_of_<name>`. Its results must `agree` with those of the CPU engine."""
 
     name: str
     case: JobCase
+    agree: Callable[[bytes, bytes], bool] = operator.eq
 
     @property
     def dtype(self) -> str:
@@ -205,7 +208,13 @@ class JobCheck:
         """What has run and whether it was right."""
         trial = getattr(_native, f"trial_of_{self.name}")
         kernels, results = trial(self.case, gpu)
-        return f"{kernels} for {self.dtype}, {self.case}", results == trial(self.case, None)[1]
+        return f"{kernels} for {self.dtype}, {self.case}", self.agree(results, trial(self.case, None)[1])
+
+
+def _are_close(found: bytes, expected: bytes) -> bool:
+    """For float32 that each engine computes to within 2e-6."""
+    pairs = zip(array("f", found), array("f", expected), strict=True)
+    return all(math.isclose(one, other, rel_tol=0, abs_tol=5e-6) for one, other in pairs)
 
 
 def _of_variant(variant: str, dtype: str, threads: int, blocks: int, k: int) -> list[IndexerCheck]:
@@ -277,9 +286,12 @@ def of_sampler_and_router(gpu: int) -> list[JobCheck]:
     ]
     # Teams of threads take short rows.
     cases.append(LogitsCase(5, 300, k=None))
+    # Clusters, blocks and teams of threads add up the rows.
+    sums = [LogitsCase(*shape, k=20, top_p=1) for shape in ((2, VOCABULARY), (many, VOCABULARY), (5, 300))]
     routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]
     return [
         *(JobCheck("sampler", case) for case in cases),
         *(JobCheck("filter", case) for case in cases),
+        *(JobCheck("log_softmax", case, _are_close) for case in sums),
         *(JobCheck("router", case) for case in routers),
     ]

@@ -26,15 +26,15 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     if way == "gradient":
         return getattr(gradient(), job)(first, arguments)
     if way == "sharded":
-        if job not in ("route", "sample"):
+        if job not in ("route", "sample", "log_softmax_topk"):
             # It refuses a `DTensor`.
             framework.expect_readable(first_name, first)
         from .._torch import sharded
 
-        plain = partial(run, job, first_name)
         if job == "route":
-            return sharded.route(plain, first, arguments)
-        return sharded.sample(plain, select, partial(check_filters, framework, first), first, arguments)
+            return sharded.route(partial(run, job, first_name), first, arguments)
+        check = partial(check_filters, framework, first)
+        return getattr(sharded, job)(_run_for_logits, select, check, first, arguments)
     if way == "operator":
         from . import operators
 
@@ -43,3 +43,7 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     if written is not None:
         framework.mark_written(written)
     return results
+
+
+def _run_for_logits(job: str, logits: Any, arguments: dict[str, Any]) -> Any:
+    return run(job, "logits", logits, arguments)

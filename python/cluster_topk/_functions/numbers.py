@@ -110,7 +110,7 @@ def check_filters(
 
 def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:
     """For a call with a list."""
-    if job in ("sample", "filter_logits"):
+    if job in ("sample", "filter_logits", "log_softmax_topk"):
         check_filters(framework, first, arguments)
     elif job == "topk_packed":
         check_selection(framework, first, {**arguments, "dim": 0})

@@ -116,8 +116,7 @@ def sample(
             their column. So a draw from what `topk` or `merge` returns equals the whole row's with that `k`, unless it
             takes a share of the "vocabulary". For that give them `nans="last"` and the default `tie_break`, and merge
             the shards in their order. The ids of a row should differ. They are from 0 to 2**31 - 2, and -1 marks an
-            empty place. Any other is a ValueError, but wraps around in an array on a GPU. All candidates are sorted,
-            so give a long row a `k`.
+            empty place. Any other is a ValueError, but wraps around in an array on a GPU.
         id_offset: One integer that is added to the ids, or without them to the columns. It is for a shard of the
             vocabulary, and takes no time. Without a filter, a draw among the winners of all shards, with their ids,
             gives the whole row's token, unless two scores lie within rounding of each other.

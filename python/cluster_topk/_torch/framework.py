@@ -31,8 +31,8 @@ def _expect_one_array(name: str, x: Any) -> None:
     ways.expect_not_nested(name, x)
     if ways.is_distributed(x):
         raise TypeError(
-            f"{name} is a DTensor, which only topk, select, sample and route take, and only if their first "
-            "argument is one: pass its to_local() for this rank's part, or its full_tensor()"
+            f"{name} is a DTensor, which only topk, select, sample, log_softmax_topk and route take, and only if "
+            "their first argument is one: pass its to_local() for this rank's part, or its full_tensor()"
         )
 
 

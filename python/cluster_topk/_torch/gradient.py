@@ -14,11 +14,13 @@ from torch import Tensor
 from .. import _native
 from .._arguments.scalars import flag, number
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
-from .calls.operands import array
+from .calls.operands import array, is_array
 from .calls.refusals import no_gradient_text
+from .calls.sampling import parsed_parameter
 from .calls.selection import WANTED_BY_TOPK, run_select, select_by
 from .derivatives.items import with_gradient
 from .derivatives.kept import kept_elements, kept_logits, packed_with_gradient
+from .derivatives.log_probabilities import log_probabilities_with_gradient
 from .derivatives.selected_values import indices_are_places, may_be_padded, select_with_gradient
 from .derivatives.weights import keeps_softmax, weights_with_gradient
 from .framework import TORCH
@@ -82,6 +84,16 @@ def merge(values: Tensor, arguments: dict[str, Any]) -> NoReturn:
 
 def filter_logits(logits: Tensor, arguments: dict[str, Any]) -> Tensor:
     return kept_logits(logits, _native.filter_logits(TORCH, logits, arguments) > -torch.inf)
+
+
+def log_softmax_topk(logits: Tensor, arguments: dict[str, Any]) -> Any:
+    # Autograd keeps these two, so lists become tensors first.
+    mask = array("mask", arguments["mask"], logits)
+    temperature = parsed_parameter("temperature", arguments["temperature"])
+    if is_array(temperature):
+        temperature = array("temperature", temperature, logits, "float32")
+    run = partial(_native.log_softmax_topk, TORCH, arguments={**arguments, "temperature": temperature, "mask": mask})
+    return log_probabilities_with_gradient(logits, (run, temperature, mask))
 
 
 def route(logits: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:

@@ -1,5 +1,5 @@
-//! What is built on the selection: sampling, filtering, routing, merging, and sparse and packed rows.
-//! The files in `_functions` describe the arguments.
+//! What is built on the selection: sampling, filtering, log-probabilities, routing, merging, and sparse and
+//! packed rows. The files in `_functions` describe the arguments.
 
 /// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call
 /// `with_workspace` gets one on a GPU, and may run `under` a contract.
@@ -67,6 +67,7 @@ macro_rules! run {
 }
 
 pub(crate) mod filter;
+pub(crate) mod log_softmax;
 pub(crate) mod merge;
 pub(crate) mod pack;
 mod parameters;

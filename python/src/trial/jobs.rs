@@ -1,5 +1,5 @@
-//! The calls that the adapters make for a server's sampler and router. Their results are the same on every
-//! engine, bit for bit, so they are returned as bytes.
+//! The calls that the adapters make for a server's sampler and router. Their results are returned as bytes,
+//! which are the same on every engine, except for the last bits of a log-probability.
 
 use super::machine::{Fallible, attempt, elements_of, kernels_of, on_machine, run_job};
 use crate::engine::default_gpu;
@@ -8,7 +8,7 @@ use bytemuck::cast_slice;
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::half::bf16;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Draw, filter_logits, sample};
+use cluster_topk::sampling::{Draw, filter_logits, log_softmax_topk, sample};
 use cluster_topk::{Gpu, Segments};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
@@ -97,6 +97,30 @@ pub(crate) fn trial_of_filter(py: Python<'_>, case: LogitsCase, ordinal: Option<
             let job = filter_logits(logits, k.unwrap_or(vocabulary), &mut out);
             let plan = run_job!(machine, &machine.env(), job.top_p(top_p));
             Ok((kernels_of(&plan), cast_slice(&machine.take(out)?).to_vec()))
+        }))
+    })
+}
+
+/// The best log-probabilities of each row, then their indices, and then the log-sum-exps, all as `f32`.
+#[pyfunction]
+pub(crate) fn trial_of_log_softmax(
+    py: Python<'_>,
+    case: LogitsCase,
+    ordinal: Option<usize>,
+) -> PyResult<Answer> {
+    let LogitsCase { rows, vocabulary, k, dtype, logits, .. } = case;
+    let k = k.unwrap_or(vocabulary);
+    as_in_a_server(py, ordinal, |gpu| {
+        with_logit!(dtype, L => on_machine!(gpu, machine => {
+            let logits = machine.put(&elements_of::<L>(&logits))?;
+            let mut best = machine.put(&vec![f32::NAN; rows * k])?;
+            let mut indices = machine.put(&vec![i64::from(UNWRITTEN); rows * k])?;
+            let mut log_sum_exps = machine.put(&vec![f32::NAN; rows])?;
+            let job = log_softmax_topk(Segments::rows(&logits, rows, vocabulary), k, &mut best, &mut indices);
+            let plan = run_job!(machine, &machine.env(), job.log_sum_exps(&mut log_sum_exps));
+            let indices = machine.take(indices)?.into_iter().map(|index| index as f32).collect();
+            let results = [machine.take(best)?, indices, machine.take(log_sum_exps)?].concat();
+            Ok((kernels_of(&plan), cast_slice(&results).to_vec()))
         }))
     })
 }

@@ -3,7 +3,7 @@
 If the name of a program has the word "results", it is the one that returns the package's named tuples. With "refused"
 it has calls that the functions refuse after commit 11c6332e, so only that can write it. With "checked" it
 has the check of lists that a call on a GPU leaves in a program whose sizes are open. With "ids" its
-draws have ids.
+draws have ids. With "log_softmax" it returns the result of `log_softmax_topk`.
 
 A fixture is named after the commit that wrote it, and is never written again.
 """
@@ -32,6 +32,7 @@ def results():
         "Routed": ct.route(x, 1, activation="identity"),
         "Merged": ct.merge([ct.topk(x, 2)], 1, largest=True),
         "Packed": ct.topk_packed(x[0], 1, offsets=[0, 3]),
+        "LogSoftmaxTopK": ct.log_softmax_topk(x, 2, mask=[False, True, False]),
         "Accumulator": accumulator,
         # A pickled model may hold them.
         "functions": {name: getattr(ct, name) for name in ct.__all__ if name.islower()},
@@ -109,10 +110,16 @@ def program(name):
         def forward(self, x):
             return [ct.sample(x, 1, **ids, **DRAW).tokens for ids in ({"ids": torch.arange(3) * 7}, {"id_offset": 30})]
 
+    class LogSoftmax(torch.nn.Module):
+        def forward(self, x):
+            return ct.log_softmax_topk(x, 2, temperature=0.5, mask=torch.arange(3) > 0)
+
     arguments = (torch.tensor(X),)
     if "checked" in name:
         open_length = ({1: torch.export.Dim("length", max=1000)},)
         exported = torch.export.export(Checked(), arguments, dynamic_shapes=open_length, strict=False)
+    elif "log_softmax" in name:
+        exported = torch.export.export(LogSoftmax(), arguments)
     elif "ids" in name:
         exported = torch.export.export(WithIds(), arguments)
     else:

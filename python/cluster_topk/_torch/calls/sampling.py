@@ -3,12 +3,13 @@
 from collections.abc import Mapping
 from typing import Any
 
+import torch
 from torch import Tensor
 
 from ..._arguments.parameters import FLOATS
 from ..._arguments.scalars import bits, flag, integer, number, word, wrong_class
 from ..probes import holds, is_traced_numpy_number
-from .operands import is_array
+from .operands import array, computed, is_array
 
 # Each is a number or an array.
 PARAMETERS = ("seed", "position", *FLOATS)
@@ -24,6 +25,13 @@ def parsed_parameter(name: str, value: Any) -> Any:
     if type(value) not in (int, float) and hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
         raise wrong_class(name, value, f"of {Tensor}")
     return number(name, value) if name in FLOATS else bits(name, value)
+
+
+def temperatures(value: Any, like: Tensor) -> Tensor:
+    """A temperature in any form as a tensor of float32, with the value that the engines read."""
+    if not is_array(value):
+        return computed("temperature", value, like)
+    return array("temperature", value, like, "float32").to(like.device, torch.float32)
 
 
 def parsed_sample(arguments: Mapping[str, Any]) -> dict[str, Any]:

@@ -17,14 +17,21 @@ from torch import Tensor
 
 from .. import private
 from ..probes import is_symbol
+from ..storage import is_wrapped
 from ..ways import are_transforms_active, is_observed
 
 _unsafe_view = private.UNSAFE_VIEW.get()
+_is_batched = private.IS_BATCHED_GRADIENT.get()
 
 
 def bare_apply(function: Any) -> Any:
     """`function.apply` without its layer of Python, which serves only `torch.func`, and takes as long as a call."""
     return super(torch.autograd.Function, function).apply
+
+
+def can_write(gradient: Tensor) -> bool:
+    """Whether a backward pass may combine this gradient with a plain tensor in place. A batch or a subclass may not."""
+    return not (is_observed() or type(gradient) is not Tensor or is_wrapped(gradient) or _is_batched(gradient))
 
 
 def read_anew(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None) -> Tensor:

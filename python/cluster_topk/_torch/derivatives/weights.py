@@ -19,12 +19,10 @@ from torch.nn.functional import logsigmoid, softplus
 
 from .. import private
 from ..calls.refusals import has_tangent
-from ..storage import is_wrapped
 from ..ways import are_transforms_active, is_observed
-from .items import bare_apply
+from .items import bare_apply, can_write
 
 _softmax_backward = private.SOFTMAX_BACKWARD.get()
-_is_batched = private.IS_BATCHED_GRADIENT.get()
 _aten = torch.ops.aten
 # Below this the softplus is the exponential, to the last bit.
 _LEAST = -20
@@ -143,10 +141,7 @@ def _scattered(logits: Tensor, places: Tensor, numbers: Tensor) -> Tensor:
     others = logits.clamp(0, 0)
     if numbers.dtype != others.dtype:
         numbers = numbers.to(others.dtype)
-    # A batch or a subclass cannot be written to a plain tensor.
-    if is_observed() or type(numbers) is not Tensor or is_wrapped(numbers) or _is_batched(numbers):
-        return others.scatter_add(-1, places, numbers)
-    return others.scatter_add_(-1, places, numbers)
+    return (others.scatter_add_ if can_write(numbers) else others.scatter_add)(-1, places, numbers)
 
 
 def _of_chosen(of_unscaled: Tensor, logits: Tensor, places: Tensor, unscaled: Tensor, rule: dict[str, Any]) -> Tensor:

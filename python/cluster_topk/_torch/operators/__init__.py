@@ -1,5 +1,6 @@
 """The way "operator": torch's operators, and the calls that go through them. Imported when a call first needs one."""
 
+from .log_softmax import log_softmax_topk
 from .merging import merge
 from .numbers import check_in_trace
 from .routing import route
@@ -7,4 +8,15 @@ from .sampling import filter_logits, sample
 from .selection import select, topk
 from .sparse import sparsify, topk_packed
 
-__all__ = ["check_in_trace", "filter_logits", "merge", "route", "sample", "select", "sparsify", "topk", "topk_packed"]
+__all__ = [
+    "check_in_trace",
+    "filter_logits",
+    "log_softmax_topk",
+    "merge",
+    "route",
+    "sample",
+    "select",
+    "sparsify",
+    "topk",
+    "topk_packed",
+]

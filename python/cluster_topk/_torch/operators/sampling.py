@@ -47,7 +47,7 @@ def _sample(
     max_k: int | None = None,
     id_offset: int = 0,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
-    return _native.sample(TORCH, logits, _with_arrays({**locals()}, PARAMETERS))
+    return _native.sample(TORCH, logits, with_arrays({**locals()}, PARAMETERS))
 
 
 def _filter_logits(
@@ -66,12 +66,12 @@ def _filter_logits(
     top_p_among: str = "survivors",
     max_k: int | None = None,
 ) -> Tensor:
-    return _native.filter_logits(TORCH, logits, _with_arrays({**locals(), "out": None}, _FLOATS))
+    return _native.filter_logits(TORCH, logits, with_arrays({**locals(), "out": None}, _FLOATS))
 
 
-def _with_arrays(arguments: dict[str, Any], parameters: Iterable[str]) -> dict[str, Any]:
+def with_arrays(arguments: dict[str, Any], parameters: Iterable[str]) -> dict[str, Any]:
     """An operator's arguments by name, with the array of each parameter that has one in place of its number."""
-    if arguments["k"] is not None and arguments["ks"] is not None:
+    if arguments["k"] is not None and arguments.get("ks") is not None:
         arguments.update(_bounded_by_k(arguments["k"], arguments["ks"]))
     for name in parameters:
         if (numbers := arguments[name + "_array"]) is not None:
@@ -156,7 +156,7 @@ def _for_all_rows(operator: Any, batched: list[Any]) -> list[Any]:
     return arguments
 
 
-def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+def batched_rows(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     batched = batch_first(info.batch_size, in_dims, arguments)
     if batched[0].dim() < 2:
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
@@ -183,7 +183,7 @@ define(
     check_others=_check_derivatives_of_sample,
     in_every_vmap=in_every_vmap,
 )
-define("filter_logits", _filter_logits, _fake_filter, _batched, _filter_with_gradient)
+define("filter_logits", _filter_logits, _fake_filter, batched_rows, _filter_with_gradient)
 register_lean("sample", _sample)
 register_lean("filter_logits", _filter_logits)
 
@@ -193,7 +193,7 @@ def _with_sign(value: Any) -> Any:
     return value - 2**64 if type(value) is int and holds(value >= 2**63) else value
 
 
-def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
     """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
     arrays = []
     numbers = {}
@@ -219,7 +219,7 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
 def sample(logits: Tensor, **arguments: Any) -> Any:
     call = parsed_sample(arguments)
     ks, mask = array("ks", call["ks"], logits), array("mask", call["mask"], logits)
-    arrays, numbers = _parameters(logits, call)
+    arrays, numbers = arrays_and_numbers(logits, call)
     if call["survivors"] or call["log_probabilities"]:
         expect_no_gradient("logits", logits, "the probabilities")
     options = {name: call[name] for name in ("max_k", "survivors", "log_probabilities", "top_p_among", "id_offset")}
@@ -238,7 +238,7 @@ def filter_logits(
     out: Any,
     **parameters: Any,
 ) -> Any:
-    arrays, numbers = _parameters(logits, parameters)
+    arrays, numbers = arrays_and_numbers(logits, parameters)
     mask = array("mask", mask, logits)
     if k is not None:
         k = _with_sign(bits("k", k))

@@ -4,8 +4,9 @@ That call takes the way that a plain tensor would, and torch's conversions carry
 operators would not do: the derivatives mix their results with plain tensors, such as those of `arange`.
 """
 
+from .log_softmax import log_softmax_topk
 from .routing import route
 from .sampling import sample
 from .selection import select
 
-__all__ = ["route", "sample", "select"]
+__all__ = ["log_softmax_topk", "route", "sample", "select"]

@@ -6,11 +6,13 @@ import torch
 from torch import Tensor
 from torch.distributed.tensor import DTensor
 
-from ..._arguments.masks import expect_one_reading
-from ..calls.operands import array
+from ..._arguments.parameters import FLOATS
+from ..calls.operands import array, is_array
+from ..calls.sampling import PARAMETERS
 from ..calls.selection import SELECT_ARRAYS
 from .outside import AbsentRows
 from .rows import Rows
+from .split import SplitRows
 
 # With the second option, the first is a table that all rows share.
 _ROW_MAPS = {"mask": "mask_rows", "page_table": "page_rows"}
@@ -30,19 +32,26 @@ def own_option(rows: Rows, name: str, options: dict[str, Any], next_n: int = 1) 
     value = options[name]
     is_for_rows = name in SELECT_ARRAYS and isinstance(value, (Tensor, list, tuple))
     is_table = name in _ROW_MAPS and options.get(_ROW_MAPS[name]) is not None
+    if name == "mask" and is_for_rows and isinstance(rows, SplitRows):
+        return rows.mask_of_shard(tensor_of(rows, name, value))
     if not rows.are_divided or not is_for_rows or is_table:
         return rows.whole(value)
     given = tensor_of(rows, name, value)
-    is_shared = (name == "mask" and given.dim() == 1) or (name == "index_offsets" and given.dim() == 0)
-    if is_shared and given.dtype == torch.bool and given.shape == (rows.x.shape[rows.dim],):
-        # The whole shape decides. That of a rank's part may be square or not.
-        expect_one_reading(rows.x.shape, rows.dim)
-        return rows.whole(given).reshape(-1, *[1] * (rows.x.dim() - 1 - rows.dim))
-    if is_shared:
-        return rows.whole(given)
     if name == "mask" and given.dtype == torch.bool:
-        return rows.own_booleans(given)
+        return rows.own_booleans(given, rows.of_items)
+    if (name == "mask" and given.dim() == 1) or (name == "index_offsets" and given.dim() == 0):
+        return rows.whole(given)
     return rows.own(name, given, next_n if name in ("lengths", "ends") else 1)
+
+
+def own_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
+    """`own_option` for an argument of sampling."""
+    value = arguments[name]
+    if name not in (*PARAMETERS, "ids") or not rows.are_divided or not is_array(value):
+        return own_option(rows, name, arguments)
+    given = tensor_of(rows, name, value, "float32" if name in FLOATS else "int64")
+    is_shared = given.dim() < (2 if name == "ids" else 1)
+    return rows.whole(given) if is_shared else rows.own(name, given)
 
 
 def refuse_given_results(outputs: dict[str, Any]) -> None:

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 from torch.distributed.tensor import DTensor, Replicate, Shard
 
-from ..._arguments.shapes import broadcasts
+from ..._arguments.masks import expect_booleans
 from .order import in_default_order
 from .shards import Shards, chunk_range, has_shards, place_on_axis
 from .strided import is_strided, placed_like
@@ -112,15 +112,14 @@ class Rows:
             raise ValueError(f"{name} has the shape {list(given.shape)}: it must begin with {shape}")
         return self._part(given, self.of_rows)
 
-    def own_booleans(self, mask: Tensor) -> Tensor:
-        """This rank's part of a mask that lines up with `x`, or is broadcast to it."""
-        shape = list(self.x.shape)
-        if not broadcasts(mask.shape, shape):
-            text = f"mask has the shape {list(mask.shape)}: as booleans it must be {shape}, or broadcast to that"
-            raise ValueError(text)
-        while mask.dim() < len(shape):
+    def own_booleans(self, mask: Tensor, placements: Sequence[Any]) -> Tensor:
+        """This rank's part of a mask for `x`, if that had these placements."""
+        expect_booleans(list(mask.shape), list(self.x.shape), self.dim)
+        for _ in range(self.x.dim() - 1 - self.dim if mask.dim() == 1 else 0):
+            mask = mask.unsqueeze(1)
+        while mask.dim() < self.x.dim():
             mask = mask.unsqueeze(0)
-        return self._part(mask, gathering(self.of_items, [dim for dim, size in enumerate(mask.shape) if size == 1]))
+        return self._part(mask, gathering(placements, [dim for dim, size in enumerate(mask.shape) if size == 1]))
 
     def joined(self, part: Tensor, *, has_items: bool = True) -> Any:
         """A result of all ranks."""

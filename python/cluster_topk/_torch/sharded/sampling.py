@@ -8,20 +8,17 @@ from torch import Tensor
 
 from ..._arguments.parameters import FLOATS
 from ..calls.operands import from_front, is_array, length_along
-from ..calls.sampling import PARAMETERS, options_in_use, parsed_sample
+from ..calls.sampling import options_in_use, parsed_sample
 from ..probes import is_compiling
-from .arguments import own_option, rows_of, tensor_of
+from .arguments import own_parameter, rows_of
+from .log_softmax import Run, best_of_shard, log_softmax_of
 from .numbers import Check, check_all_rows
 from .order import in_default_order
-from .rows import Rows
-from .split import SplitRows, are_candidates_less
+from .split import SplitRows, are_candidates_less, logits_at
 from .strided import is_strided, outside_the_graph
 
-# Draws from plain logits.
-_Draw = Callable[[Tensor, dict[str, Any]], Any]
-
 # With only these options, the token is the winner among the winners of the shards.
-_OF_WINNERS = ("seed", "position", "temperature", "id_offset")
+_OF_WINNERS = ("seed", "position", "temperature", "id_offset", "mask", "log_probabilities=vocabulary")
 # With only these, the results follow from the best `k` or `max_k` of each shard. Any other option gathers the shards.
 _OF_BEST_K = (
     *_OF_WINNERS,
@@ -32,10 +29,10 @@ _OF_BEST_K = (
 _CHECKED = (*FLOATS, "ks", "ids")
 
 
-def sample(draw: _Draw, select: Callable[..., Any], check: Check, logits: Any, arguments: dict[str, Any]) -> list[Any]:
+def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     """`select` finds the candidates of a shard."""
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(sample, draw, select, check, logits, arguments))
+        return list(outside_the_graph(sample, run, select, check, logits, arguments))
     logits, dim, call = in_default_order(logits), from_front(logits, -1), parsed_sample(arguments)
     in_use = options_in_use(call, length_along(logits, dim))
     sends_winners = all(option in _OF_WINNERS for option in in_use)
@@ -53,17 +50,30 @@ def sample(draw: _Draw, select: Callable[..., Any], check: Check, logits: Any, a
             f"pass an array of seeds with the shape {rows.shape}"
         )
     check_all_rows(check, rows, call, _CHECKED)
-    own = {name: _own_argument(rows, name, call) for name in call}
-    keys = rows.keys
+    own = {name: own_parameter(rows, name, call) for name in call}
     if isinstance(rows, SplitRows):
-        first_id = own["id_offset"] + rows.shards.start
-        if sends_winners:
-            candidates = _winners(draw, keys, {**own, "id_offset": first_id})
-        else:
-            candidates = select(keys, k, nans="last", index_offsets=first_id, index_dtype=torch.int32)[:2]
-        keys, ids = rows.shards.joined(*candidates)
-        own = {**own, "ids": ids, "id_offset": 0}
-    return [rows.joined(part, has_items=part.dim() == keys.dim()) for part in draw(keys, own)]
+        results = _of_candidates(run, select, rows, None if sends_winners else k, own)
+    else:
+        results = run("sample", rows.keys, own)
+    return [rows.joined(part, has_items=part.dim() == logits.dim()) for part in results]
+
+
+def _of_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: Any, own: dict[str, Any]) -> list[Tensor]:
+    """Draws among the best `k` tokens of each shard, or with None among the shards' winners."""
+    shard, first_id = rows.keys, own["id_offset"] + rows.shards.start
+    if k is None:
+        candidates = _winners(run, shard, {**own, "id_offset": first_id})
+    else:
+        options = {"mask": own["mask"], "nans": "last", "index_offsets": first_id, "index_dtype": torch.int32}
+        candidates = select(shard, k, **options)[:2]
+    sums: list[Tensor] = []
+    if own["log_probabilities"] == "vocabulary":
+        sums = best_of_shard(run, shard.detach(), {"k": 1, "temperature": 1.0, "mask": None})[2]
+    keys, ids, *sums = rows.shards.joined(*candidates, *sums)
+    results = list(run("sample", keys, {**own, "mask": None, "ids": ids, "id_offset": 0}))
+    if sums:
+        results[1] = _log_probabilities(results[0], keys, ids, sums)
+    return results
 
 
 def _bound_of_candidates(call: dict[str, Any], in_use: list[str]) -> Any:
@@ -73,18 +83,14 @@ def _bound_of_candidates(call: dict[str, Any], in_use: list[str]) -> Any:
     return call["k"] if "k" in in_use else call["max_k"]
 
 
-def _own_argument(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
-    value = arguments[name]
-    if name not in (*PARAMETERS, "ids") or not rows.are_divided or not is_array(value):
-        return own_option(rows, name, arguments)
-    given = tensor_of(rows, name, value, "float32" if name in FLOATS else "int64")
-    is_shared = given.dim() < (2 if name == "ids" else 1)
-    return rows.whole(given) if is_shared else rows.own(name, given)
+def _winners(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
+    """Their logits and ids. A row without a winner has the id -1, beside any logit."""
+    ids = run("sample", shard, {**arguments, "log_probabilities": None})[0][..., None]
+    return logits_at(shard, ids.long() - arguments["id_offset"]), ids
 
 
-def _winners(draw: _Draw, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
-    """A row without a winner has the id -1, beside any logit."""
-    ids = draw(shard, arguments)[0][..., None]
-    if shard.shape[-1] == 0:
-        return shard.sum(-1, keepdim=True), ids
-    return shard.gather(-1, (ids.long() - arguments["id_offset"]).clamp(min=0)), ids
+def _log_probabilities(tokens: Tensor, keys: Tensor, ids: Tensor, sums: list[Tensor]) -> Tensor:
+    """Those of the drawn tokens over the whole vocabulary. `keys` and `ids` are the candidates of all ranks."""
+    tokens = tokens[..., None]
+    drawn = keys.where((ids == tokens) & (tokens >= 0), -torch.inf).amax(-1, keepdim=True)
+    return log_softmax_of(drawn, tokens, sums, 1.0)[0].squeeze(-1)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import torch
+from torch import Tensor
 
 from ..._arguments.scalars import integer, plain_integer
 from ..calls.operands import from_front
@@ -19,7 +20,7 @@ from .strided import is_strided, outside_the_graph
 # These results have a dimension for the items of a row. The others have one element for each row.
 _OF_ITEMS = ("values", "indices", "raw_indices")
 # With only these options, the results follow from the best `k` of each shard. The count of ties does not.
-_OF_CANDIDATES = ("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype")
+_OF_CANDIDATES = ("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype", "mask")
 # Their numbers have a range, which the CPU engine checks.
 _CHECKED = ("lengths", "starts", "ends", "ks", "mask_rows", "index_offsets", "page_rows")
 
@@ -35,6 +36,14 @@ def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
     if str(options.get("tie_break")) == "unspecified":
         options["tie_break"] = "prefer_smaller_index"
     return options
+
+
+def _indices_at(indices: Tensor, dim: int, places: Tensor, *, may_be_padded: bool) -> Tensor:
+    """In the dtype of `places`. Their padding, which has all bits set in any dtype, stays."""
+    if not may_be_padded:
+        return indices.gather(dim, places.long()).to(places.dtype)
+    narrow = places.int()
+    return indices.gather(dim, narrow.clamp(min=0).long()).where(narrow >= 0, -1).to(places.dtype)
 
 
 def select(
@@ -72,10 +81,14 @@ def select(
         # In the order of their indices, so that ties and any order come out as in the whole row.
         own = {**options, "order": "sorted_by_index", "index_offsets": rows.shards.start, "index_dtype": torch.int32}
         keys, indices = rows.shards.joined(*select_plain(rows.keys, k, dim, largest, **own)[:2])
+        is_masked = options.get("mask") is not None
+        if is_masked:
+            # The mask may have left a shard with fewer than `k` keys.
+            options["mask"] = indices >= 0
         results = list(function(keys, k, dim, largest, sorted, **outputs, **options))
         for place, part in enumerate(results):
             if part is not None and RESULTS[place] in ("indices", "raw_indices"):
-                results[place] = indices.gather(dim, part.long()).to(part.dtype)
+                results[place] = _indices_at(indices, dim, part, may_be_padded=is_masked)
     else:
         results = function(rows.keys, k, dim, largest, sorted, **outputs, **options)
     return [

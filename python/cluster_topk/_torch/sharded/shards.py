@@ -67,7 +67,7 @@ class Shards:
 
     def whole(self, shard: Tensor) -> Tensor:
         """The whole rows."""
-        return self.joined(_resized(shard, self.dim, self.lengths[0]))[0]
+        return self.joined(resized(shard, self.dim, self.lengths[0]))[0]
 
     def joined(self, *parts: Tensor) -> list[Tensor]:
         """Concatenates each part with those of the other shards along `dim`, and carries its gradient.
@@ -138,14 +138,14 @@ class _OwnPart(torch.autograd.Function):  # type: ignore[misc]
     @staticmethod
     def forward(ctx: Any, joined: Tensor, shards: Shards, width: int) -> Tensor:
         ctx.shards, counts = shards, shards.counts(width)
-        return _resized(joined.narrow(shards.dim, sum(counts[: shards.nth]), counts[shards.nth]), shards.dim, width)
+        return resized(joined.narrow(shards.dim, sum(counts[: shards.nth]), counts[shards.nth]), shards.dim, width)
 
     @staticmethod
     def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None]:
         return ctx.shards.joined(gradient)[0], None, None
 
 
-def _resized(x: Tensor, dim: int, length: int) -> Tensor:
+def resized(x: Tensor, dim: int, length: int) -> Tensor:
     """Cut, or padded with zeros."""
     if x.shape[dim] == length:
         return x
@@ -156,4 +156,4 @@ def _resized(x: Tensor, dim: int, length: int) -> Tensor:
 
 def _bytes(x: Tensor) -> Tensor:
     unit = _ALIGNMENT // x.element_size()
-    return _resized(x.contiguous().view(-1), 0, (x.numel() + unit - 1) // unit * unit).view(torch.uint8)
+    return resized(x.contiguous().view(-1), 0, (x.numel() + unit - 1) // unit * unit).view(torch.uint8)

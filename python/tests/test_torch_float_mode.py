@@ -1,0 +1,68 @@
+"""No result on the CPU depends on `torch.set_flush_denormal`, and a call leaves that mode as it was."""
+
+import numpy as np
+import pytest
+import torch
+from torch.testing import assert_close
+
+from cluster_topk import _native, log_softmax_topk, route, sample
+
+pytestmark = pytest.mark.only("torch")
+SUBNORMAL = 1e-40
+SUBNORMALS = torch.tensor([[1, 3, 2]]) * SUBNORMAL
+DRAW = {"seed": 0, "position": 0}
+
+
+def is_flushing():
+    return bool(np.float32(1e-30) * np.float32(1e-10) == 0)
+
+
+def while_flushing(call):
+    if not torch.set_flush_denormal(True):
+        pytest.skip("torch cannot flush subnormal numbers on this processor")
+    try:
+        return call()
+    finally:
+        is_still_flushing = is_flushing()
+        torch.set_flush_denormal(False)
+        assert (is_still_flushing, is_flushing()) == (True, False)
+
+
+def test_the_tokens_of_a_seed():
+    def tokens():
+        return [int(sample(torch.zeros(256), top_p=0.9, seed=seed, position=0).tokens) for seed in range(6)]
+
+    assert while_flushing(tokens) == tokens() == [23, 13, 63, 138, 20, 23]
+    assert not is_flushing()
+
+
+def test_greedy_sampling_of_subnormal_logits():
+    assert while_flushing(lambda: sample(SUBNORMALS, temperature=0, **DRAW).tokens).tolist() == [1]
+
+
+@pytest.mark.parametrize("activation", ["softmax", "sigmoid"])
+def test_the_routing_of_widely_spread_logits(activation):
+    x = torch.tensor([[0, -95, -90, -100, -200.0]])
+    experts, weights = while_flushing(lambda: route(x, 3, activation=activation))
+    assert experts.tolist() == [[0, 2, 1]]
+    assert_close(weights, route(x, 3, activation=activation).weights, rtol=0, atol=0)
+
+
+@pytest.mark.parametrize(
+    "temperature",
+    [SUBNORMAL, np.float32(SUBNORMAL), [SUBNORMAL], torch.tensor([SUBNORMAL], dtype=torch.float64)],
+    ids=["float", "NumPy scalar", "list", "float64"],
+)
+def test_a_subnormal_temperature_does_not_become_0(temperature):
+    best = while_flushing(lambda: log_softmax_topk(SUBNORMALS, 3, temperature=temperature).log_probabilities)
+    assert_close(best, torch.tensor([[3, 2, 1.0]]).log_softmax(-1), rtol=1e-4, atol=0)
+
+
+def test_a_negative_subnormal_in_a_list_is_refused():
+    """The second call is the check of a list that is copied to a GPU."""
+    for call in (
+        lambda: sample(SUBNORMALS, temperature=[-SUBNORMAL], **DRAW),
+        lambda: _native.check_numbers([1, 3], "", {"temperature": ([1], [-SUBNORMAL])}),
+    ):
+        with pytest.raises(ValueError, match=r"temperature\[0\] is -"):
+            while_flushing(call)
