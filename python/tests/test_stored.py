@@ -19,6 +19,7 @@ PICKLE = STORED / "e91814b1.pickle"
 # Its `Accumulator` knows that its chunks have had no ids.
 WITH_KIND_OF_IDS = STORED / "ceb85b11.pickle"
 WITH_RECORD_OF_IDS = STORED / "11c6332e.pickle"
+WITH_LOG_SOFTMAX = STORED / "14dd2366.pickle"
 RESULTS = {
     "TopK": [[[3]], [[1]]],
     "Selected": [[[3]], [[1]], None, None, None, None, [1]],
@@ -30,7 +31,10 @@ RESULTS = {
 }
 MODULES = {
     "_topk": ["Selected", "TopK", "plan", "select", "topk"],
-    "_jobs": ["Accumulator", "Merged", "Routed", "Sampled", "Scored", "filter_logits", "merge", "route", "sample"],
+    "_jobs": [
+        *("Accumulator", "LogSoftmaxTopK", "Merged", "Routed", "Sampled", "Scored"),
+        *("filter_logits", "merge", "route", "sample"),
+    ],
     "_sparse": ["Packed", "sparsify", "topk_packed"],
     "_masks": ["pack_mask", "token_mask"],
     "_prepare": ["prepare", "set_dependent_launches"],
@@ -70,6 +74,14 @@ def test_pickled_functions():
     functions = pickle.loads(PICKLE.read_bytes())["functions"]
     assert len(functions) == 14
     assert all(function is getattr(cluster_topk, name) for name, function in functions.items())
+
+
+@pytest.mark.only("numpy")
+def test_a_pickled_log_softmax_topk(kind):
+    stored = pickle.loads(WITH_LOG_SOFTMAX.read_bytes())
+    assert type(stored["LogSoftmaxTopK"]) is cluster_topk.LogSoftmaxTopK
+    assert kind.lists(stored["LogSoftmaxTopK"]) == [[[0, -np.inf]], [[1, -1]], [3]]
+    assert stored["functions"]["log_softmax_topk"] is cluster_topk.log_softmax_topk
 
 
 @pytest.mark.only("numpy")
@@ -188,3 +200,18 @@ def test_an_exported_program_whose_tokens_have_ids(kind):
         pytest.skip("there is no fixture for this version of torch")
     program = kind.xp.export.load(STORED / "1cd23839-ids-torch-2.11.pt2")
     assert kind.lists(program.module()(kind.put([[1, 4, 9]], "float32"))) == [[14], [32]]
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program_that_returns_log_probabilities(kind):
+    import cluster_topk.ops  # noqa: F401
+
+    torch = kind.xp
+    if torch.__version__ < "2.11":
+        pytest.skip("there is no fixture for this version of torch")
+    x = torch.tensor([[9.0, 1.0, 2.0]], requires_grad=True)
+    found = torch.export.load(STORED / "14dd2366-log_softmax-torch-2.11.pt2").module()(x)
+    assert (type(found), found.indices.tolist()) == (cluster_topk.LogSoftmaxTopK, [[2, 1]])
+    torch.testing.assert_close(found.log_probabilities, (2 * x[:, [2, 1]]).log_softmax(-1))
+    expected = (2 * x[:, 1:]).logsumexp(-1)
+    torch.testing.assert_close(*([each, *torch.autograd.grad(each, x)] for each in (found.log_sum_exps, expected)))
