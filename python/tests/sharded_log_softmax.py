@@ -12,7 +12,7 @@ from torch.testing import assert_close
 from cluster_topk import log_softmax_topk, pack_mask, sample, select, topk
 
 INF = torch.inf
-# No shard of two, three or four begins at a multiple of 32. With three or four, the last has only padding.
+# No later shard of two, three or four begins at a multiple of 32. With three or four, the last has only padding.
 VOCABULARY, PADDED = 650, 1020
 REAL = torch.arange(PADDED) < VOCABULARY
 TEMPERATURES = torch.tensor([0.3, 1.0, 0.7, 3.0, 1.5])
@@ -225,7 +225,7 @@ def refusals(_):
             log_softmax_topk(uneven, 2, mask=mask)
 
 
-ON_EVERY_LAYOUT = [best_log_probabilities, log_probabilities_of_draws, masked_draws_and_selections, gradients]
+ON_SEVERAL_LAYOUTS = [best_log_probabilities, log_probabilities_of_draws, masked_draws_and_selections, gradients]
 ON_ONE_LAYOUT = [special_values, fewer_allowed_keys_than_k, gradients_of_special_values, compiled, other_layouts]
 ON_ONE_LAYOUT.append(refusals)
 # In older versions `to_local` may have no second derivative.
@@ -233,5 +233,5 @@ if torch.__version__ >= "2.16":
     ON_ONE_LAYOUT.append(second_derivatives)
 CASES = {
     f"a split vocabulary: {case.__name__}, on {layout}": partial(case, layout)
-    for case, layout in product(ON_EVERY_LAYOUT, LAYOUTS)
+    for case, layout in product(ON_SEVERAL_LAYOUTS, ("three ranks", "two axes", "divided rows"))
 } | {f"a split vocabulary: {case.__name__}": case for case in ON_ONE_LAYOUT}

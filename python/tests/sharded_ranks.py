@@ -1,6 +1,7 @@
 """The program of `test_torch_distributed.py`: four ranks on the CPU, which talk over the loopback interface.
 
-Its argument is a folder. There each rank writes, by the name of each case, None or the text of its failure.
+Its arguments are a folder and a group of cases. In the folder each rank writes, by the name of each case, None or the
+text of its failure.
 """
 
 import json
@@ -257,7 +258,6 @@ CASES = {
     **sharded_candidates.CASES,
     **sharded_errors.CASES,
     **sharded_layouts.CASES,
-    **sharded_log_softmax.CASES,
 }
 if HAS_STRIDED_VIEWS:
     CASES |= {
@@ -267,14 +267,16 @@ if HAS_STRIDED_VIEWS:
         "random views on two axes": partial(random_views, (2, 2)),
         "random views on three axes": partial(random_views, (2, 1, 2)),
     }
+# Each has a run of its own, which must end within the time limit of one test.
+GROUPS = {"general": CASES, "log-softmax": sharded_log_softmax.CASES}
 
 
-def run_rank(rank, folder):
+def run_rank(rank, folder, group):
     store = distributed.FileStore(str(folder / "store"), RANKS)
     distributed.init_process_group("gloo", store=store, rank=rank, world_size=RANKS, timeout=timedelta(seconds=120))
     mesh = init_device_mesh("cpu", (2, 2))
-    failures = dict.fromkeys(CASES)
-    for name, case in CASES.items():
+    failures = dict.fromkeys(GROUPS[group])
+    for name, case in GROUPS[group].items():
         try:
             case(mesh)
         except (Exception, pytest.fail.Exception):
@@ -286,4 +288,4 @@ def run_rank(rank, folder):
 
 if __name__ == "__main__":
     # The ranks are forked, so that they share the time of the imports.
-    torch.multiprocessing.start_processes(run_rank, (Path(sys.argv[1]),), RANKS, start_method="fork")
+    torch.multiprocessing.start_processes(run_rank, (Path(sys.argv[1]), sys.argv[2]), RANKS, start_method="fork")

@@ -25,6 +25,7 @@ NOT_FOR_A_GPU = (
     "torch_cache",
     "torch_cooperation",
     "torch_export",
+    "torch_float_mode",
     "torch_private",
     "torch_programs",
     "torch_saved",

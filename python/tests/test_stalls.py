@@ -125,7 +125,7 @@ def one_call_for_each_launch(x: Any) -> dict[str, tuple[Any, int]]:
             keys = x[: rows * length].view(rows, length)
             for k in (k for k in (3, 64, 2048, 8192) if k <= length):
                 text = plan(keys, k, file=io.StringIO())
-                launch = re.findall(r"a cluster of \d+|kernel \w+", text)
+                launch = re.findall(r"a cluster of \d+|kernel \w+_\w+", text)
                 found[", ".join(launch)] = keys, k
     return found
 

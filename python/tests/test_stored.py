@@ -204,7 +204,7 @@ def test_an_exported_program_whose_tokens_have_ids(kind):
 
 @pytest.mark.only("torch")
 def test_an_exported_program_that_returns_log_probabilities(kind):
-    import cluster_topk.ops  # noqa: F401
+    import cluster_topk.ops
 
     torch = kind.xp
     if torch.__version__ < "2.11":

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import nullcontext
+from functools import cache
 
 import pytest
 import sharded_ranks
@@ -35,16 +36,24 @@ pytestmark = pytest.mark.only("torch", "torch-cuda")
 
 @pytest.fixture(scope="module")
 def failures(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("ranks")
-    done = python(sharded_ranks.__file__, folder, GLOO_SOCKET_IFNAME="lo", CUDA_VISIBLE_DEVICES="", OMP_NUM_THREADS="1")
-    assert done.returncode == 0, done.stderr
-    return [json.loads((folder / f"{rank}.json").read_text()) for rank in range(sharded_ranks.RANKS)]
+    @cache
+    def of_group(group):
+        folder = tmp_path_factory.mktemp("ranks")
+        variables = {"GLOO_SOCKET_IFNAME": "lo", "CUDA_VISIBLE_DEVICES": "", "OMP_NUM_THREADS": "1"}
+        return python(sharded_ranks.__file__, folder, group, **variables), folder
+
+    return of_group
 
 
 @pytest.mark.only("torch")
-@pytest.mark.parametrize("case", sharded_ranks.CASES)
-def test_on_four_ranks(failures, case):
-    for of_rank in failures:
+@pytest.mark.parametrize(
+    ("group", "case"), [(group, case) for group, cases in sharded_ranks.GROUPS.items() for case in cases]
+)
+def test_on_four_ranks(failures, group, case):
+    done, folder = failures(group)
+    assert done.returncode == 0, done.stderr
+    for rank in range(sharded_ranks.RANKS):
+        of_rank = json.loads((folder / f"{rank}.json").read_text())
         assert of_rank[case] is None, of_rank[case]
 
 

@@ -284,8 +284,8 @@ def of_sampler_and_router(gpu: int) -> list[JobCheck]:
         replace(whole_rows, deviation=0.001),
         replace(whole_rows, dtype="bfloat16"),
     ]
-    # Teams of threads take short rows.
-    cases.append(LogitsCase(5, 300, k=None))
+    # Teams of threads take short rows. The sampler sorts these instead if they are few.
+    cases += [LogitsCase(5, 300, k=None), LogitsCase(600, 100, k=None)]
     # Clusters, blocks and teams of threads add up the rows.
     sums = [LogitsCase(*shape, k=20, top_p=1) for shape in ((2, VOCABULARY), (many, VOCABULARY), (5, 300))]
     routers = [RouterCase(37, 256, groups=8, best_groups=4, k=8), RouterCase(37, 128, groups=1, best_groups=1, k=8)]

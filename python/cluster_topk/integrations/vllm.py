@@ -40,7 +40,7 @@ _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
 # The attribute under which a tensor of top-k values carries their maximum.
-_MOST_K = "_cluster_topk_most_k"
+_MOST_K = "cluster_topk_most_k"
 _installed: set[Callable[..., Served]] = set()
 # While the runner samples a sharded batch, this rank's place in the tensor-parallel group. Otherwise None.
 _batch_shard: int | None = None
