@@ -34,25 +34,30 @@ fn cases_of(rows: &str) -> Vec<Case> {
 #[track_caller]
 fn assert_within_limits(slowdowns: &[Option<f64>]) {
     let of_all = Slowdowns::of(slowdowns.iter().copied()).unwrap();
-    assert!(of_all.are_within_limits(), "{of_all:?}");
+    assert!(of_all.are_within(Slowdowns::LIMITS), "{of_all:?}");
 }
 
 #[test]
 fn the_limits_hold_on_the_measured_calls() {
-    assert_within_limits(&Vec::from_iter(measured_contests().iter().map(|case| case.slowdown(Costs::H200))));
+    let contests = measured_contests();
+    let slowdowns = Vec::from_iter(contests.iter().map(|case| case.slowdown(Costs::H200)));
+    assert_within_limits(&slowdowns);
+    assert!(Slowdowns::hold(&contests, &slowdowns));
 }
 
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn the_limits_hold_on_shapes_that_are_left_out() {
-    assert_within_limits(&cross_validated(&measured_contests(), &CASES));
+    let contests = measured_contests();
+    let slowdowns = cross_validated(&contests, &CASES);
+    assert!(Slowdowns::hold(&contests, &slowdowns), "{:?}", Slowdowns::of(slowdowns));
 }
 
 /// Each of these is too rare to show in the other figures.
 #[test]
 fn one_bad_choice_or_many_unjudged_ones_miss_the_limits() {
     let hold_with = |others: &[Option<f64>]| {
-        Slowdowns::of([&[Some(1.0); 900], others].concat()).unwrap().are_within_limits()
+        Slowdowns::of([&[Some(1.0); 900], others].concat()).unwrap().are_within(Slowdowns::LIMITS)
     };
     assert!(hold_with(&[Some(1.99)]) && !hold_with(&[Some(2.0)]));
     assert!(hold_with(&[None; 100]) && !hold_with(&[None; 101]));
@@ -196,7 +201,10 @@ fn one_run_finds_the_costs_of_another_gpu() {
     let unseen = contests(&Vec::from_iter(&unseen));
     let slowdowns = |costs| Vec::from_iter(unseen.iter().map(|case| case.slowdown(costs)));
     assert_within_limits(&slowdowns(&fitted));
-    assert!(!Slowdowns::of(slowdowns(Costs::H200)).unwrap().are_within_limits(), "the GPUs are alike");
+    assert!(
+        !Slowdowns::of(slowdowns(Costs::H200)).unwrap().are_within(Slowdowns::LIMITS),
+        "the GPUs are alike"
+    );
 }
 
 #[test]

@@ -79,12 +79,14 @@ bitflags::bitflags! {
         const ALWAYS_COMPACTS = 1 << 15;
         /// Its segments lie side by side, and are copied to rows.
         const TRANSPOSES = 1 << 16 | Self::ALWAYS_COMPACTS.bits();
+        /// Its keys are floats.
+        const FLOATS = 1 << 17;
     }
 }
 
 impl CallFlags {
     /// What floats in plain rows offer.
-    pub const FLOAT_ROWS: Self = Self::FAST_ROWS.union(Self::PREFILL_ROWS);
+    pub const FLOAT_ROWS: Self = Self::FLOATS.union(Self::FAST_ROWS).union(Self::PREFILL_ROWS);
 }
 
 /// What a launch is planned for. Other crates get one from [`Demand::of`], since its flags depend on each
@@ -94,6 +96,8 @@ impl CallFlags {
 pub struct Demand {
     /// The width of a key.
     pub key_width: KeyWidth,
+    /// Whether keys are floats. Integers are mostly small, and then share their high bits, which slows some kernels.
+    pub has_float_keys: bool,
     /// The longest segment that there may be, in keys: up to 2^31 − 1, and what is above counts as that.
     pub max_segment_size: u64,
     /// Number of segments.
@@ -162,6 +166,7 @@ impl Demand {
         let needs_general_path = has_any(F::MASK | F::FORCED_KEYS | F::BY_MAGNITUDE | F::KTH);
         Self {
             key_width,
+            has_float_keys: has(F::FLOATS),
             max_segment_size,
             num_segments,
             loads: Loads::Bulk,

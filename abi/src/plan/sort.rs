@@ -14,7 +14,7 @@ const ITEMS_PER_BLOCK: u32 = 512;
 const SMALL_SHARE: u32 = 3500;
 
 /// A grid has a fixed cost for its sample and its barriers. In that time one block sorts so many items.
-const ITEMS_PER_GRID: u32 = 7000;
+const ITEMS_PER_GRID: u32 = 9500;
 
 /// A further launch takes as long as a block does for so many items.
 const ITEMS_PER_LAUNCH: u64 = 16_000;
@@ -184,7 +184,11 @@ pub(super) fn work(sort: &SortLaunch, rows: Rows, demand: &Demand, limits: &Devi
         items: share,
         ..BlockWork::default()
     };
-    let model = if sort.rows.items <= sort.capacity { Model::ItemSort } else { Model::GridSort };
+    let model = match sort.rows.items <= sort.capacity {
+        true => Model::ItemSort,
+        false if sort.rows.items / sort.members <= SMALL_SHARE => Model::SmallGridSort,
+        false => Model::GridSort,
+    };
     let load = load(sort.shape, sort.shape.blocks.into(), limits);
     Work::of(model, (block, load), Rows { len: rows.items, ..rows }, demand, limits)
 }

@@ -40,12 +40,13 @@ fn main() -> ExitCode {
     print_gaps(&all);
     print!("{}", source_text(&fitted));
     // The tests hold the planner to the limits with either coefficients.
-    let hold =
-        [seen, left_out].into_iter().all(|all| Slowdowns::of(all).is_some_and(Slowdowns::are_within_limits));
+    let hold = [seen, left_out].into_iter().all(|all| Slowdowns::hold(&contests, &all));
     let Slowdowns { mean, of_99_percent, worst, unjudged } = Slowdowns::LIMITS;
     let verdict = if hold { "hold" } else { "ARE MISSED" };
     eprintln!("\nThe limits are {mean} in the mean, {of_99_percent} for 99 % and {worst:.1} at worst,");
-    eprintln!("with at most {} % of the calls unjudged. They {verdict}.", 100.0 * unjudged);
+    eprintln!("with at most {} % of the calls unjudged.", 100.0 * unjudged);
+    let with_pairs = Slowdowns::LIMITS_WITH_PAIRS.of_99_percent;
+    eprintln!("With the contests of only two launches, that for 99 % is {with_pairs}. The limits {verdict}.");
     if hold { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

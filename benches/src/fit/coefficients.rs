@@ -20,7 +20,7 @@ const LEAST_WEIGHT: f64 = 0.15;
 const PULL: f64 = 0.1;
 /// For a model that lacks no timings, those of single launches together weigh at most this share of its
 /// other timings from a GPU. They decide no choice, and may be of older kernels.
-const OF_SINGLE_LAUNCHES: f64 = 0.25;
+const OF_SINGLE_LAUNCHES: f64 = 1.0;
 
 /// The coefficients for these cases. They owe nothing to earlier ones.
 #[must_use]
@@ -55,6 +55,7 @@ pub fn fit(cases: &[&Case]) -> Costs {
     let found = minimise((0..NUMBERS).map(start).collect(), &|numbers, slopes| errors(numbers, slopes, &[]));
     // The timings alone tell which rivals come near a favourite.
     let mut favourites = Favourite::of_contests(&cases, &costs_of(&found));
+    favourites.extend(Favourite::of_timed(&cases, &costs_of(&found)));
     let incumbents = Favourite::of_incumbents(&cases, &costs_of(&found));
     let mut found = minimise(found, &|numbers, slopes| errors(numbers, slopes, &favourites));
     if !incumbents.is_empty() {

@@ -23,8 +23,20 @@ pub struct Slowdowns {
 }
 
 impl Slowdowns {
-    /// The most that the [`cross_validated`] ones may be.
+    /// The most that the [`cross_validated`] ones may be, for contests of three or more launches.
     pub const LIMITS: Self = Self { mean: 1.03, of_99_percent: 1.25, worst: 2.0, unjudged: 0.1 };
+
+    /// The same for all contests together. Most have only two launches, on which the planners of two commits
+    /// disagreed. Those are the hardest calls, and one input decides each.
+    pub const LIMITS_WITH_PAIRS: Self = Self { of_99_percent: 1.3, ..Self::LIMITS };
+
+    /// Whether these slowdowns of the `contests` keep both kinds of limits.
+    #[must_use]
+    pub fn hold(contests: &[Case], slowdowns: &[Option<f64>]) -> bool {
+        let of_several = zip(contests, slowdowns).filter(|(case, _)| case.measured.len() > 2);
+        Self::of(of_several.map(|(_, slowdown)| *slowdown)).is_some_and(|all| all.are_within(Self::LIMITS))
+            && Self::of(slowdowns.iter().copied()).is_some_and(|all| all.are_within(Self::LIMITS_WITH_PAIRS))
+    }
 
     /// None if no call is judged.
     pub fn of(slowdowns: impl IntoIterator<Item = Option<f64>>) -> Option<Self> {
@@ -39,10 +51,9 @@ impl Slowdowns {
         })
     }
 
-    /// Whether they keep all [`LIMITS`](Self::LIMITS).
+    /// Whether they keep all these limits.
     #[must_use]
-    pub fn are_within_limits(self) -> bool {
-        let Self { mean, of_99_percent, worst, unjudged } = Self::LIMITS;
+    pub fn are_within(self, Self { mean, of_99_percent, worst, unjudged }: Self) -> bool {
         self.mean <= mean
             && self.of_99_percent <= of_99_percent
             && self.worst < worst

@@ -25,7 +25,7 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     };
     let mut flags = CallFlags::empty();
     flags.set(CallFlags::SORTED, CONTRACT.is_sorted());
-    flags.set(CallFlags::FAST_ROWS, key_type.kind() == KeyKind::Float);
+    flags.set(CallFlags::FLOATS | CallFlags::FAST_ROWS, key_type.kind() == KeyKind::Float);
     let demand = Demand::of(key_type.width(), [rows, length, k], flags);
     let most_on = |planner: Planner| {
         planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.whole_workspace()).max()

@@ -116,6 +116,9 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
     for (count, k) in [(1, 2100), (1, 3000), (3, 3000), (1, 5000), (1, 16_500)] {
         select::<K>(&selecting, (count, row), k, Requirement::DEFAULT);
     }
+    // The blocks of a small grid have large shares.
+    let two_blocks = selecting.gpu().clone().with_max_cooperative_multiprocessors(2).unwrap();
+    select::<K>(&selecting.with(two_blocks), (1, row), 16_500, Requirement::DEFAULT);
 }
 
 /// Warps go before the serving kernel if each multiprocessor has many segments, and most of them are short.

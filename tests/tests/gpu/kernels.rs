@@ -232,7 +232,11 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
             }
         }
     }
-    all.extend(forced(Family::ClusterRadix).iter().flat_map(further_radix_calls::<K>));
+    if let Some((few_blocks, whole_gpu)) =
+        forced(Family::ClusterRadix).zip(forcing(gpu, Family::ClusterRadix))
+    {
+        all.extend(further_radix_calls::<K>(&few_blocks, whole_gpu));
+    }
     all
 }
 
@@ -301,8 +305,8 @@ pub(crate) fn beyond_the_ring<K>() -> usize {
 pub(crate) const THROUGH_RING: ClusterCaps =
     ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
 
-/// The kernels of cluster radix that only caps or a large `k` reach. `gpu` forces that family.
-fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
+/// The kernels of cluster radix that only caps or a large `k` reach. Both engines force that family.
+fn further_radix_calls<K: TestKey>(gpu: &Gpu, whole_gpu: Gpu) -> [Call; 4] {
     let capped = |caps| gpu.clone().with_cluster_caps(caps).unwrap().with_variant(Forced::Width(2));
     let call = |kernel: KernelName, gpu, k| Call {
         gpu,
@@ -316,6 +320,8 @@ fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
         call(kernel_for!(width_of::<K>(), "radix_ring"), capped(THROUGH_RING), 50),
         // Too many items for delegates. More than one block sorts them.
         call(large_k, capped(ClusterCaps::NONE), 16_500),
+        // With more blocks, these have small shares, and another kernel.
+        Call { gpu: whole_gpu.with_variant(Forced::Width(2)), ..call(large_k, gpu.clone(), 16_500) },
         call(large_k, capped(ClusterCaps::NONE).with_variant(Forced::Width(1)), 3000),
     ]
 }

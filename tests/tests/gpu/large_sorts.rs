@@ -33,6 +33,7 @@ pub(crate) fn add(tests: &mut Tests) {
                 .with_variant(Family::SampledCooperative)
         };
         beyond_a_block(&on(3), &keys::<f32>(&mut rng(0), Distribution::Boundary, 18_000), 17_000);
+        beyond_a_block(&on(5), &keys::<bf16>(&mut rng(2), Distribution::Boundary, 17_500), 17_000);
         beyond_a_block(&on(1), &keys::<i64>(&mut rng(1), Distribution::Runs, 9000), 8500);
     });
     tests.add("small::sorts_in_two_launches", in_two_launches).long();
@@ -126,7 +127,7 @@ fn middle_keys_in_the_sample(gpu: &Gpu) -> Vec<i64> {
     let request = Request { requirement: unsorted, ..Request::single(MISLED) };
     let handed_over = run(&GpuRunner::on(gpu.clone()).aligned(), &request, &keys).selected.remove(0);
     // The sample's size depends on the GPU's shared memory.
-    for count in [12 << 5, 12 << 6] {
+    for count in [5 << 5, 5 << 6] {
         let stride = MISLED / count;
         for nth in 0..count {
             let within = (u64::from((nth as u32).wrapping_mul(0x9e37_79b9)) * stride as u64) >> 32;

@@ -8,8 +8,9 @@ listed! {
     /// Code whose time has coefficients of its own: a kernel, or one of its paths. The file of each family
     /// says which of its launches has which.
     Model:
-    Network, Subwarp, WarpOfFew, Warp, WarpOfMany, Block, BlockOfMany, Copy,
-    SegmentSort, ItemSort, GridSort, SampledCluster, FilterAlone, Filter, FilterOfMany, Partition, KthOfGrid,
+    Network, Subwarp, WarpOfFew, Warp, WarpOfMore, WarpOfMany, Block, BlockOfMore, BlockOfMany, Copy,
+    SegmentSort, ItemSort, GridSort, SmallGridSort, SampledCluster, FilterAlone, Filter, FilterOfMany, Partition,
+    MagnitudesOfGrid, KthOfGrid,
     Radix, RadixEveryPass, RadixLargeK, PrefillOfWarps, Prefill128, Prefill256, PrefillOfSmallShare,
     FastHeld, FastStreamed, FastSplit, GeneralHeld, GeneralStreamed, GeneralMasked, GeneralSplit, Division,
     Fill, Collect, Write,

@@ -27,13 +27,20 @@ pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &Device
     let (mut block, load) = Tile::work(launch, rows, demand, limits);
     // Items that do not fit the bucket sort take a bitonic one.
     let by_buckets = memory(demand, launch.shape.threads, launch.block_keys).sorted_capacity();
-    if demand.sorts && demand.len() > 1024 && rows.items > by_buckets {
+    // So do over a thousand keys of 16 bits from both sides of zero, which crowd into a few buckets.
+    let are_crowded = demand.key_width.bytes() == 2 && rows.items > 1024 && 2 * rows.items >= rows.len;
+    if demand.sorts && demand.len() > 1024 && (rows.items > by_buckets || are_crowded) {
         let places = rows.items.next_power_of_two();
         block.comparisons = (places * places.ilog2() * (places.ilog2() + 1) / 4).into();
     }
-    // For up to 128 items the bound mostly leaves so few candidates that no radix pass is needed.
-    let model = if rows.items <= 128 { Model::Block } else { Model::BlockOfMany };
-    if model == Model::Block {
+    // The bound mostly leaves so few candidates that no radix pass is needed: up to 256 for 128 items, and up to 512
+    // for somewhat more.
+    let model = match rows.items {
+        ..=128 => Model::Block,
+        ..=350 => Model::BlockOfMore,
+        _ => Model::BlockOfMany,
+    };
+    if model != Model::BlockOfMany {
         block.comparisons = block.items * block.items;
     }
     Work::of(model, (block, load), rows, demand, limits)

@@ -85,7 +85,7 @@ pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, planner: &Plann
         (Family::Prefill(size), ..) => prefill::work(size, launch, rows, demand, limits),
         _ => block::work(launch, rows, demand, limits),
     };
-    if are_copied(rows, demand) {
+    if are_copied(launch.family, rows, demand) {
         let LaunchParams { members, .. } = launch.params;
         let BlockWork { threads, neighbours, keys, .. } = work.block;
         work.model = Model::Copy;
@@ -104,7 +104,7 @@ pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, planner: &Plann
 /// are priced in any case.
 pub(super) fn outline(variant: Variant, rows: Rows, demand: &Demand, planner: &Planner) -> Option<Outline> {
     match variant.family {
-        _ if are_copied(rows, demand) => None,
+        family if are_copied(family, rows, demand) => None,
         Family::SampledCluster => Some(sampled_cluster::outline(variant.width, rows)),
         Family::SampledCooperative => {
             Some(sampled_grid::outline(variant.style, rows, demand, &planner.limits))
@@ -117,8 +117,11 @@ pub(super) fn outline(variant: Variant, rows: Rows, demand: &Demand, planner: &P
     }
 }
 
-const fn are_copied(rows: Rows, demand: &Demand) -> bool {
-    rows.items == rows.len && !demand.sorts && !demand.has_absent_keys
+/// Whether the family's kernel only copies these rows. Those that filter by a sample have no such shortcut: they
+/// take all their steps, with every key as a candidate.
+const fn are_copied(family: Family, rows: Rows, demand: &Demand) -> bool {
+    let has_shortcut = !matches!(family, Family::SampledCluster | Family::SampledCooperative);
+    has_shortcut && rows.items == rows.len && !demand.sorts && !demand.has_absent_keys
 }
 
 /// A step that only some launches of a kernel have.
@@ -131,7 +134,8 @@ pub(super) fn further_work(
     if launch.serving.is_some_and(|plan| plan.assignment == Assignment::Divided) {
         return Some(serving::work_of_division(launch, demand, limits));
     }
-    let finds_kth =
-        launch.family == Family::SampledCooperative && demand.has_options && !demand.has_only_orders;
-    finds_kth.then(|| Work { model: Model::KthOfGrid, ..sampled_grid::work(launch, rows, demand, limits) })
+    // The grid's kernel for options lacks the plain one's single pass over the candidates, and may find the k-th key.
+    let model = if demand.has_only_orders { Model::MagnitudesOfGrid } else { Model::KthOfGrid };
+    let has_options = launch.family == Family::SampledCooperative && demand.has_options;
+    has_options.then(|| Work { model, ..sampled_grid::work(launch, rows, demand, limits) })
 }

@@ -1,6 +1,7 @@
 //! A warp for each segment of up to 1,024 keys.
 
 use super::tiles::Tile;
+use crate::key_order::KeyWidth;
 use crate::params::{LaunchParams, ServingPlan};
 use crate::plan::cost::{Model, Rows, Work};
 use crate::plan::demand::Demand;
@@ -27,17 +28,25 @@ pub(super) fn by_length(demand: &Demand) -> Option<Launch> {
     Some(Launch { kernel: kernel_of!(demand, "warp", "_by_length"), ..launch(&short_rows)? })
 }
 
-/// The kernel finds its bound in one way for up to 16 items, in another for up to 128, and has none for more.
+/// The kernel finds its bound in one way for up to 16 items, in others for up to 32 and up to 128, and has
+/// none for more.
 /// A lane with few keys has too few delegates for more than 64.
 pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
     let (mut block, load) = Tile::work(launch, rows, demand, limits);
     // Each candidate is compared with all others.
     block.comparisons = block.items * f64::from(rows.items);
+    // Keys of up to 16 bits often tie with the bound, and all these become candidates.
+    block.candidates = if demand.key_width.bytes() <= 2 { block.comparisons } else { 0.0 };
     // With a mask the items are looked at again.
     block.reread = if demand.has_absent_keys { block.items } else { 0.0 };
+    // The bound of 64-bit keys has 32 bits of their range, which a lane without a key stretches to all integers.
+    let has_wide_integers = demand.key_width == KeyWidth::W64 && !demand.has_float_keys;
+    let lacks_bound = has_wide_integers && rows.len < LANES && rows.items < rows.len;
     let model = match rows.items {
         129.. => Model::WarpOfMany,
+        2.. if lacks_bound => Model::WarpOfMany,
         65.. if launch.block_keys <= 256 => Model::WarpOfMany,
+        33.. => Model::WarpOfMore,
         17.. => Model::Warp,
         _ => Model::WarpOfFew,
     };

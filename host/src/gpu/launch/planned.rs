@@ -11,6 +11,7 @@ use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
+use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::plan::{
     Around, CallFlags, Choice, Demand, KernelName, Loads, NoPlan, Planner, Variant,
 };
@@ -233,6 +234,7 @@ fn flags_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLay
     let plain = flag(CallFlags::SORTED, contract.is_sorted())
         | flag(CallFlags::DEFERRED, !call.is_known())
         | flag(CallFlags::LENGTHS, call.lengths_vary())
+        | flag(CallFlags::FLOATS, call.key_type.kind() == KeyKind::Float)
         | flag(CallFlags::FAST_ROWS, call.obstacle_to_fast_path(shape).is_none())
         | flag(CallFlags::PREFILL_ROWS, call.obstacle_to_prefill(shape).is_none())
         | flag(CallFlags::MAPS_INDICES, call.maps_indices())

@@ -26,9 +26,13 @@ pub(crate) struct Work {
     pub(crate) stages: BTreeSet<String>,
 }
 
-/// An engine with counters, as that of Python has them.
+/// An engine with counters, as that of Python has them. It allows the wide clusters that some tests force.
 pub(crate) fn counting(stream: &Arc<CudaStream>) -> Gpu {
-    let gpu = Gpu::on(stream.clone()).unwrap();
+    let wide = cluster_topk::gpu::ClusterCaps {
+        max_cluster_width: Some(16),
+        ..cluster_topk::gpu::ClusterCaps::NONE
+    };
+    let gpu = Gpu::on(stream.clone()).unwrap().with_cluster_caps(wide).unwrap();
     let counters = cluster_topk::gpu::Counters::new(&gpu).unwrap();
     // SAFETY: all calls are on that stream.
     unsafe { gpu.with_counters(&counters) }.unwrap()
