@@ -9,6 +9,7 @@
 //! | which request is this, and is it legal | [`requirement`] |
 //! | which key comes before which | [`key_order`] |
 //! | what is the probability of a logit | [`logits`] |
+//! | which token is sampled | [`sampling`] |
 //! | how many keys fit in shared memory | [`layout`] |
 //! | which thread block works on which keys | [`partition`] |
 //! | what is tunable, and within what limits | [`policy`] |
@@ -45,6 +46,7 @@ pub mod partition;
 pub mod plan;
 pub mod policy;
 pub mod requirement;
+pub mod sampling;
 pub mod sanitize;
 pub mod selector;
 mod tiles;

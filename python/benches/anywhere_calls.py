@@ -251,7 +251,7 @@ def key_of_race(position: int) -> list[int]:
 
 
 def variates(position: int, like: Any) -> Any:
-    """Those of the tokens of a row like this one, by the formulas of `abi/src/params/race.rs`."""
+    """Those of the tokens of a row like this one, by the formulas of `abi/src/sampling/race.rs`."""
 
     def mixed(a: int, b: int, c: int, d: int) -> Any:
         words = (torch.arange(like.shape[-1], device=like.device) * (d | 1) + a) % 2**32

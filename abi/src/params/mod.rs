@@ -22,12 +22,9 @@
 //! segments along an axis.
 
 mod axis;
-mod check;
 mod draw;
-mod draw_launch;
 mod eligible;
 mod fast;
-mod filter;
 mod flags;
 mod join;
 mod kth;
@@ -39,12 +36,10 @@ mod order;
 mod pack_mask;
 mod place;
 mod prefill;
-mod race;
 mod route;
 mod samples;
 mod scalar;
 mod serving;
-mod softmax;
 mod spans;
 mod teams;
 mod transpose;
@@ -52,12 +47,11 @@ mod value;
 mod word_order;
 
 pub use axis::Axis;
-pub use check::{Check, RoughSums, Verdict};
-pub use draw::{DrawRule, Limit, Mass, Selections, Sums};
-pub use draw_launch::{DrawParams, HandedOver, RowParameter, SearchMemory, Vocabulary};
+pub use draw::{
+    DrawParams, FilterParams, HandedOver, LogSoftmaxParams, RowParameter, SearchMemory, Vocabulary,
+};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use fast::{FastFlags, FastRows, LongRows};
-pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;
 pub use join::{JoinParams, JoinTeams, MarkParams};
 pub use kth::KthParams;
@@ -69,12 +63,10 @@ pub use order::{GroupOrderParams, OrderParams};
 pub use pack_mask::PackMaskParams;
 pub use place::{CountParams, PackParams, ScatterParams};
 pub use prefill::{MapForm, PrefillMap, PrefillParams, PrefillRows};
-pub use race::{Race, ScoreBounds};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
 pub use serving::{Assignment, Handover, Sample, ServingParams, ServingPlan, Start};
-pub use softmax::{LogSoftmax, LogSoftmaxParams, MOST_TERMS, Softmax};
 pub use spans::{GeneralSpans, LongSpans, ShortSpans, Span};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use teams::{ShortDrawParams, ShortFilterParams, ShortLogSoftmaxParams, ShortParams, Teams};

@@ -1,6 +1,6 @@
 //! The rough sums by which a draw checks the leader of its race.
 
-use cluster_topk_abi::params::{Check, DrawRule, RoughSums, Verdict};
+use cluster_topk_abi::sampling::{Check, DrawRule, RoughSums, Verdict};
 
 const TEMPERATURES: [f32; 7] = [1e-6, 0.013, 0.6, 0.7, 1.0, 3.3, 1e6];
 

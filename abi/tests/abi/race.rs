@@ -1,6 +1,6 @@
 //! The variates of the race, the bounds of its scores, and the logit at which min-p cuts.
 
-use cluster_topk_abi::params::{DrawRule, Race, ScoreBounds};
+use cluster_topk_abi::sampling::{DrawRule, Race, ScoreBounds};
 
 /// Pearson's statistic of cells that are equally likely, in standard deviations from its mean.
 fn deviations(cells: &[u32]) -> f64 {

@@ -11,7 +11,7 @@ use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::validate::HostShape;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 use core::ops::Range;
 
 /// Whole rows of up to so many logits are sorted, many at a time.

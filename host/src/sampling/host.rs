@@ -13,7 +13,7 @@ use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::validate::HostShape;
-use cluster_topk_abi::params::{DrawRule, Mass, Race};
+use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
 use std::sync::OnceLock;
 
 /// What a row has drawn.

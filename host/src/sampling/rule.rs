@@ -9,7 +9,7 @@ use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
 use crate::validate::filters::{RANGES, Range};
 use crate::validate::known_k;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 #[derive(Clone, Copy)]
 pub(super) struct Rule<'i, M: Memory> {

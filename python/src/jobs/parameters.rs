@@ -5,7 +5,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::inputs::{Elements, Inputs, is_array, within};
 use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, Lowered, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 use pyo3::prelude::*;
 
 /// Those that say which tokens survive.

@@ -3,7 +3,7 @@
 use crate::sampling::Case;
 use crate::stored_draws::{Batch, Kind};
 use cluster_topk::sampling::Among;
-use cluster_topk_abi::params::Race;
+use cluster_topk_abi::sampling::Race;
 
 /// Steps of an `f32` from the share of the tokens before the leader. Top-p begins to keep it at about 8.
 const STEPS: [i32; 9] = [-9000, -300, 0, 6, 7, 8, 9, 10, 9000];

@@ -4,7 +4,7 @@ use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample};
 use cluster_topk::{Logit, MaskBits};
-use cluster_topk_abi::params::Race;
+use cluster_topk_abi::sampling::Race;
 use rand::RngExt;
 use std::ops::RangeInclusive;
 

@@ -14,7 +14,7 @@ use super::{THREADS, group};
 use crate::arch::float::multiply_add;
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, opaque};
-use cluster_topk_abi::params::{Check, RoughSums, Verdict};
+use cluster_topk_abi::sampling::{Check, RoughSums, Verdict};
 use core::array::from_fn;
 
 /// With a lower [chance](Check::has_chance) the unluckiest row of a batch would take longer than a search.

@@ -1,7 +1,7 @@
 //! [`DrawRule::exponent`] without a division for each logit, and with the same weights.
 
 use crate::arch::float::multiply_add;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 /// Divides by the temperature as Markstein does: with its reciprocal, rounded correctly, one correction
 /// rounds the quotient correctly, too.

@@ -13,7 +13,8 @@ use super::steps::{Filters, Step};
 use super::vocabulary::Logits;
 use crate::arch::Scalar;
 use crate::arch::global::Global;
-use cluster_topk_abi::params::{FilterParams, FilterRule};
+use cluster_topk_abi::params::FilterParams;
+use cluster_topk_abi::sampling::FilterRule;
 
 /// # Safety
 ///

@@ -10,7 +10,8 @@ use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
 use crate::primitives::strided;
 use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::params::{HandedOver, LogSoftmaxParams, Mass, Softmax};
+use cluster_topk_abi::params::{HandedOver, LogSoftmaxParams};
+use cluster_topk_abi::sampling::{Mass, Softmax};
 
 /// # Safety
 ///

@@ -23,9 +23,9 @@
 //! | tail | the last bucket of a histogram, which has all logits that are too low for the others |
 //! | accountant | the thread of a block that computes what only one need compute |
 //! | slot | the scratch memory of one reduction |
-//! | entry, ceiling, floor, bar, contender | those of the [race](cluster_topk_abi::params::ScoreBounds) |
+//! | entry, ceiling, floor, bar, contender | those of the [race](cluster_topk_abi::sampling::ScoreBounds) |
 //! | favourite | of a thread's tokens the one with the highest ceiling |
-//! | leader, check | the first of a race; [a pass](cluster_topk_abi::params::Check) that tells whether it survives |
+//! | leader, check | the first of a race; [a pass](cluster_topk_abi::sampling::Check) that tells whether it survives |
 //! | reserve | a logit above the leader's that the same pass checks, for the next race |
 //!
 //! # Shared memory
@@ -54,7 +54,8 @@ mod walk;
 use crate::arch::global::Global;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::widened;
-use cluster_topk_abi::params::{DrawParams, DrawRule, HandedOver, Race, RowParameter};
+use cluster_topk_abi::params::{DrawParams, HandedOver, RowParameter};
+use cluster_topk_abi::sampling::{DrawRule, Race};
 use race::Leader;
 
 /// The bits of the token −1.

@@ -7,7 +7,8 @@ use super::search::is_accountant;
 use super::{floats_of, group};
 use crate::primitives::region::Region;
 use crate::primitives::segment::read;
-use cluster_topk_abi::params::{DrawRule, RowParameter, ScalarSource, SearchMemory};
+use cluster_topk_abi::params::{RowParameter, ScalarSource, SearchMemory};
+use cluster_topk_abi::sampling::DrawRule;
 
 pub(super) struct Parameters(Region<u32>);
 

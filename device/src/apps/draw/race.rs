@@ -1,4 +1,4 @@
-//! The [race](cluster_topk_abi::params::ScoreBounds) among the survivors of a row. Few of them get a score:
+//! The [race](cluster_topk_abi::sampling::ScoreBounds) among the survivors of a row. Few of them get a score:
 //!
 //! 1. Each thread finds its favourite. In a long row the first pass may do that while it waits for memory,
 //!    and then also sees the tokens that the filters remove. A later race among fewer tokens has the same
@@ -17,7 +17,8 @@ use crate::arch::thread::WARP;
 use crate::primitives::afresh;
 use crate::primitives::region::Region;
 use cluster_topk_abi::logits::{descending, number_of};
-use cluster_topk_abi::params::{DrawParams, DrawRule, Race, ScoreBounds, SearchMemory};
+use cluster_topk_abi::params::{DrawParams, SearchMemory};
+use cluster_topk_abi::sampling::{DrawRule, Race, ScoreBounds};
 use core::array::from_fn;
 
 /// Of the tokens that have been given an entry the one that leads.

@@ -14,7 +14,8 @@ use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Race};
+use cluster_topk_abi::params::DrawParams;
+use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
 
 /// This block's row.
 struct Row<'p, K> {

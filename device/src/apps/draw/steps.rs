@@ -12,7 +12,7 @@
 
 use super::apart;
 use super::search::Totals;
-use cluster_topk_abi::params::{Check, DrawRule, Limit};
+use cluster_topk_abi::sampling::{Check, DrawRule, Limit};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {

@@ -7,13 +7,12 @@
 
 use super::extent::Extent;
 use super::group::Group;
-use super::memory::{Jobs, Noted, SplitNotes, SurveyMemory};
+use super::memory::{Job, Jobs, Reader, SplitNotes, SurveyMemory};
 use super::{lane, split, thread_index};
 use crate::arch::float::{multiply_add, reciprocal};
-use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, block, warp};
-use crate::primitives::region::{ReadOnly, Region};
+use crate::primitives::region::Region;
 use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{ServingParams, ServingPlan, Span};
 use cluster_topk_abi::policy::ServingMemory;
@@ -23,27 +22,6 @@ const END: u32 = u32::MAX;
 /// Lengths are added up in units of so many keys.
 const UNIT: u32 = 1024;
 
-/// A block as one of those that read a row.
-#[derive(Clone, Copy)]
-pub(super) struct Reader {
-    pub(super) rank: u32,
-    pub(super) size: u32,
-}
-
-impl Reader {
-    pub(super) const ALONE: Self = Self { rank: 0, size: 1 };
-}
-
-/// What a block does with one row.
-#[derive(Clone, Copy)]
-pub(super) struct Job {
-    pub(super) row: u32,
-    /// Unknown unless it has been loaded. If the row is assigned by its length, one thread has done so, and
-    /// all agree about it even if lengths change.
-    pub(super) extent: Extent,
-    pub(super) reader: Reader,
-}
-
 impl Job {
     /// That of a block or a cluster that has the row of its own number.
     #[inline(always)]
@@ -51,22 +29,6 @@ impl Job {
         let Group { rank, size } = Group::<THREADS, IN_CLUSTER>::whole();
         let row = Group::<THREADS, IN_CLUSTER>::number();
         Self { row, extent, reader: Reader { rank, size } }
-    }
-}
-
-impl Noted for Job {
-    const WORDS: u32 = 4;
-
-    #[inline(always)]
-    fn store(self, words: Shared<u32>) {
-        let Self { row, extent, reader } = self;
-        words.store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.size]));
-    }
-
-    #[inline(always)]
-    fn load(words: ReadOnly<u32>) -> Self {
-        let Vec16([row, start, len, both]) = words.load16(0);
-        Self { row, extent: Extent { start, len }, reader: Reader { rank: both >> 16, size: both & 0xffff } }
     }
 }
 

@@ -19,7 +19,7 @@ use cluster_topk_abi::params::ServingParams;
 impl Outcome {
     /// The other blocks of the row are done, so this one takes all of it through the general path.
     pub(super) const LEFT_TO_THIS_BLOCK: Self = Self(4);
-    /// The block cannot hand over its candidates: see [`trouble`](super::split::trouble).
+    /// The block cannot hand over its candidates: see [`Trouble`](super::memory::Trouble).
     pub(super) const PART_IN_TROUBLE: Self = Self(5);
     /// It is the last block, and cannot select from the candidates of all in the usual way.
     pub(super) const SLAB_IN_TROUBLE: Self = Self(6);

@@ -42,10 +42,9 @@ mod split;
 use crate::arch::parameter::Parameter;
 use crate::primitives::afresh::{lane, thread_index};
 use crate::primitives::ordered_key::Key;
-use assign::{Job, Reader};
 use cluster_topk_abi::params::{FastFlags, ServingParams};
 use extent::Extent;
-use memory::{BlockMemory, Jobs};
+use memory::{BlockMemory, Job, Jobs, Reader};
 
 /// Whether this build is of the ascending form.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");

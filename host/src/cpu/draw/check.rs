@@ -4,7 +4,7 @@ use super::{BLOCK, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::params::{Check, RoughSums, Verdict};
+use cluster_topk_abi::sampling::{Check, RoughSums, Verdict};
 
 /// The logits that are added side by side.
 const LANES: usize = 16;

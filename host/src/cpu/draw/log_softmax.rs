@@ -3,7 +3,7 @@
 use super::{BLOCK, Largest, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::logit::Logit;
-use cluster_topk_abi::params::{LogSoftmax, MOST_TERMS, Mass, Softmax};
+use cluster_topk_abi::sampling::{LogSoftmax, MOST_TERMS, Mass, Softmax};
 
 impl<K: Logit> Vocabulary<'_, K> {
     /// The log-softmax of the row. `best` is its largest logit if that is known, and takes a pass otherwise.

@@ -17,7 +17,7 @@ use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::strided::read_strided;
 use crate::logit::{Logit, largest, widen};
 use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
+use cluster_topk_abi::sampling::{DrawRule, FilterRule, Mass};
 
 /// So many logits are widened at a time. It is a multiple of the 32 that a word of a mask stands for.
 const BLOCK: usize = 512;

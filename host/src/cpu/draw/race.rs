@@ -3,7 +3,7 @@
 use super::{BLOCK, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::logit::{Logit, largest};
-use cluster_topk_abi::params::{DrawRule, Race, ScoreBounds};
+use cluster_topk_abi::sampling::{DrawRule, Race, ScoreBounds};
 use fearless_simd::{SimdBase, SimdMask, f32x16};
 
 /// The tokens whose ceilings are computed at once. Each has a bit of a `u64`.

@@ -4,7 +4,7 @@ use super::sorted::Weights;
 use super::{RowRace, Search, Sorted, Vocabulary};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::params::{Check, DrawRule, Mass};
+use cluster_topk_abi::sampling::{Check, DrawRule, Mass};
 
 /// A row takes 1 − ln(chance) races in the mean. With a lower chance a search is faster.
 const LEAST_CHANCE: f32 = 0.2;

@@ -7,7 +7,7 @@ use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
 use cluster_topk_abi::logits::{descending, is_possible};
-use cluster_topk_abi::params::{DrawRule, FilterRule, Limit, Mass, Sums};
+use cluster_topk_abi::sampling::{DrawRule, FilterRule, Limit, Mass, Sums};
 
 /// The bits of a float's fraction. Its significand has one more.
 const FRACTION: u32 = f32::MANTISSA_DIGITS - 1;

@@ -6,7 +6,7 @@ use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
 use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::params::{DrawRule, Mass, Race};
+use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
 use core::array::from_fn;
 
 /// The candidates that are computed at once.

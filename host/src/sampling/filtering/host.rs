@@ -14,7 +14,7 @@ use crate::sampling::best::Best;
 use crate::sampling::rule::RowRule;
 use crate::segments::Segments;
 use cluster_topk_abi::logits::{descending, is_possible};
-use cluster_topk_abi::params::{DrawRule, FilterRule, Mass};
+use cluster_topk_abi::sampling::{DrawRule, FilterRule, Mass};
 use std::sync::OnceLock;
 
 /// The rule of a row, and the place of its last survivor.

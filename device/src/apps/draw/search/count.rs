@@ -14,7 +14,7 @@ use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block};
 use crate::primitives::afresh;
 use cluster_topk_abi::logits::{exp, is_possible};
-use cluster_topk_abi::params::{DrawRule, Limit};
+use cluster_topk_abi::sampling::{DrawRule, Limit};
 use core::array::from_fn;
 
 /// A bucket up to which more than `k` tokens count, by the best logit of each thread; or the [`TAIL`].

@@ -10,7 +10,7 @@ use crate::apps::draw::interval::Interval;
 use crate::apps::draw::slots::GroupSlot;
 use crate::apps::draw::walk::{Tiles, aligned};
 use crate::arch::Scalar;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 // The parts of an interval are buckets of a histogram.
 const _: () = assert!(Interval::PARTS <= TAIL);

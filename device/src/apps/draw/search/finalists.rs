@@ -4,7 +4,8 @@ use super::target::Target;
 use crate::arch::block;
 use crate::primitives::afresh;
 use crate::primitives::region::Region;
-use cluster_topk_abi::params::{Mass, SearchMemory, Sums};
+use cluster_topk_abi::params::SearchMemory;
+use cluster_topk_abi::sampling::{Mass, Sums};
 
 pub(super) struct Finalists {
     /// The place and the units of each.

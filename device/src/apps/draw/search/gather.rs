@@ -9,7 +9,7 @@ use crate::apps::draw::walk::Tiles;
 use crate::arch::Scalar;
 use crate::arch::float::multiply_add;
 use crate::arch::thread::WARP;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 /// Whether [`gather`] can find the tokens of a bucket, and may have room for them.
 #[inline(always)]

@@ -13,7 +13,8 @@ use crate::arch::{block, opaque};
 use crate::primitives::afresh;
 use crate::primitives::region::Region;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
+use cluster_topk_abi::params::SearchMemory;
+use cluster_topk_abi::sampling::{Limit, Mass, Sums};
 use core::array::from_fn;
 
 /// The buckets of the run from this one on count as one. Most logits of a language model lie there, and

@@ -1,4 +1,4 @@
-//! The [places](cluster_topk_abi::params::DrawRule::place) of the tokens that a search has left, in shared
+//! The [places](cluster_topk_abi::sampling::DrawRule::place) of the tokens that a search has left, in shared
 //! memory and in any order. Each block of a [group] fills a part of its list, and copies that to the others.
 
 use super::span::Span;

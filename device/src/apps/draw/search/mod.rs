@@ -39,7 +39,7 @@ use super::vocabulary::{Extremes, Logits};
 use super::walk::{Tiles, aligned};
 use super::{THREADS, group};
 use crate::arch::Scalar;
-use cluster_topk_abi::params::{DrawRule, Limit, Mass};
+use cluster_topk_abi::sampling::{DrawRule, Limit, Mass};
 use core::mem::replace;
 use finalists::Finalists;
 use histogram::{Histogram, TAIL};

@@ -8,7 +8,8 @@ use super::span::Span;
 use super::target::Target;
 use crate::apps::draw::slots::BlockSlot;
 use crate::arch::{Scalar, block, opaque};
-use cluster_topk_abi::params::{DrawRule, SearchMemory};
+use cluster_topk_abi::params::SearchMemory;
+use cluster_topk_abi::sampling::DrawRule;
 
 // The parts of a span are buckets of a histogram.
 const _: () = assert!(Span::PARTS <= TAIL);

@@ -8,7 +8,7 @@ use crate::apps::draw::vocabulary::{Extremes, Logits};
 use crate::apps::draw::walk::Tiles;
 use crate::arch::Scalar;
 use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 /// The tokens that top-k counts.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use crate::apps::draw::THREADS;
 use crate::apps::draw::slots::{BlockSlot, least_of_lanes};
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::sampling::DrawRule;
 
 /// The places from `first` to `last`.
 #[derive(Clone, Copy)]

@@ -3,7 +3,8 @@
 
 use super::totals::{load_mass, store_mass};
 use crate::primitives::region::Region;
-use cluster_topk_abi::params::{Limit, Mass, SearchMemory, Sums};
+use cluster_topk_abi::params::SearchMemory;
+use cluster_topk_abi::sampling::{Limit, Mass, Sums};
 
 /// A bucket of a histogram.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use crate::arch::thread::WARP;
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, block, opaque};
 use crate::primitives::afresh;
-use cluster_topk_abi::params::{DrawRule, Sums};
+use cluster_topk_abi::sampling::{DrawRule, Sums};
 
 /// [Ends](Target::end_at) the search at the token that holds the limit, if the tokens that are left are those
 /// with this logit. If logits have changed, there may be none, and the token is −1.

@@ -5,7 +5,8 @@ use crate::apps::draw::THREADS;
 use crate::arch::shared::Shared;
 use crate::primitives::afresh;
 use crate::primitives::region::{ReadOnly, Region};
-use cluster_topk_abi::params::{DrawRule, Mass, SearchMemory};
+use cluster_topk_abi::params::SearchMemory;
+use cluster_topk_abi::sampling::{DrawRule, Mass};
 
 /// Whether this is the block's *accountant*: the thread that keeps the [`Totals`] and computes the limits.
 /// Its warp has the fewest logits.

@@ -9,7 +9,8 @@ use super::row::{Marks, Row};
 use super::team::any_team;
 use crate::apps::draw::interval::Interval;
 use crate::arch::warp::{self, ALL};
-use cluster_topk_abi::params::{DrawRule, Limit, Mass, Selections, Sums, Teams};
+use cluster_topk_abi::params::Teams;
+use cluster_topk_abi::sampling::{DrawRule, Limit, Mass, Selections, Sums};
 
 /// The rounds between two shrinkings. At first there are as many more as would part evenly spaced logits.
 const ROUNDS: u32 = 3;

@@ -21,9 +21,9 @@ use crate::primitives::segment::read;
 use crate::primitives::strided;
 use bisection::{Bisection, ties_behind};
 use cluster_topk_abi::params::{
-    DrawRule, FilterRule, Race, ShortDrawParams, ShortFilterParams, ShortLogSoftmaxParams, ShortParams,
-    Teams, Vocabulary,
+    ShortDrawParams, ShortFilterParams, ShortLogSoftmaxParams, ShortParams, Teams, Vocabulary,
 };
+use cluster_topk_abi::sampling::{DrawRule, FilterRule, Race};
 use core::array::from_fn;
 use row::Row;
 use team::{Team, any_team};

@@ -7,7 +7,8 @@ use crate::apps::draw::race::{Leader, Prospect};
 use crate::apps::draw::vocabulary::Logits;
 use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::logits::{descending, exp, number_of};
-use cluster_topk_abi::params::{DrawRule, Mass, Race, ScoreBounds, Softmax, Sums, Teams};
+use cluster_topk_abi::params::Teams;
+use cluster_topk_abi::sampling::{DrawRule, Mass, Race, ScoreBounds, Softmax, Sums};
 use core::array::from_fn;
 
 const ITEMS: usize = Teams::ITEMS as usize;

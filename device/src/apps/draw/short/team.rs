@@ -3,7 +3,8 @@
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
 use crate::arch::{block, opaque, shared::Shared};
-use cluster_topk_abi::params::{Mass, Teams};
+use cluster_topk_abi::params::Teams;
+use cluster_topk_abi::sampling::Mass;
 use core::array::from_fn;
 use core::cell::Cell;
 

@@ -1,31 +1,11 @@
 //! The shared memory of the [sort](super::sorted) that follows the fast path. The paths have layouts of their
 //! own.
 
-use super::row::NotedRow;
 use super::sample_sort::STEP;
-use super::sorted::Gathering;
 use crate::primitives::region::Region;
-use crate::select::serving::memory::{Area, Note, region};
+use crate::select::serving::memory::{Area, region};
 use crate::stages::sort::{ITEMS, SortBuffer};
 use cluster_topk_abi::params::{FastRows, Span};
-
-/// The arguments of the sort. A kernel has several copies of the paths and one of the sort, and no registers
-/// to pass them in.
-pub(in crate::select::serving) struct SortNotes {
-    /// The path for long rows reads it, too, once it has found the splitter.
-    pub(super) row: Note<NotedRow>,
-    pub(super) gathering: Note<Gathering>,
-}
-
-impl SortNotes {
-    /// # Safety
-    ///
-    /// As for [`Area::take`].
-    #[inline(always)]
-    pub(in crate::select::serving) const unsafe fn new(area: &mut Area) -> Self {
-        Self { row: area.note(), gathering: area.note() }
-    }
-}
 
 pub(super) struct SortMemory {
     pub(super) items: Region<u64>,

@@ -18,17 +18,15 @@ mod short;
 mod sorted;
 
 use super::Outcome;
-use super::assign::Job;
 use super::extent::Extent;
 use super::group::Group;
 use super::lanes::in_each_lane;
-use super::memory::BlockMemory;
+use super::memory::{BlockMemory, Job};
 use crate::arch::begin_stage;
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
 pub(super) use long::note_trouble;
-pub(super) use memory::SortNotes;
 use row::Row;
 pub(super) use row::ordered_of_signed;
 pub(super) use sorted::write_sorted;

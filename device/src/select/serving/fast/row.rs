@@ -3,7 +3,7 @@
 //! It is read in [vectors](crate::primitives::vectors), and may have a head.
 
 use super::super::extent::Extent;
-use super::super::memory::{Note, Noted};
+use super::super::memory::{Note, NotedRow};
 use super::super::rank::item_of;
 use crate::arch::float::multiply_add;
 use crate::arch::global::Global;
@@ -42,23 +42,6 @@ pub(in super::super) fn ordered_of_signed<K: Key>(key: f32, params: &ServingPara
     params
         .order
         .ordered(bits_of(key_of_number::<K>(number, K::BYTES == 2 && has.contains(FastFlags::HALVES))))
-}
-
-/// What a [noted](Row::note) row keeps: its number, start, length and number in the row map.
-pub(super) struct NotedRow([u32; 4]);
-
-impl Noted for NotedRow {
-    const WORDS: u32 = 4;
-
-    #[inline(always)]
-    fn store(self, words: Shared<u32>) {
-        words.store16(0, Vec16(self.0));
-    }
-
-    #[inline(always)]
-    fn load(words: ReadOnly<u32>) -> Self {
-        Self(words.load16(0).0)
-    }
 }
 
 #[derive(Clone, Copy)]

@@ -6,13 +6,13 @@
 //! but sorted by their index. So the splitter's items have the former, and all others the latter.
 
 use super::super::group::Group;
-use super::super::memory::{Exchange, Note, Noted};
+use super::super::memory::{Exchange, Gathering, Note, NotedRow, SortNotes};
 use super::super::rank::{each_winner, item_of};
 use super::super::thread_index;
 use super::Outcome;
-use super::memory::{SortMemory, SortNotes};
+use super::memory::SortMemory;
 use super::output::Item;
-use super::row::{NotedRow, Row, key_of};
+use super::row::{Row, key_of};
 use super::sample_sort::{self, SampleSort};
 use crate::arch::compare::count_if_less;
 use crate::arch::parameter::Parameter;
@@ -39,31 +39,6 @@ const _: () = assert!(
     COMPARED + AT_ONCE <= ServingMemory::BEYOND_SELECTED
         && FastRows::RANKED <= ServingMemory::BEYOND_SELECTED
 );
-
-/// The items that the leader gets.
-#[derive(Clone, Copy)]
-pub(super) struct Gathering {
-    /// The keys that are better than the splitter.
-    pub(super) better: u32,
-    /// The splitter's, and how many of them are selected.
-    pub(super) count: u32,
-    pub(super) wanted: u32,
-}
-
-impl Noted for Gathering {
-    const WORDS: u32 = 4;
-
-    #[inline(always)]
-    fn store(self, words: Shared<u32>) {
-        words.store16(0, Vec16([self.better, self.count, self.wanted, 0]));
-    }
-
-    #[inline(always)]
-    fn load(words: ReadOnly<u32>) -> Self {
-        let Vec16([better, count, wanted, _]) = words.load16(0);
-        Self { better, count, wanted }
-    }
-}
 
 impl Gathering {
     /// Ends the gathering, and notes it for [`write_sorted`]. Only the leader goes on.

@@ -3,25 +3,12 @@
 use super::super::memory::{Area, ClusterSums, Note, clear, region};
 use super::super::split::CandidateCounts;
 use super::buckets::Buckets;
-use super::{best, bound, place, thread_index};
+use super::{best, bound, thread_index};
 use crate::arch::thread::WARP;
 use crate::primitives::region::Region;
 use crate::stages::sort::{ITEMS, SortBuffer};
 use cluster_topk_abi::params::{GeneralSpans, ServingPlan};
 use cluster_topk_abi::policy::ServingMemory;
-
-/// The words that say [where a row lies](place).
-pub(in super::super) struct Place(pub(super) Region<u32>);
-
-impl Place {
-    /// # Safety
-    ///
-    /// As for [`Area::take`].
-    #[inline(always)]
-    pub(in super::super) const unsafe fn new(area: &mut Area) -> Self {
-        Self(area.take(place::WORDS))
-    }
-}
 
 pub(super) struct Memory {
     pub(super) counts: Counts,

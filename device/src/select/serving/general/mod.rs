@@ -35,9 +35,8 @@ mod split;
 mod stream;
 mod write;
 
-use super::assign::{Job, Reader};
 use super::group::Group;
-use super::memory::{BlockMemory, Exchange, SplitNotes};
+use super::memory::{BlockMemory, Exchange, Job, Place, Reader, SplitNotes};
 use super::split::CandidateCounts;
 use super::{IS_ASCENDING, Outcome, lane, thread_index};
 use crate::arch::parameter::Parameter;
@@ -52,7 +51,6 @@ use core::ops::ControlFlow;
 use fill::Slots;
 use list::Listed;
 use memory::Memory;
-pub(super) use memory::Place;
 use place::Method;
 use search::Splitter;
 

@@ -1,10 +1,10 @@
 //! Where a row lies, and how it is read: a few words of shared memory. One thread computes them. Each step
 //! loads what it needs of them, so that no step takes registers from another.
 
-use super::super::assign::{Job, Reader};
 use super::super::group::Group;
+use super::super::memory::{Job, Place, Reader};
+use super::Row;
 use super::fill::Vectors;
-use super::{Place, Row};
 use crate::arch::Vec16;
 use crate::primitives::options::{Mask, table_row};
 use crate::primitives::ordered_key::Key;
@@ -29,7 +29,6 @@ const HAS_MASK: u32 = 18;
 const ARE_VECTORS_WHOLE: u32 = 19;
 /// The number of the row.
 const NUMBER: u32 = 20;
-pub(super) const WORDS: u32 = 24;
 
 /// How a block selects from a row. It passes through shared memory, so it is a word.
 #[derive(Clone, Copy, PartialEq, Eq)]

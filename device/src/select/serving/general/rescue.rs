@@ -1,4 +1,4 @@
-//! The rescue of a [split row](super::super::split) that is in [trouble](super::super::split::trouble). It
+//! The rescue of a [split row](super::super::split) that is in [trouble](Trouble). It
 //! keeps the [`Best`] items of up to three sources in turn, of which none is the whole row:
 //!
 //! ```text
@@ -12,9 +12,9 @@
 use super::super::Outcome;
 use super::super::assign::Reader;
 use super::super::fast::ordered_of_signed;
-use super::super::memory::SplitNotes;
+use super::super::memory::{Pieces, SplitNotes, Trouble};
 use super::super::rank::item_of;
-use super::super::split::trouble::{NEAR_KEYS_OF_THREAD, Pieces, Trouble};
+use super::super::split::NEAR_KEYS_OF_THREAD;
 use super::super::split::{self, NOT_LAST, TOO_MANY, halves_of, ordered_entry, place_in_round};
 use super::best::{Best, NO_ITEM};
 use super::fill::load_key;

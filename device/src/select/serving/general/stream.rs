@@ -3,9 +3,9 @@
 //! The [rings](super::super::ring) lie behind the candidates: one buffer in each half of the slots.
 
 use super::super::keys::{BATCH, each_bit};
+use super::super::memory::{Pieces, Trouble};
 use super::super::ring::{TURN, WORDS_OF_LANE, request};
 use super::super::split::place_in_round;
-use super::super::split::trouble::{Pieces, Trouble};
 use super::candidates::Keeper;
 use super::fill::Vectors;
 use super::marks::KeyTest;

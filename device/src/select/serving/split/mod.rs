@@ -4,7 +4,7 @@
 //! The others have left by then, so the last block should not find that it needs the row again:
 //!
 //! * If a bound is too tight, the slab lacks items. So the blocks first [check their sample](trust).
-//! * If it is too loose, or a block meets a NaN on the fast path, that block is in [`trouble`]. It selects
+//! * If it is too loose, or a block meets a NaN on the fast path, that block is in [trouble](super::memory::Trouble). It selects
 //!   from its own pieces, and hands over at most `k` items. The slab has room for that. A row whose first
 //!   sample was in doubt gets a sparser second one, which is too loose in up to about one such row of 100, by
 //!   estimate.
@@ -16,11 +16,9 @@
 //! its blocks disagree about who is last, so none of them can be trusted to clear the tally. Each slab
 //! therefore has two. Launches use them in turn, and each clears those of the next.
 
-pub(super) mod trouble;
 pub(super) mod trust;
 
-use super::assign::Reader;
-use super::memory::SplitNotes;
+use super::memory::{Reader, SplitNotes};
 use super::runs::drawn;
 use super::{lane, thread_index};
 use crate::arch::global::Global;
@@ -35,6 +33,9 @@ const TAKEN: u64 = 0;
 /// That of the blocks that have finished, plus their candidates times [`CANDIDATE`].
 const FINISHED: u64 = 1;
 const CANDIDATE: u32 = ServingPlan::MAX_PARTS + 1;
+/// How far from the preferred end of a row its ties are looked for, for each thread of a block.
+pub(super) const NEAR_KEYS_OF_THREAD: u32 = 48;
+
 /// What a block in trouble reports: more than any slots hold.
 pub(super) const TOO_MANY: u32 = u32::MAX / CANDIDATE / CANDIDATE;
 /// What [`hand_over`] returns in all blocks but the last.

@@ -2,7 +2,6 @@
 
 use super::super::Outcome;
 use super::super::row::value_of;
-use super::super::sorted::Gathering;
 use super::LongRow;
 use super::batch::{Decided, WITH_KEYS, places};
 use super::memory::Memory;
@@ -10,7 +9,7 @@ use super::verdict::Splitter;
 use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
 use crate::select::serving::lanes::take_places;
-use crate::select::serving::memory::Note;
+use crate::select::serving::memory::{Gathering, Note};
 use crate::select::serving::rank::item_of;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {

@@ -23,7 +23,7 @@ use crate::select::serving::group::Group;
 use crate::select::serving::keys::Extremes;
 use crate::select::serving::memory::Exchange;
 use crate::select::serving::runs::drawn;
-use crate::select::serving::split::trouble::NEAR_KEYS_OF_THREAD;
+use crate::select::serving::split::NEAR_KEYS_OF_THREAD;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::FastFlags;
 use cluster_topk_abi::scrambled;

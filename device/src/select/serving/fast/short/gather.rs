@@ -1,8 +1,6 @@
 //! The end of the path for a row in registers, if its items are [sorted](super::super::sorted).
 
 use super::super::Outcome;
-use super::super::memory::SortNotes;
-use super::super::sorted::Gathering;
 use super::Decided;
 use super::memory::Counts;
 use super::tile::Tile;
@@ -11,6 +9,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::Region;
 use crate::select::serving::keys::each_bit;
 use crate::select::serving::lanes::take_places;
+use crate::select::serving::memory::{Gathering, SortNotes};
 use crate::select::serving::rank::item_of;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {

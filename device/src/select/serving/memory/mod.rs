@@ -19,10 +19,10 @@
 //! does not fit its area does not compile. The regions that depend on the call are made of [`Span`]s,
 //! which the test `map_of_plans` checks.
 
-use super::assign::Job;
-use super::fast::SortNotes;
-use super::general::Place;
-use super::split::trouble::Trouble;
+mod notes;
+
+pub(super) use notes::{Gathering, Job, NotedRow, Pieces, Place, Reader, SortNotes, Trouble};
+
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Scalar, Vec16};

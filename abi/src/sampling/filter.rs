@@ -1,4 +1,6 @@
-use super::{DrawRule, Limit, Mass, RowParameter, ScalarSource, Selections, Sums, Vocabulary};
+//! The filters on their own, without a draw.
+
+use super::{DrawRule, Limit, Mass, Selections, Sums};
 
 /// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
 #[derive(Clone, Copy, Debug)]
@@ -81,30 +83,4 @@ impl FilterRule {
     pub const fn keeps(self, logit: f32, token: u32, last: u64) -> bool {
         DrawRule::is_within(logit, token, last) & self.draw.admits(logit)
     }
-}
-
-/// Parameters of the kernels that filter logits. [`SearchMemory`](super::SearchMemory) has their launch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(C)]
-pub struct FilterParams {
-    /// The logits.
-    pub vocabulary: Vocabulary,
-    /// Device address of the filtered rows. They are the logits themselves, or share no byte with them.
-    pub out: u64,
-    /// Elements from one of them to the next.
-    pub out_pitch: u64,
-    /// The [candidates](DrawRule::candidates) of a row.
-    pub k: ScalarSource,
-    /// Temperature, min-p and top-p.
-    pub floats: [RowParameter; 3],
-    /// The upper bound of `k`.
-    pub max_k: u32,
-    /// See [`FilterRule`]: 0 or 1.
-    pub keeps_ties: u32,
-    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
-    pub is_bf16: u32,
-    /// The bits of −∞.
-    pub impossible: u32,
-    /// Whether top-p is a share of the whole vocabulary, 0 or 1.
-    pub is_top_p_of_vocabulary: u64,
 }

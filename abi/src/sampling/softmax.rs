@@ -12,7 +12,7 @@
 //! * Rounding 2^26 terms to fixed point changes the sum, which is at least 1, by less than 1e-6.
 //! * The logarithm of the sum and the last subtraction are carried out in pairs of floats.
 
-use super::{DrawRule, HandedOver, Mass, RowParameter, SearchMemory, Vocabulary};
+use super::{DrawRule, Mass};
 use crate::logits::{is_possible, ln_in_parts};
 use core::f32::consts::LOG2_E;
 
@@ -161,44 +161,4 @@ const fn exact_sum(one: f32, other: f32) -> Pair {
 fn divided([high, low]: Pair, divisor: f32, multiply_add: impl Fn(f32, f32, f32) -> f32) -> Pair {
     let quotient = high / divisor;
     [quotient, (multiply_add(-quotient, divisor, high) + low) / divisor]
-}
-
-/// Parameters of the kernels that write log-probabilities behind a selection or a draw.
-///
-/// That for long rows is launched with [`SHARED_BYTES`](Self::SHARED_BYTES), and a block or a cluster of
-/// [`DrawParams::THREADS`](super::DrawParams::THREADS) for each row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(C)]
-pub struct LogSoftmaxParams {
-    /// The logits.
-    pub vocabulary: Vocabulary,
-    /// As [`DrawParams::ids`](super::DrawParams::ids). They only say which places are empty.
-    pub ids: u64,
-    /// Elements from the ids of a row to the next one's.
-    pub id_pitch: u64,
-    /// An `f32`.
-    pub temperature: RowParameter,
-    /// Device address of `k` tokens for each row. Those whose logit is impossible become −1.
-    pub tokens: u64,
-    /// Device address of their log-probabilities, as many `f32`.
-    pub log_probabilities: u64,
-    /// Device address of an `f32` for each row; 0 if the log-sum-exps are not wanted.
-    pub log_sum_exps: u64,
-    /// The tokens of a row. It is 1 behind a draw.
-    pub k: u32,
-    /// The 32-bit words of a token, 1 or 2.
-    pub token_words: u32,
-    /// What has been added to each token's column.
-    pub first_id: u32,
-    /// What a draw has left in `log_probabilities`. Otherwise the tokens are sorted, the best first.
-    pub handed_over: HandedOver,
-    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
-    pub is_bf16: u32,
-    /// Zero.
-    pub reserved: u32,
-}
-
-impl LogSoftmaxParams {
-    /// The dynamic shared memory of a block: its reductions, and the exchanges within its cluster.
-    pub const SHARED_BYTES: u32 = SearchMemory::HISTOGRAMS;
 }
