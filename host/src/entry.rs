@@ -11,7 +11,7 @@ use crate::segments::IntoSegments;
 
 /// Selects the `k` largest keys of each segment.
 ///
-/// [`select`] describes the output rows.
+/// See [`select`] for the layout and padding of the output.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -28,12 +28,11 @@ pub fn max_keys<'i, 'o, G: IntoSegments<'i>>(
     select(Direction::Largest, segments, k).keys(keys_out)
 }
 
-/// Selects the `k` largest keys of each segment, and their payloads.
+/// Selects the `k` largest keys of each segment, together with their payloads.
 ///
-/// [`select`] describes the output rows.
-///
-/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To
-/// get indices use [`max_keys_and_indices`], which reads no payloads.
+/// `values[i]` is the payload of element `i` of the key buffer, so `values` must cover every segment. If you
+/// only need indices, use [`max_keys_and_indices`], which reads no payloads. See [`select`] for the layout
+/// and padding of the outputs.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -53,9 +52,9 @@ pub fn max_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
     select(Direction::Largest, segments, k).pairs(values, keys_out, values_out)
 }
 
-/// Selects the indices of the `k` largest keys of each segment, counted from the start of their segment.
+/// Selects the indices of the `k` largest keys of each segment.
 ///
-/// [`select`] describes the output rows.
+/// Indices are relative to the start of the segment. See [`select`] for the layout and padding of the output.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -72,9 +71,10 @@ pub fn max_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     select(Direction::Largest, segments, k).indices(indices_out)
 }
 
-/// Selects the `k` largest keys of each segment and their indices, counted from the start of their segment.
+/// Selects the `k` largest keys of each segment, together with their indices.
 ///
-/// [`select`] describes the output rows.
+/// Indices are relative to the start of the segment. See [`select`] for the layout and padding of the
+/// outputs.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -94,7 +94,7 @@ pub fn max_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
 
 /// Selects the `k` smallest keys of each segment.
 ///
-/// [`select`] describes the output rows.
+/// See [`select`] for the layout and padding of the output.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -111,12 +111,11 @@ pub fn min_keys<'i, 'o, G: IntoSegments<'i>>(
     select(Direction::Smallest, segments, k).keys(keys_out)
 }
 
-/// Selects the `k` smallest keys of each segment, and their payloads.
+/// Selects the `k` smallest keys of each segment, together with their payloads.
 ///
-/// [`select`] describes the output rows.
-///
-/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To
-/// get indices use [`min_keys_and_indices`], which reads no payloads.
+/// `values[i]` is the payload of element `i` of the key buffer, so `values` must cover every segment. If you
+/// only need indices, use [`min_keys_and_indices`], which reads no payloads. See [`select`] for the layout
+/// and padding of the outputs.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -136,9 +135,9 @@ pub fn min_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
     select(Direction::Smallest, segments, k).pairs(values, keys_out, values_out)
 }
 
-/// Selects the indices of the `k` smallest keys of each segment, counted from the start of their segment.
+/// Selects the indices of the `k` smallest keys of each segment.
 ///
-/// [`select`] describes the output rows.
+/// Indices are relative to the start of the segment. See [`select`] for the layout and padding of the output.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -155,9 +154,10 @@ pub fn min_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     select(Direction::Smallest, segments, k).indices(indices_out)
 }
 
-/// Selects the `k` smallest keys of each segment and their indices, counted from the start of their segment.
+/// Selects the `k` smallest keys of each segment, together with their indices.
 ///
-/// [`select`] describes the output rows.
+/// Indices are relative to the start of the segment. See [`select`] for the layout and padding of the
+/// outputs.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -175,10 +175,9 @@ pub fn min_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     select(Direction::Smallest, segments, k).keys_and_indices(keys_out, indices_out)
 }
 
-/// Writes the `k`-th largest key of each segment, one element per segment, and no items.
+/// Finds the `k`-th largest key of each segment, without writing the top `k` items.
 ///
-/// If a segment has fewer than `k` keys, its smallest is written; for an empty segment, nothing. See
-/// [`kth_keys`](Request::kth_keys).
+/// The output has one element per segment.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -187,6 +186,9 @@ pub fn min_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
 /// assert_eq!(kth, [4, 6]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// If a segment has fewer than `k` keys, the result is its smallest key. Nothing is written for an empty
+/// segment. See [`kth_keys`](Request::kth_keys) for details.
 pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
     segments: G,
     k: impl KArg<'i, G::Memory>,
@@ -195,10 +197,9 @@ pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
     select(Direction::Largest, segments, k).kth(kth_keys)
 }
 
-/// Writes the `k`-th smallest key of each segment, one element per segment, and no items.
+/// Finds the `k`-th smallest key of each segment, without writing the top `k` items.
 ///
-/// If a segment has fewer than `k` keys, its largest is written; for an empty segment, nothing. See
-/// [`kth_keys`](Request::kth_keys).
+/// The output has one element per segment.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -207,6 +208,9 @@ pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
 /// assert_eq!(kth, [1, 2]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// If a segment has fewer than `k` keys, the result is its largest key. Nothing is written for an empty
+/// segment. See [`kth_keys`](Request::kth_keys) for details.
 pub fn kth_smallest<'i, 'o, G: IntoSegments<'i>>(
     segments: G,
     k: impl KArg<'i, G::Memory>,

@@ -10,10 +10,10 @@ use crate::request::Request;
 use crate::requirement::Requirements;
 
 impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemory, S, O> {
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into. Each launch of the
-    /// graph selects from what the buffers hold then.
+    /// Records the call into the CUDA graph that is being captured on the engine's stream.
     ///
-    /// [`prepare`](Self::prepare) loads the kernels, which a capture does not allow.
+    /// Each launch of the graph reads the current contents of the buffers. Kernels cannot be loaded during a
+    /// capture, so call [`prepare`](Self::prepare) first.
     ///
     /// ```no_run
     /// use cluster_topk::cudarc::driver::{CudaContext, sys};
@@ -42,17 +42,22 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run); [`Error::NotCapturing`]; [`Error::NotPrepared`];
-    /// [`Error::TrackedUnderCapture`] where cudarc tracks events, as it does in a context with several
-    /// streams unless told not to.
+    /// Returns the errors of [`run`](Self::run), and:
+    ///
+    /// * [`Error::NotCapturing`] if the stream is not being captured.
+    /// * [`Error::NotPrepared`] if the kernels have not been loaded.
+    /// * [`Error::TrackedUnderCapture`] if cudarc is tracking events, which it does by default in a context
+    ///   with several streams.
     ///
     /// # Safety
     ///
-    /// Until the last launch of the graph, and of every graph that it becomes part of, has completed:
+    /// The following must hold until the last launch of the graph, and of any graph that contains it, has
+    /// completed:
     ///
-    /// * the engine or a clone of it exists, since it keeps the kernels loaded;
-    /// * all buffers of the call exist, the workspace included;
-    /// * nothing writes the inputs or uses the outputs and the workspace while a launch is under way.
+    /// * The engine or one of its clones stays alive, because it keeps the kernels loaded.
+    /// * All buffers of the call stay alive, including the workspace.
+    /// * While the graph is running, nothing else writes the inputs, or reads or writes the outputs or the
+    ///   workspace.
     #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error>
     where

@@ -10,11 +10,11 @@ use crate::plan::Plan;
 use crate::request::Request;
 use crate::requirement::Requirements;
 
-/// A call that an environment of type `V` can run, with a workspace that lives for `'w`: a [`Request`], or a
-/// job of [`sampling`](crate::sampling), [`routing`](crate::routing), [`merging`](crate::merging),
-/// [`sparsity`](crate::sparsity) or [`packing`](crate::packing). Sealed.
+/// The methods that all operations of this crate share, such as `plan` and `run`.
 ///
-/// The methods mean what those of [`Request`] do, and have their errors. Code for any job is written once:
+/// [`Request`] implements this trait, and so do the operations in [`sampling`](crate::sampling),
+/// [`routing`](crate::routing), [`merging`](crate::merging), [`sparsity`](crate::sparsity) and
+/// [`packing`](crate::packing). Use it to write code that works with any of them:
 ///
 /// ```
 /// use cluster_topk::sampling::{Draw, sample};
@@ -30,44 +30,50 @@ use crate::requirement::Requirements;
 /// assert_eq!((best, token), ([1], [1]));
 /// # Ok::<(), Error>(())
 /// ```
+///
+/// The methods behave like the methods of [`Request`] with the same names, and return the same errors. `V` is
+/// the type of the environment, and `'w` is the lifetime of the workspace. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no job for the environment `{V}`",
     note = "the CPU engine and `best_available` take slices, vectors and arrays; the GPU engine takes cudarc's slices and views"
 )]
 #[allow(clippy::missing_errors_doc, reason = "those of `Request`")]
 pub trait Job<'w, V>: Sized + Sealed<V> {
-    /// Where its buffers are.
+    /// The kind of memory that holds the job's buffers.
     type Memory: Memory;
 
-    /// What [`run`](Self::run) would do, and why. For a job with several selections it is the plan of the
-    /// first. It assumes the [whole workspace](Self::workspace_bytes): with less, a selection takes slower
-    /// kernels if these fit.
+    /// Describes what [`run`](Self::run) would do, and why.
+    ///
+    /// If the job consists of several selections, this is the plan of the first one. The plan assumes a
+    /// workspace of the [full size](Self::workspace_bytes). With a smaller workspace, a selection falls back
+    /// to slower kernels if any fit.
     fn plan(&self, env: &V) -> Result<Plan, Error>;
 
-    /// The size of the [workspace](Self::workspace) in bytes. Buffers in host memory need none.
+    /// Returns the size of the [workspace](Self::workspace) in bytes. Jobs on host memory need none.
     fn workspace_bytes(&self, env: &V) -> Result<usize, Error> {
         self.plan(env).map(|_| 0)
     }
 
-    /// Provides the workspace.
+    /// Provides scratch memory for the job.
     #[must_use]
     fn workspace(self, bytes: impl Output<'w, Elem = u8, Memory = Self::Memory>) -> Self;
 
-    /// Loads the kernels, so that no later call has to load one, and the job can be captured.
+    /// Loads the job's kernels in advance. This is required before the job is captured into a CUDA graph.
     fn prepare(&self, env: &V) -> Result<(), Error> {
         self.plan(env).map(drop)
     }
 
-    /// Does the work, or on the GPU engine enqueues it.
+    /// Runs the job. The GPU engine returns as soon as the work is enqueued.
     fn run(self, env: &V) -> Result<(), Error>;
 
-    /// Adds the job to the CUDA graph that the stream of the GPU engine is being captured into. Other engines
-    /// give [`Error::NotCapturing`].
+    /// Records the job into the CUDA graph that is being captured on the engine's stream.
+    ///
+    /// Engines other than the GPU engine return [`Error::NotCapturing`].
     ///
     /// # Safety
     ///
-    /// Until the last launch of the graph has completed, the engine and all buffers exist, and nothing else
-    /// writes the inputs or uses the outputs and the workspace during a launch.
+    /// The engine and all buffers must stay alive until the last launch of the graph has completed. While the
+    /// graph is running, nothing else may write the inputs, or read or write the outputs or the workspace.
     unsafe fn capture(self, _env: &V) -> Result<(), Error> {
         Err(Error::NotCapturing)
     }

@@ -8,11 +8,11 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// A type that items are selected by: `u8 i8 u16 i16 u32 i32 u64 i64 f16 bf16 f32 f64`.
+/// A supported key type: `u8`, `i8`, `u16`, `i16`, `u32`, `i32`, `u64`, `i64`, `f16`, `bf16`, `f32` or `f64`.
 ///
-/// Integers compare numerically. So do floats, of which −0.0 and +0.0 tie. NaNs are the largest keys, as in
-/// torch and NumPy, unless [`nan_order`](crate::Request::nan_order) says otherwise. Selected keys are
-/// returned bit for bit.
+/// Keys are compared by numeric value, so −0.0 and +0.0 tie. NaNs are the largest keys, as in PyTorch and
+/// NumPy, unless you change that with [`nan_order`](crate::Request::nan_order). Selected keys are copied to
+/// the output bit for bit.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a key type",
     label = "items cannot be selected by this type",
@@ -22,7 +22,7 @@ mod sealed {
             `Segments::ragged` for rows of unequal length"
 )]
 pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
-    /// The type as a plain value.
+    /// The run-time tag of this type.
     const TYPE: KeyType;
 
     /// Unsigned bits of the key's width that compare as the key does.
@@ -31,7 +31,7 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     #[doc(hidden)]
     fn ordered(self) -> Self::Ordered;
 
-    /// Compares two keys as the library does by default.
+    /// Compares two keys in the library's default order.
     ///
     /// ```
     /// use cluster_topk::Key;

@@ -1,5 +1,7 @@
-//! Segmented top-k: the `k` largest or smallest keys of many independent segments, with values or indices,
-//! under a determinism, tie-break and ordering contract that the type system checks.
+//! Batched top-k selection, token sampling and expert routing on NVIDIA GPUs and CPUs.
+//!
+//! One call finds the `k` largest or smallest keys in each of many rows. By default the result is
+//! deterministic: every GPU and CPU returns the same keys in the same order, even when keys tie.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -14,41 +16,56 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! # The parts of a request
+//! # Terms
 //!
-//! | decision | where |
+//! | term | meaning |
 //! | --- | --- |
-//! | largest or smallest; keys, pairs, indices | the [entry points](#functions) |
-//! | where the segments are | [`Segments`] |
-//! | how many items, how long a segment: constant, immediate, deferred | [`args`] |
-//! | which items, in what order | [`requirement`], explained in the [manual](manual::requirements) |
-//! | masks, thresholds, mapped indices | methods of [`Request`] |
-//! | which engine, which architectures | [`Env`] |
-//! | one segment on several devices | [`sharded`] |
-//! | from logits to tokens | [`sampling`] |
-//! | group-limited expert routing | [`routing`] |
-//! | a search over shards or chunks | [`merging`] |
-//! | zeros for all but the best keys | [`sparsity`] |
-//! | results of ragged segments without padding | [`packing`] |
-//! | one call that allocates its results | [`Top`] |
-//! | what would run, and why | [`Request::plan`], [`Plan`] |
-//! | the launch that is the fastest on this GPU | `tuning` |
-//! | what can go wrong | [`Error`] |
+//! | key | a number that is compared, such as a score, a logit or a distance |
+//! | segment | a row of keys. The segments of one call may have different lengths |
+//! | item | a selected key, together with its index or its payload |
+//! | best | largest or smallest, depending on the direction of the call |
+//! | pitch | the row stride: the distance between the starts of adjacent rows, in elements |
+//! | request | a description of one call, with its inputs, outputs and options |
+//! | engine | the CPU or the GPU that runs a request |
+//! | contract | the guarantees that you require: determinism, tie-break and output order |
+//! | workspace | scratch memory on the GPU, which the caller allocates |
+//!
+//! # Where to find what
+//!
+//! | to do this | see |
+//! | --- | --- |
+//! | select the largest or smallest keys, with indices or payloads | the [functions](#functions) of this crate |
+//! | describe dense, padded or ragged rows | [`Segments`] |
+//! | pass `k` or the lengths as scalars or in buffers | [`args`] |
+//! | control determinism, ties and output order | [`requirement`] and its [manual page](manual::requirements) |
+//! | apply a mask, get the k-th key, or translate indices | the methods of [`Request`] |
+//! | choose the CPU or a GPU | [`Env`] |
+//! | select from rows that are sharded across devices | [`sharded`] |
+//! | sample tokens from logits, or filter logits | [`sampling`] |
+//! | get the top-k log-probabilities without a full log-softmax | [`sampling::log_softmax_topk`] |
+//! | route tokens to the experts of an MoE layer | [`routing`] |
+//! | merge the top-k results of shards or chunks | [`merging`] |
+//! | set all but the best `k` keys to zero | [`sparsity`] |
+//! | get the results of ragged rows without padding | [`packing`] |
+//! | let the library allocate the outputs, on the CPU | [`Top`] |
+//! | see which kernels a call would run, and why | [`Request::plan`], [`Plan`] |
+//! | autotune the launch for your GPU | `tuning` |
+//! | handle errors | [`Error`] |
 //!
 //! # Features
 //!
 //! | feature | default | what it adds | without it |
 //! | --- | --- | --- | --- |
-//! | `gpu` | yes | the GPU engine with its device code, [`Gpu`], [`gpu`] | [`Env::best_available`] is the CPU engine |
-//! | `rayon` | yes | several threads for the CPU engine | the calling thread does the work |
-//! | `precompiled` | no | the CPU engine for all key types, compiled once with this crate | each crate that calls it compiles it, for its own key types and at its own optimisation level |
-//! | `ndarray` | no | arrays of the crate ndarray as segments | |
-//! | `serde` | no | a [`Plan`] can be serialized, a contract also deserialized | |
-//! | `nccl` | no | [`sharded`] calls through NCCL: `sharded::Nccl` | [`sharded`] connects threads, and GPUs through host memory |
-//! | `cust` | no | streams and buffers of the crate cust, which needs a CUDA toolkit to build | |
+//! | `gpu` | yes | the GPU engine and its kernels: [`Gpu`], [`gpu`] | [`Env::best_available`] always uses the CPU |
+//! | `rayon` | yes | multithreading in the CPU engine | the calling thread does all the work |
+//! | `precompiled` | no | compiles the CPU engine once, as part of this crate, for all key types | each calling crate compiles the engine for its own key types, at its own optimisation level |
+//! | `ndarray` | no | accepts ndarray arrays as input | |
+//! | `serde` | no | serializes a [`Plan`]; serializes and deserializes a contract | |
+//! | `nccl` | no | [`sharded`] calls over NCCL: `sharded::Nccl` | [`sharded`] connects threads, and connects GPUs through host memory |
+//! | `cust` | no | accepts the streams and buffers of the cust crate, which needs a CUDA toolkit to build | |
 //!
-//! Requirements, target architectures and plans are the same in every build. So are errors, except that
-//! `Error::Driver` needs the feature `gpu`.
+//! The types for requirements, target architectures, plans and errors are the same with any set of features.
+//! The only exception is `Error::Driver`, which needs the `gpu` feature.
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "gpu"), allow(dead_code, unused_imports, reason = "the GPU engine uses them"))]
@@ -122,8 +139,9 @@ pub use table::{Mask, MaskWord, PageTable};
 #[doc(hidden)]
 pub use validate::numbers;
 
-/// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask`, `PageTable` and `NanOrder` are in
-/// the crate's root.
+/// The names that most programs need. Import them with `use cluster_topk::prelude::*`.
+///
+/// `Gpu`, `Mask`, `PageTable` and `NanOrder` are not included. Import those from the crate root.
 pub mod prelude {
     pub use crate::args::{Constant, Deferred, DeferredSequence, Immediate, constant};
     pub use crate::entry::{

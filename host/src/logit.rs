@@ -5,7 +5,7 @@ use cluster_topk_abi::logits::widened;
 use half::slice::HalfFloatSliceExt;
 use half::{bf16, f16};
 
-/// A type of logits: `f32`, `f16` or `bf16`. All arithmetic on them is done in `f32`.
+/// A supported logit type: `f32`, `f16` or `bf16`. All arithmetic on logits is done in `f32`.
 #[diagnostic::on_unimplemented(
     message = "logits cannot be of type `{Self}`",
     label = "not a type of logits",

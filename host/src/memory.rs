@@ -1,39 +1,39 @@
-//! Where buffers live, and what the library accepts as one.
+//! Host and device memory, and the buffer types that the library accepts.
 //!
-//! An engine reads and writes one kind of memory. The argument types are generic over it, so that moving a
-//! call from the CPU to a GPU changes the engine and the buffers and nothing else, and so that a buffer of
-//! the wrong kind does not compile.
+//! Each engine works on one kind of memory, and all argument types are generic over that kind. To move a call
+//! from the CPU to a GPU, you only change the engine and the buffers. Passing a buffer in the wrong kind of
+//! memory is a compile error.
 
 pub(crate) use sealed::Sealed;
 mod sealed {
     pub trait Sealed {}
 }
 
-/// A kind of memory: what a borrowed, typed run of elements looks like there.
+/// A kind of memory, such as host or device memory, with its types for borrowed buffers.
 ///
-/// Sealed: the engines know every kind.
+/// This trait is sealed.
 pub trait Memory: sealed::Sealed + Copy + core::fmt::Debug + 'static {
-    /// A shared borrow of `T`s in this memory.
+    /// A read-only view of elements of type `T` in this memory.
     type View<'a, T: Copy + 'a>: Copy + 'a;
-    /// An exclusive borrow of `T`s in this memory.
+    /// A mutable view of elements of type `T` in this memory.
     type ViewMut<'a, T: Copy + 'a>: 'a;
-    /// The kind in an error's or a plan's words.
+    /// The name of this kind of memory in error messages and plans.
     const NAME: &'static str;
 
-    /// The number of elements of a view.
+    /// Returns the number of elements in a view.
     fn view_len<'a, T: Copy + 'a>(view: &Self::View<'a, T>) -> usize;
-    /// The number of elements of an exclusive view.
+    /// Returns the number of elements in a mutable view.
     fn view_mut_len<'a, T: Copy + 'a>(view: &Self::ViewMut<'a, T>) -> usize;
-    /// The bytes of a view.
+    /// Reinterprets a view as bytes.
     fn bytes<'a, T: bytemuck::Pod + 'a>(view: Self::View<'a, T>) -> Self::View<'a, u8>;
-    /// The bytes of an exclusive view.
+    /// Reinterprets a mutable view as bytes.
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, u8>;
     /// An exclusive view as one of another type of the same layout.
     #[doc(hidden)]
     fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U>;
 }
 
-/// Ordinary memory of this process: slices, vectors, arrays.
+/// Ordinary CPU memory, which holds slices, vectors and arrays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HostMemory;
 impl sealed::Sealed for HostMemory {}
@@ -59,9 +59,9 @@ impl Memory for HostMemory {
     }
 }
 
-/// A buffer the library can read: `&[T]`, `&Vec<T>`, `&[T; N]`.
+/// A buffer that the library can read, such as `&[T]`, `&Vec<T>` or `&[T; N]`.
 ///
-/// A buffer type of your own implements it by lending out what it holds:
+/// You can implement this trait for your own buffer type by returning a view of its elements:
 ///
 /// ```
 /// use cluster_topk::memory::{HostMemory, Input};
@@ -92,29 +92,29 @@ impl Memory for HostMemory {
     note = "for a buffer of one number write `&[number]`; elements that are not `Copy` cannot be read by an engine"
 )]
 pub trait Input<'a> {
-    /// What the buffer holds.
+    /// The element type.
     type Elem: Copy + 'a;
-    /// Where it lives.
+    /// The kind of memory that holds the buffer.
     type Memory: Memory;
-    /// The borrow the engine works on.
+    /// Converts the buffer into the view that the engine reads.
     fn into_view(self) -> <Self::Memory as Memory>::View<'a, Self::Elem>;
 }
 
-/// A buffer the library can write: `&mut [T]`, `&mut Vec<T>`, `&mut [T; N]`, or of a type of your own, as for
-/// [`Input`].
+/// A buffer that the library can write, such as `&mut [T]`, `&mut Vec<T>` or `&mut [T; N]`.
 ///
-/// A vector is written in place: its length is the capacity, it never grows.
+/// A vector is written in place and never grows, so it must already have the required length. You can
+/// implement this trait for your own buffer type in the same way as [`Input`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a buffer that can be written",
     label = "expected an exclusively borrowed buffer",
     note = "pass a mutably borrowed slice, vector or array of plain numbers, for example `&mut out`"
 )]
 pub trait Output<'a> {
-    /// What the buffer holds.
+    /// The element type.
     type Elem: Copy + 'a;
-    /// Where it lives.
+    /// The kind of memory that holds the buffer.
     type Memory: Memory;
-    /// The exclusive borrow the engine works on.
+    /// Converts the buffer into the mutable view that the engine writes.
     fn into_view_mut(self) -> <Self::Memory as Memory>::ViewMut<'a, Self::Elem>;
 }
 

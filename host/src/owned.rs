@@ -10,7 +10,9 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::segments::{Segments, WholeBuffer};
 
-/// Segments of unequal length, copied one behind the other, with their offsets.
+/// An owned buffer of ragged segments, with their CSR offsets.
+///
+/// Collect it from an iterator of rows. The rows are copied into one contiguous buffer.
 ///
 /// ```
 /// use cluster_topk::{Ragged, prelude::*};
@@ -28,19 +30,19 @@ pub struct Ragged<K> {
 }
 
 impl<K: Key> Ragged<K> {
-    /// The segments, for a request.
+    /// Returns a view of the segments to pass to a request.
     #[must_use]
     pub fn segments(&self) -> Segments<'_, K, HostMemory, WholeBuffer> {
         Segments::ragged(&self.keys, &self.offsets)
     }
 
-    /// All keys.
+    /// Returns the keys of all segments, concatenated.
     #[must_use]
     pub fn keys(&self) -> &[K] {
         &self.keys
     }
 
-    /// Segment `i` holds the keys from offset `i` up to, not including, offset `i + 1`.
+    /// Returns the CSR offsets: segment `i` is `keys[offsets[i]..offsets[i + 1]]`.
     #[must_use]
     pub fn offsets(&self) -> &[usize] {
         &self.offsets

@@ -2,10 +2,10 @@
 
 use crate::memory::{HostMemory, Memory};
 
-/// A payload of a key: plain old data of 1 to 16 bytes.
+/// A value that is selected along with its key: any plain-old-data type of 1 to 16 bytes.
 ///
-/// Every [`bytemuck::Pod`] type is one (`#[repr(C)]` and `#[derive(bytemuck::Pod, bytemuck::Zeroable)]`); the
-/// size is checked when the call is compiled.
+/// Every [`bytemuck::Pod`] type implements this trait, and the size is checked at compile time. For your own
+/// type, use `#[repr(C)]` and `#[derive(bytemuck::Pod, bytemuck::Zeroable)]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a valid payload type",
     label = "not plain old data",
@@ -34,11 +34,11 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// An integer type that indices are written as: `u32`, `i32`, `u64`, `i64`, `usize`.
+/// A supported type for output indices: `u32`, `i32`, `u64`, `i64` or `usize`.
 ///
-/// Indices count from the start of their segment, so every one of them fits, unless
-/// [`index_offsets`](crate::Request::index_offsets) or a [page table](crate::Request::paged) changes
-/// them. Then no type holds more than 2^63 − 1.
+/// Indices are relative to the start of their segment, so they fit any of these types. They can only overflow
+/// if you add [`index_offsets`](crate::Request::index_offsets) or a [page table](crate::Request::paged). In
+/// that case the limit is 2^63 − 1, even for `u64`.
 #[diagnostic::on_unimplemented(
     message = "indices cannot be written as `{Self}`",
     label = "not an index type",

@@ -1,4 +1,4 @@
-//! One request, from the entry point to the engine.
+//! The request type, which describes one top-k call, and the marker types for its outputs.
 
 use crate::args::Argument;
 use crate::call::{Call, Fill, Filling, Spec};
@@ -22,40 +22,43 @@ pub use indices::WithIndices;
 pub use pitch::WithTwoOutputs;
 pub use selection::{Selecting, select};
 
-/// One call: what to select, from which buffers, into which. Made by [`select`], or by a shorthand such as
-/// [`max_keys`](crate::max_keys).
+/// A top-k call that is ready to run, with its inputs, outputs and options.
 ///
-/// Inputs are borrowed for `'i`, outputs for `'o`. The two lifetimes are independent.
+/// Create a request with [`select`] or a shorthand such as [`max_keys`](crate::max_keys), and add options
+/// with the methods below. A request does nothing until you call [`run`](Self::run). To see what it would do,
+/// call [`plan`](Self::plan).
 ///
-/// Nothing happens until [`run`](Self::run). [`plan`](Self::plan) shows what would run, and why.
+/// The inputs are borrowed for `'i` and the outputs for `'o`. The two lifetimes are independent.
 #[must_use = "a request does nothing until `.run(&env)`"]
 pub struct Request<'i, 'o, K: Key, M: Memory, S, O> {
     pub(crate) call: Call<'i, 'o, K, M>,
     marker: PhantomData<(S, O)>,
 }
 
-/// Outputs: keys alone.
+/// Marks a request that writes only keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys(());
-/// Outputs: the k-th key of each segment, and none of the items.
+/// Marks a request that writes only the k-th key of each segment.
 #[derive(Clone, Copy, Debug)]
 pub struct Kth(());
-/// Outputs: keys and their payloads of type `V`.
+/// Marks a request that writes keys and payloads of type `V`.
 #[derive(Clone, Copy, Debug)]
 pub struct Pairs<V>(PhantomData<V>);
-/// Outputs: indices of type `I` alone.
+/// Marks a request that writes only indices, of type `I`.
 #[derive(Clone, Copy, Debug)]
 pub struct Indices<I>(PhantomData<I>);
-/// Outputs: keys and indices of type `I`.
+/// Marks a request that writes keys and indices of type `I`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeysAndIndices<I>(PhantomData<I>);
 
 impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, O> {
-    /// Provides the workspace: [`workspace_bytes`](Self::workspace_bytes) bytes in the memory of the engine,
-    /// aligned to 16 bytes. A call that needs none ignores it.
+    /// Provides scratch memory for the call.
     ///
-    /// The call uses it until its work on the stream completes. What it holds before and after is
-    /// unspecified. Calls on one stream may share one.
+    /// Pass a buffer of [`workspace_bytes`](Self::workspace_bytes) bytes in the engine's memory, aligned to
+    /// 16 bytes. A call that needs no workspace ignores the buffer.
+    ///
+    /// The workspace is in use until the call's work on the stream has completed, so calls on the same stream
+    /// may share one. You do not need to initialise it, and its contents after the call are unspecified.
     #[cfg_attr(feature = "gpu", doc = "```no_run")]
     #[cfg_attr(not(feature = "gpu"), doc = "```ignore")]
     /// use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
@@ -76,53 +79,55 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self
     }
 
-    /// The size of the [workspace](Self::workspace) with which [`run`](Self::run) is fastest, in bytes. With
-    /// less, it fails only if no launch can do with so little.
+    /// Returns the size in bytes of the [workspace](Self::workspace) with which [`run`](Self::run) is
+    /// fastest.
     ///
-    /// It is 0 except on the GPU engine, for these kinds of request:
+    /// With a smaller workspace the engine falls back to a slower launch if one fits, and returns an error
+    /// otherwise. The size is always 0 on the CPU engine, and with [`Env::best_available`], which allocates
+    /// its own workspace.
     ///
-    /// * Few long segments, for which the grid backend uses the whole GPU: up to 480 KiB for each of the
-    ///   segments that are worked on at once. The call also works without, and its [plan](Self::plan) says
-    ///   so. Before sm_90 that can take far longer, since one block may have to read a whole segment.
-    /// * Long rows that a *divided* launch shares among its blocks, with or without lengths and options: up
-    ///   to 227 KiB for every two blocks, and for each block 8 bytes times the larger of `k` and 2,048. On an
-    ///   H200, a plain call on one row of 16 Mi keys asks for a few megabytes. The call also works without.
-    /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
-    ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
-    ///   for shorter segments where a launch of its own sorts sooner; such a call also works without. The
-    ///   serving kernel sorts up to 4,096 items without a workspace.
-    /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first),
-    ///   [`always_last`](Self::always_last), `skip_negative_infinity`, `by_magnitude`,
-    ///   [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for each
-    ///   key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length,
-    ///   except ragged ones, each count as long as the longest.
-    /// * Large interleaved rows, which have a pitch of 1: a copy of the keys, and 4 bytes for each item. The
-    ///   call also works without.
-    /// * `SortedByIndex`: 8 bytes for each item, and at least 16 more for each if a segment gives more than
-    ///   16,384. Keys with a [pitch of their own](Self::keys_pitch), `raw_indices`, `item_counts` and
-    ///   `fill_to_pitch`: 4 bytes for each item.
+    /// The size depends only on what the host knows: the number of segments, the upper bounds of `k` and of
+    /// the lengths, the key type, the options, the contract, and the engine's limits and tuning table. This
+    /// method loads no kernels.
     ///
-    /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and
-    /// they need no workspace. The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an
-    /// axis other than the last. Keys of 8 bits need none for `by_magnitude` and `SortedByIndex` alone in
-    /// rows of up to 256 keys, if the host knows length and `k`. A few long rows of keys of 16 or 32 bits
-    /// need no copy for `by_magnitude`, `kth_keys` and `better_counts` alone, unless more than 2,048
-    /// items are sorted. For their other options they may ask for one, but also work without.
+    /// A smaller batch can need a *larger* workspace, because several thread blocks then work on each
+    /// segment. If your batch size varies, query every batch size that you use and allocate the maximum.
     ///
-    /// A few segments of up to 512 keys along an axis need none, unless the call has a mask, `always_first`,
-    /// `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.
+    /// # Which requests use a workspace
     ///
-    /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the
-    /// lengths, the key type, the requirement, and the engine's tuning table. No kernel is loaded for the
-    /// answer. With [`Env::best_available`] it is 0: that engine allocates its own.
+    /// | request | size | works without one |
+    /// | --- | --- | --- |
+    /// | a few long segments, which the grid backend spreads over the whole GPU | up to 480 KiB for each segment that is processed at the same time | yes, as the [plan](Self::plan) shows. Before sm_90 this can be much slower, because one block may have to read a whole segment |
+    /// | long rows in a *divided* launch, which gives longer rows more blocks, with or without lengths and options | up to 227 KiB for every two blocks, plus 8 × max(`k`, 2,048) bytes per block. On an H200, a call without options on one row of 16 Mi keys asks for a few megabytes | yes |
+    /// | sorted output of more than 2,048 items from a segment of more than 16,384 keys, or of more than one item in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch | 4 to 24 bytes per item, as explained below | only if the serving kernel runs, which sorts up to 4,096 items itself |
+    /// | sorted output from shorter segments, if a separate sort launch is faster | as in the previous row | yes |
+    /// | [`mask`](Self::mask), [`always_first`](Self::always_first), [`always_last`](Self::always_last), `skip_negative_infinity`, `by_magnitude`, [`kth_keys`](Self::kth_keys) or its counts, or [`Segments::axis`](crate::Segments::axis) | up to the key size plus 4 bytes per key, and 4 bytes per item. Segments of different lengths all count as the longest one, unless they are ragged | see the next section |
+    /// | large interleaved rows, which have a pitch of 1 | a copy of the keys, and 4 bytes per item | yes |
+    /// | `SortedByIndex` | 8 bytes per item, and at least 16 more if a segment has more than 16,384 items | see the next section |
+    /// | [`keys_pitch`](Self::keys_pitch), `raw_indices`, `item_counts` or `fill_to_pitch` | 4 bytes per item | see the next section |
     ///
-    /// Fewer segments can need a larger workspace, since several thread blocks then work on each. If the
-    /// number of segments varies, ask for every number that you use, and allocate the largest size.
+    /// A separate sort launch needs 4 bytes per item if one thread block sorts each segment. It uses a grid
+    /// of blocks instead if the items do not fit one block, or if there are few segments with more than about
+    /// 11,000 items each. The grid needs 16 bytes per item, or 24 for 64-bit keys, plus histograms for each
+    /// segment.
+    ///
+    /// # When options need no workspace
+    ///
+    /// * With 16-bit or 32-bit keys and `k` up to 4,096, the selection kernel applies the options itself. The
+    ///   exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and selection along an axis other
+    ///   than the last.
+    /// * With 8-bit keys in rows of up to 256 keys, `by_magnitude` and `SortedByIndex` need no workspace if
+    ///   there are no other options and the host knows the length and `k`.
+    /// * For a few long rows of 16-bit or 32-bit keys, `by_magnitude`, `kth_keys` and `better_counts` need no
+    ///   copy of the keys if there are no other options and at most 2,048 items are sorted. With other
+    ///   options such a call may ask for room for a copy, but it also works without.
+    /// * A few segments of up to 512 keys along an axis need no workspace, unless the call uses a mask,
+    ///   `always_first`, `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses or the
-    /// driver.
+    /// Returns the same errors as [`run`](Self::run), except for errors about the workspace, buffer addresses
+    /// or the driver.
     pub fn workspace_bytes<E, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<usize, Error>
     where
         E: Engine<M>,
@@ -136,17 +141,18 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Selects, as `env` says, and writes min(k, length) items per segment, or fewer if a
-    /// [`mask`](Self::mask) or [`skip_negative_infinity`](Self::skip_negative_infinity) leaves fewer
-    /// keys.
+    /// Runs the request on the engine of `env`, under the contract of `env`.
     ///
-    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its
-    /// stream.
+    /// Each segment yields min(`k`, length) items, or fewer if a [`mask`](Self::mask) or
+    /// [`skip_negative_infinity`](Self::skip_negative_infinity) excludes keys.
+    ///
+    /// The CPU engine returns after the results have been written. The GPU engine is asynchronous, and
+    /// returns as soon as the work is enqueued on its stream.
     ///
     /// # Errors
     ///
-    /// [`Error`] names the argument, what was required and what was given. Nothing is written when validation
-    /// fails.
+    /// Returns an [`Error`] that names the invalid argument, the expected value and the actual value. If
+    /// validation fails, no output is written.
     pub fn run<E, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
         E: Engine<M>,
@@ -158,14 +164,16 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         env.engine.run(self.call, &Self::spec(env))
     }
 
-    /// What [`run`](Self::run) would do, and why, without doing it.
+    /// Describes what [`run`](Self::run) would do and why, without running the request.
     ///
-    /// This may load kernels, as [`prepare`](Self::prepare) does: the cluster backend asks the driver how
-    /// many clusters run at once, and [`Env::best_available`] whether it can load them.
+    /// Like [`prepare`](Self::prepare), this method may load kernels. The cluster backend loads them to ask
+    /// the driver how many clusters can run at once, and [`Env::best_available`] loads them to check that
+    /// they are usable.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace and the buffers' addresses.
+    /// Returns the same errors as [`run`](Self::run), except for errors about the workspace or buffer
+    /// addresses.
     pub fn plan<E, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error>
     where
         E: Engine<M>,
@@ -177,18 +185,20 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         env.engine.plan(&self.call, &Self::spec(env))
     }
 
-    /// Loads what [`run`](Self::run) would need, so that the call can be captured into a CUDA graph.
+    /// Loads the kernels that [`run`](Self::run) needs for this request.
     ///
-    /// Otherwise the first call that needs a kernel waits until the driver has loaded it. Which kernels a
-    /// call needs depends on the key type, the number and length of the segments, `k`, the order of the
-    /// output and the workspace: prepare one request of each kind that you will run.
+    /// You must call this before you capture the request into a CUDA graph. Outside a capture it is optional:
+    /// without it, the first call that needs a kernel waits for the driver to load the kernel. It has no
+    /// effect on the CPU engine.
     ///
-    /// Set the same [`workspace`](Self::workspace) as for the call: the choice of kernels depends on it. Has
-    /// no effect on the CPU engine.
+    /// The choice of kernels depends on the key type, the number and length of the segments, `k`, the output
+    /// order and the workspace. Prepare one request of each kind that you will run, and give it the same
+    /// [`workspace`](Self::workspace) as the real call.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace and the buffers' addresses.
+    /// Returns the same errors as [`run`](Self::run), except for errors about the workspace or buffer
+    /// addresses.
     pub fn prepare<E, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
         E: Engine<M>,
@@ -223,15 +233,12 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
 }
 
 impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
-    /// Leaves each output row as it is behind its last item, as CUB does.
+    /// Turns off padding, so that the unused part of each output row is left unchanged, as in CUB.
     ///
-    /// By default a row with fewer items than its `k` is filled up to that. The keys get the worst number of
-    /// their type, such as +∞ for the smallest floats, or 0 for the largest magnitudes. Indices and values
-    /// get all bits set: −1, or the largest unsigned number. [`fill_with`](Request::fill_with) names
-    /// others.
-    ///
-    /// With any fill each output row needs room for `k` elements. Without one it needs only those of the
-    /// longest segment, if that is shorter.
+    /// By default, a row with fewer than `k` items is padded up to `k`. Keys are padded with the worst value
+    /// of their type, for example +∞ when selecting the smallest floats, or 0 when selecting the largest
+    /// magnitudes. Indices and payloads are padded with all bits set, which is −1 for a signed type and the
+    /// maximum for an unsigned one. Use [`fill_with`](Request::fill_with) to choose other padding values.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -242,6 +249,9 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
     /// assert_eq!((best, place), ([0.1, f32::INFINITY], [0, -1]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// With padding, each output row needs room for `k` elements. Without padding, it needs room for `k` or
+    /// the length of the longest segment, whichever is smaller.
     pub fn without_fill(mut self) -> Self {
         self.call.filling = Filling::None;
         self
@@ -249,7 +259,7 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
 }
 
 impl<K: Key, M: Memory, S> Request<'_, '_, K, M, S, Keys> {
-    /// Fills each output row behind its last item, up to the `k` of the segment, with `key`.
+    /// Pads output rows that have fewer than `k` items with `key`, up to the segment's `k`.
     pub fn fill_with(mut self, key: K) -> Self {
         self.call.filling = Filling::With(Fill::of(key));
         self
@@ -257,7 +267,7 @@ impl<K: Key, M: Memory, S> Request<'_, '_, K, M, S, Keys> {
 }
 
 impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
-    /// Fills each output row behind its last item, up to the `k` of the segment, with `key` and `value`.
+    /// Pads output rows that have fewer than `k` items with `key` and `value`, up to the segment's `k`.
     pub fn fill_with(mut self, key: K, value: V) -> Self {
         let mut bytes = [0; 16];
         bytes[..payload_width::<V>()].copy_from_slice(bytemuck::bytes_of(&value));
@@ -267,7 +277,7 @@ impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
 }
 
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
-    /// Fills each output row behind its last item, up to the `k` of the segment, with `index`.
+    /// Pads output rows that have fewer than `k` items with `index`, up to the segment's `k`.
     pub fn fill_with(mut self, index: I) -> Self {
         self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(K::zeroed()) });
         self
@@ -275,7 +285,7 @@ impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
 }
 
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, KeysAndIndices<I>> {
-    /// Fills each output row behind its last item, up to the `k` of the segment, with `key` and `index`.
+    /// Pads output rows that have fewer than `k` items with `key` and `index`, up to the segment's `k`.
     pub fn fill_with(mut self, key: K, index: I) -> Self {
         self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(key) });
         self

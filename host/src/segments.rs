@@ -1,5 +1,4 @@
-//! Where the segments are: fixed-length rows, padded rows, ragged segments, segments by begin and end, or the
-//! whole buffer as one.
+//! Input layouts: how a buffer of keys is divided into dense, padded or ragged rows.
 
 use crate::args::{Argument, Constant, Integer, LIMIT, Lowered, SegmentCount, SizeArg, Source};
 use crate::call::{Form, SizeRule};
@@ -10,24 +9,23 @@ use core::marker::PhantomData;
 #[cfg(feature = "ndarray")]
 mod array;
 
-/// The segments of one call: a key buffer and how it is cut.
+/// A buffer of keys, together with a description of how it is divided into segments (rows).
 ///
-/// | what the keys are | write |
+/// | layout | how to describe it |
 /// | --- | --- |
-/// | one segment | the buffer itself, `&keys` |
-/// | rows of one length | `Segments::rows(&keys, rows, length)` |
+/// | a single segment | the buffer itself, `&keys` |
+/// | rows of equal length | `Segments::rows(&keys, rows, length)` |
 /// | rows with gaps between them | `Segments::rows(&keys, rows, length).pitch(pitch)` |
-/// | a padded batch: rows of one pitch, each with a length of its own | `Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=longest))`, with `.pitch(pitch)` unless `keys` has `rows` × `longest` elements |
-/// | a part of each row | rows with [`starts`](Segments::starts), and lengths or [`ends`](Segments::ends) |
-/// | several queries of each sequence, each of which sees a key more | a padded batch with [`next_n`](Segments::next_n) |
-/// | segments of any length, one behind the other | `Segments::ragged(&keys, &offsets)` |
-/// | segments that overlap, leave gaps or come in any order | `Segments::windows(&keys, &begins, &ends)` |
-/// | lines of an array along any axis | `Segments::axis(&keys, [outer, length, inner])` |
-/// | an array of ndarray | `Segments::array(&array)?` or `Segments::array_slice(&array, s![.., -1, ..])?`, with the feature `ndarray` |
-/// | a column, or every n-th element | any of these with [`element_stride`](Segments::element_stride) |
+/// | a padded batch, with a separate length for each row | `Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=longest))`. Add `.pitch(pitch)` unless `keys` has exactly `rows` × `longest` elements |
+/// | a window within each row | rows with [`starts`](Segments::starts), and with lengths or [`ends`](Segments::ends) |
+/// | several queries per sequence, each seeing one more key than the previous query | a padded batch with [`next_n`](Segments::next_n) |
+/// | ragged segments with CSR offsets | `Segments::ragged(&keys, &offsets)` |
+/// | segments that overlap, have gaps or are in any order | `Segments::windows(&keys, &begins, &ends)` |
+/// | any axis of a multidimensional array | `Segments::axis(&keys, [outer, length, inner])` |
+/// | an ndarray array, with the `ndarray` feature | `Segments::array(&array)?` or `Segments::array_slice(&array, s![.., -1, ..])?` |
+/// | a column, or every n-th element | any of the above with [`element_stride`](Segments::element_stride) |
 ///
-/// To start a segment elsewhere than at the first element, slice the buffer: `&keys[3..]`, or
-/// `&keys.slice(3..)` on a GPU. Segments are a view; a copy of one can be used for each of several requests.
+/// `Segments` is a view that implements `Copy`, so you can use the same value in several requests:
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -41,6 +39,9 @@ mod array;
 /// }
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// To skip elements at the start of the buffer, slice it: `&keys[3..]` on the host, or `&keys.slice(3..)` on
+/// a GPU.
 pub struct Segments<'a, K: Key, M: Memory, S> {
     keys: M::View<'a, K>,
     layout: Layout<'a, M>,
@@ -74,7 +75,7 @@ enum Layout<'a, M: Memory> {
     Form(Form<'a, M>),
 }
 
-/// The static bound of a segment that is as long as its buffer allows: 2^31 − 1 keys.
+/// Marks segments whose only compile-time length bound is the general limit of 2^31 − 1 keys.
 #[derive(Clone, Copy, Debug)]
 pub struct WholeBuffer(());
 
@@ -88,20 +89,18 @@ impl<'a, M: Memory> Argument<'a, M> for WholeBuffer {
 }
 
 impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
-    /// One segment: the whole buffer. Passing the buffer itself does the same.
+    /// Treats the whole buffer as one segment. This is the same as passing the buffer directly.
     #[must_use]
     pub fn single(keys: impl Input<'a, Elem = K, Memory = M>) -> Self {
         let layout = Layout::Single { max_length: None };
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// Segments of any length: segment `i` holds the keys from `offsets[i]` up to, not including, `offsets[i
-    /// + 1]`.
+    /// Describes ragged segments by CSR offsets: segment `i` is `keys[offsets[i]..offsets[i + 1]]`.
     ///
-    /// `offsets` holds one number more than there are segments, in any integer type; none at all means no
-    /// segment. They may start above 0 and end below the number of keys. Where they are in device memory,
-    /// a launch is planned for segments as long as the key buffer: [`max_length`](Self::max_length) or
-    /// [`static_max_length`](Self::static_max_length) gives a tighter bound, and a faster plan.
+    /// `offsets` may have any integer type, and has one more element than there are segments. An empty
+    /// `offsets` buffer means no segments. The segments do not have to start at the first key or end at the
+    /// last.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -115,6 +114,10 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// assert_eq!(nearest, [1, 2, u32::MAX, u32::MAX, 4, 3]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// If the offsets are in device memory, the planner has to assume that one segment could span the whole
+    /// key buffer. Set [`max_length`](Self::max_length) or [`static_max_length`](Self::static_max_length) to
+    /// get a faster launch.
     #[must_use]
     pub fn ragged<T: Integer>(
         keys: impl Input<'a, Elem = K, Memory = M>,
@@ -125,19 +128,11 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// Segments by begin and end: segment `i` holds the keys from `begins[i]` up to, not including,
-    /// `ends[i]`.
+    /// Describes segments by their start and end positions: segment `i` is `keys[begins[i]..ends[i]]`.
     ///
-    /// Segments may overlap, leave gaps and come in any order. There are as many as `begins`, and at least as
-    /// many `ends`; each buffer may be of any integer type. Indices count from the segment's begin.
-    ///
-    /// A segment with end ≤ begin or end ≤ 0 is empty. Any other must lie within the keys. If one does not,
-    /// the call returns [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange); if begins or ends
-    /// are in device memory, the segment is cut to the keys instead, and its indices count from the first
-    /// key that is left. [`max_length`](Self::max_length) and
-    /// [`static_max_length`](Self::static_max_length) work as for [`ragged`](Self::ragged) segments. On a GPU
-    /// state one of them if you use a [mask](crate::Request::mask): the workspace has room for that many
-    /// keys in each segment.
+    /// The segments may overlap, have gaps between them, and be in any order. There is one segment per
+    /// element of `begins`, and `ends` must be at least as long. Both buffers may have any integer type.
+    /// Output indices are relative to the start of each segment.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -149,6 +144,15 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// assert_eq!((best, place), ([9, 6, 5, 4, i32::MIN, i32::MIN], [1, 3, 4, 2, u32::MAX, u32::MAX]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// A segment with end ≤ begin or end ≤ 0 is empty. Every other segment must be inside the key buffer, or
+    /// the call returns [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange). If the begins or ends
+    /// are in device memory, such a segment is clipped to the key buffer instead, and its indices are
+    /// relative to the first remaining key.
+    ///
+    /// [`max_length`](Self::max_length) and [`static_max_length`](Self::static_max_length) work as they do
+    /// for [`ragged`](Self::ragged) segments. Set one of them if you use a [mask](crate::Request::mask) on a
+    /// GPU, because the workspace reserves room for the maximum length in every segment.
     #[must_use]
     pub fn windows<B: Integer, E: Integer>(
         keys: impl Input<'a, Elem = K, Memory = M>,
@@ -160,13 +164,13 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// The lines of an array along one of its axes. `shape` is `[outer, length, inner]`: the product of the
-    /// dimensions before the axis, the length of the axis, and the product of the dimensions after it.
-    /// For an array of shape [2, 5, 3, 4] and its second axis it is `[2, 5, 12]`.
+    /// Selects along one axis of a row-major array, like `dim` in `torch.topk`.
     ///
-    /// Segment `o × inner + j` holds the keys `(o × length + i) × inner + j` for all `i` below `length`.
+    /// `shape` is `[outer, length, inner]`, where `length` is the size of the axis, `outer` is the product of
+    /// the dimensions before it, and `inner` is the product of the dimensions after it. For example, the
+    /// second axis of an array of shape `[2, 5, 3, 4]` gives `[2, 5, 12]`.
     ///
-    /// The outputs have the shape `[outer, k, inner]`, or `[outer, pitch, inner]` with an
+    /// The outputs have the shape `[outer, k, inner]`, or `[outer, pitch, inner]` if you set an
     /// [`output_pitch`](crate::Request::output_pitch).
     ///
     /// ```
@@ -178,16 +182,20 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// assert_eq!((best, place), ([9, 8, 4, 7], [1, 0, 2, 2]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// Segments are numbered in row-major order: key `i` of segment `o × inner + j` is element
+    /// `(o × length + i) × inner + j` of the buffer.
     #[must_use]
     pub fn axis(keys: impl Input<'a, Elem = K, Memory = M>, shape: [usize; 3]) -> Self {
         let layout = Layout::Axis { shape, max_length: None };
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// States that no segment is longer than `keys` keys, 0 ≤ `keys` ≤ 2^31 − 1.
+    /// Declares that no segment has more than `keys` keys. `keys` must be between 0 and 2^31 − 1.
     ///
-    /// A longer one is [`Error::OutOfBounds`](crate::Error::OutOfBounds) where the host knows its length.
-    /// Where its offsets, or its begin and end, lie in device memory it is cut to `keys` keys.
+    /// If the host can see that a segment is longer, the call returns
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). If the offsets, begins or ends are in device
+    /// memory, a longer segment is truncated to `keys` keys.
     #[must_use]
     pub fn max_length(mut self, keys: impl Integer) -> Self {
         match &mut self.layout {
@@ -201,8 +209,10 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         self
     }
 
-    /// [`max_length`](Self::max_length) as a constant, for the compile-time check of the target
-    /// architectures.
+    /// Declares the maximum segment length as a compile-time constant.
+    ///
+    /// This works like [`max_length`](Self::max_length), and also lets the compiler check that a forced
+    /// backend supports the request on all target architectures.
     ///
     /// ```
     /// use cluster_topk::env::{ForceBaseline, targets::{Sm80, Sm90}};
@@ -222,13 +232,15 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
 }
 
 impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
-    /// `count` rows of `size` keys each, row `i` starting at element `i × pitch` of `keys`.
+    /// Describes `count` rows of `size` keys each. Row `i` starts at element `i × pitch` of `keys`.
     ///
-    /// `size` may be one number for all rows or one per row; see [`args`](crate::args) for its forms. The
-    /// pitch is the upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
+    /// `size` is either one length for all rows or one length per row. See [`args`](crate::args) for the ways
+    /// to pass it. The pitch defaults to the upper bound of `size`, and you can change it with
+    /// [`pitch`](Self::pitch).
     ///
-    /// Several rows of deferred length must state their pitch unless `keys` has exactly `count` × that bound
-    /// elements, or the call is [`Error::PitchMissing`](crate::Error::PitchMissing).
+    /// If there are several rows and `size` is deferred (read from a buffer), the default pitch only applies
+    /// when `keys` has exactly `count` × the upper bound of `size` elements. Otherwise you must set the
+    /// pitch, or the call returns [`Error::PitchMissing`](crate::Error::PitchMissing).
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
         let layout = Layout::Form(Form::Rows {
@@ -241,9 +253,10 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// The distance between the starts of neighbouring rows, in elements.
+    /// Sets the row stride: the distance between the starts of adjacent rows, in elements.
     ///
-    /// Rows may overlap (sliding windows): they are only read. Has no effect on segments of other forms.
+    /// Rows are only read, so they may overlap, as sliding windows do. This method only affects segments that
+    /// were created with `rows`.
     #[must_use]
     pub fn pitch(mut self, elements: usize) -> Self {
         if let Layout::Form(Form::Rows { pitch, .. }) = &mut self.layout {
@@ -252,17 +265,11 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets row `i` begin with key `starts[i]` of its pitch, and hold its `size` keys from there on. `starts`
-    /// may be of any integer type.
+    /// Skips the first `starts[i]` keys of row `i`, so that the segment is the next `size` keys.
     ///
-    /// Indices, masks and [`always_first`](crate::Request::always_first) count from the start, and payloads
-    /// are read at the same places as the keys. Like lengths, starts count keys: with an
-    /// [`element_stride`](Self::element_stride) the first key is element `i × pitch + starts[i] × stride`.
-    /// Has no effect on segments of other forms.
-    ///
-    /// A negative start, or a start and a size that end beyond the pitch, is
-    /// [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange). Numbers in device memory are not
-    /// checked.
+    /// `starts` may have any integer type. Output indices, mask bits and
+    /// [`always_first`](crate::Request::always_first) are all relative to the new start. Payloads are read
+    /// from the same positions as their keys.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -273,6 +280,13 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// assert_eq!((best, place), ([4, 6], [1, 1]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// Like lengths, starts are counted in keys. With an [`element_stride`](Self::element_stride), the first
+    /// key of row `i` is element `i × pitch + starts[i] × stride`.
+    ///
+    /// The call returns [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange) if a start is negative or
+    /// a segment would extend beyond the pitch. Values in device memory are not checked. This method only
+    /// affects segments that were created with `rows`.
     #[must_use]
     pub fn starts<T: Integer>(mut self, starts: impl Input<'a, Elem = T, Memory = M>) -> Self {
         if let Layout::Form(Form::Rows { starts: of_rows, .. }) = &mut self.layout {
@@ -292,12 +306,11 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets row `i` end before key `ends[i]` of its pitch, wherever it [starts](Self::starts). Of the rows'
-    /// `size` only the upper bound counts then.
+    /// Ends row `i` at position `ends[i]` (exclusive), instead of giving it a length.
     ///
-    /// A row that ends at its start, or before, is empty. Has no effect on segments of other forms. On a GPU
-    /// this is an option like a [mask](crate::Request::mask): it takes further launches and a workspace
-    /// where that does.
+    /// The position is relative to the beginning of the whole row, not to its [start](Self::starts). A row
+    /// whose end is at or before its start is empty. The `size` that was passed to `rows` is then only used
+    /// as an upper bound.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -307,6 +320,9 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// assert_eq!(place, [1, 2]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// On a GPU this option has the same cost as a [mask](crate::Request::mask): it needs extra launches and
+    /// a workspace in the same cases. This method only affects segments that were created with `rows`.
     #[must_use]
     pub fn ends<T: Integer>(mut self, ends: impl Input<'a, Elem = T, Memory = M>) -> Self {
         if let Layout::Form(Form::Rows { size, pitch, rule, .. }) = &mut self.layout {
@@ -322,13 +338,11 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets each `rows` adjacent rows share one of the sizes, or of the [`ends`](Self::ends), as the queries
-    /// of a sequence do in speculative decoding. The last of these rows has that size. Each row before it
-    /// is one key shorter than the row that follows.
+    /// Shares one length among each group of `rows` adjacent rows, as in speculative decoding.
     ///
-    /// `rows` is 1 to 2^31 − 1. More than 1 needs sizes in a
-    /// [`DeferredSequence`](crate::args::DeferredSequence), or else is
-    /// [`Error::BadParameter`](crate::Error::BadParameter). The rest is as for `ends`.
+    /// The rows of a group are the queries of one sequence. The last row of the group has the given length,
+    /// and each earlier row is one key shorter than the next. For example, with `rows` = 3 a length of 10
+    /// gives rows of 8, 9 and 10 keys. The same rule applies to [`ends`](Self::ends).
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -339,6 +353,11 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// assert_eq!(best, [3, 4, -1, 1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// `rows` must be between 1 and 2^31 − 1. A value above 1 requires the lengths to be a
+    /// [`DeferredSequence`](crate::args::DeferredSequence), or the call returns
+    /// [`Error::BadParameter`](crate::Error::BadParameter). As with `ends`, this method only affects segments
+    /// that were created with `rows`, and has the cost of a mask on a GPU.
     #[must_use]
     pub fn next_n(mut self, rows: usize) -> Self {
         if let Layout::Form(Form::Rows { rule, .. }) = &mut self.layout {
@@ -349,13 +368,18 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
 }
 
 impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
-    /// The distance between neighbouring keys of a segment, in elements, at least 1.
+    /// Sets the distance between adjacent keys of a segment, in elements. It must be at least 1.
     ///
-    /// Key `j` of row `i` is element `i × pitch + j × stride`. The pitch of rows stays as it is, by default
-    /// the length of a row: for rows that lie one behind the other, [set it](Segments::pitch) to `length
-    /// × stride`. Along an axis, element `e` of the array is element `e × stride`. Offsets, begins and
-    /// ends count keys, so the key at offset `o` is element `o × stride`. A single segment is every
-    /// `stride`-th element of the buffer. Payloads are read at the same elements of their own buffer.
+    /// | layout | position of a key in the buffer |
+    /// | --- | --- |
+    /// | rows | key `j` of row `i` is element `i × pitch + j × stride` |
+    /// | an axis | element `e` of the array is element `e × stride` |
+    /// | ragged segments or windows | offsets, begins and ends count keys, so the key at offset `o` is element `o × stride` |
+    /// | a single segment | the segment consists of every `stride`-th element |
+    ///
+    /// The stride does not change the pitch, which still defaults to the row length. For rows that are stored
+    /// one after another, [set the pitch](Segments::pitch) to `length × stride`. Payloads are read from the
+    /// same positions in their own buffer.
     #[must_use]
     pub fn element_stride(mut self, elements: usize) -> Self {
         self.element_stride = elements;
@@ -434,7 +458,8 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
     }
 }
 
-/// What an entry point takes as its segments: [`Segments`], or a borrowed key buffer, which is one segment.
+/// An argument that describes the input keys: either [`Segments`], or a borrowed buffer that is treated as a
+/// single segment.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not name rows of keys",
     label = "expected `Segments` or a borrowed buffer of keys",
@@ -442,13 +467,13 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
             `Segments::ragged(&keys, &offsets)` for rows of any length"
 )]
 pub trait IntoSegments<'a> {
-    /// The type of the keys.
+    /// The key type.
     type Key: Key;
-    /// Where they live.
+    /// The kind of memory that holds the keys.
     type Memory: Memory;
-    /// The static bound of the segments' length.
+    /// The compile-time bound on the segment length.
     type Bound: Argument<'a, Self::Memory>;
-    /// The segments.
+    /// Converts the argument into segments.
     fn into_segments(self) -> Segments<'a, Self::Key, Self::Memory, Self::Bound>;
 }
 

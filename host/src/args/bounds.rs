@@ -3,18 +3,19 @@
 use super::LIMIT;
 use core::ops::RangeInclusive;
 
-/// No bound was stated.
+/// Marks an argument that has no declared bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unbounded;
 
-/// Bounds that the type system knows: `LO ≤ value ≤ HI`.
+/// Bounds that are known at compile time: `LO ≤ value ≤ HI`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StaticBounds<const LO: i32, const HI: i32>(());
 
 impl<const LO: i32, const HI: i32> StaticBounds<LO, HI> {
-    /// The bounds; `HI` below 0 or below `LO` does not compile, and above 2^31 − 1 it is no `i32`.
+    /// Creates the bounds. It is a compile error if `HI` is negative or less than `LO`.
     ///
-    /// The assertion fires when code is generated. An item of its own makes `cargo check` fire it:
+    /// The error is only reported during code generation. To have `cargo check` report it, declare a constant
+    /// item:
     ///
     /// ```
     /// use cluster_topk::args::StaticBounds;
@@ -43,7 +44,7 @@ impl<const LO: i32, const HI: i32> Default for StaticBounds<LO, HI> {
     }
 }
 
-/// Bounds stated at run time and checked at the call: `lo ≤ value ≤ hi`, 0 ≤ hi ≤ 2^31 − 1.
+/// Bounds that are given at run time: `lo ≤ value ≤ hi`. The call checks that 0 ≤ `hi` ≤ 2^31 − 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeBounds(pub(super) RangeInclusive<i128>);
 

@@ -23,7 +23,9 @@ macro_rules! deferred {
                 Self { view: values.into_view(), bounds: Unbounded }
             }
 
-            /// States bounds that the type system knows: `LO ≤ value ≤ HI`. `HI` below 0 or below `LO` does not compile.
+            /// Declares at compile time that `LO ≤ value ≤ HI`.
+            ///
+            /// It is a compile error if `HI` is negative or less than `LO`.
             #[must_use]
             pub fn static_bounds<const LO: i32, const HI: i32>(self) -> $name<'a, T, M, StaticBounds<LO, HI>>
             where
@@ -32,9 +34,11 @@ macro_rules! deferred {
                 $name { view: self.view, bounds: StaticBounds::new() }
             }
 
-            /// States bounds known at run time, within 0 ≤ upper ≤ 2^31 − 1. The lower bound may be
-            /// negative, as lengths may be; a negative `k` is an error where the host knows it, and counts as
-            /// 0 otherwise.
+            /// Declares the range of the values at run time.
+            ///
+            /// The upper bound must be between 0 and 2^31 − 1. The lower bound may be negative, because
+            /// lengths may be negative. A negative `k` is an error if the host can read it, and is treated as
+            /// 0 in device memory.
             #[must_use]
             pub fn bounds<N: Integer>(self, bounds: RangeInclusive<N>) -> $name<'a, T, M, RuntimeBounds>
             where
@@ -73,7 +77,9 @@ macro_rules! deferred {
 }
 
 deferred! {
-    /// One number in the engine's memory, the same for every segment, read when the work runs.
+    /// A single value for all segments, which is read from a buffer when the work runs.
+    ///
+    /// The buffer is in the engine's memory, so on a GPU an earlier kernel can compute the value.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -84,11 +90,13 @@ deferred! {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     Deferred, Deferred,
-    /// The first number of `values`, which must hold at least one.
+    /// Uses the first element of `values`, which must not be empty.
 }
 
 deferred! {
-    /// One number per segment in the engine's memory, read when the work runs.
+    /// One value per segment, which is read from a buffer when the work runs.
+    ///
+    /// The buffer is in the engine's memory, so on a GPU an earlier kernel can compute the values.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -100,5 +108,5 @@ deferred! {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     DeferredSequence, Sequence,
-    /// The numbers `values`, at least as many as there are segments.
+    /// Uses `values[i]` for segment `i`. The buffer needs at least one element per segment.
 }

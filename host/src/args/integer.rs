@@ -4,9 +4,7 @@ use super::{Argument, Immediate, KArg, Lowered, OffsetArg, SegmentCount, SizeArg
 use crate::args::lowered::IntView;
 use crate::memory::Memory;
 
-/// An integer: `i8` to `i64`, `u8` to `u64`, `isize`, `usize`.
-///
-/// Not `bool` and not a float: neither counts anything.
+/// An integer type for lengths, offsets and `k`: `i8` to `i64`, `u8` to `u64`, `isize` or `usize`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an integer",
     label = "sizes, counts, offsets and k are integers",
@@ -15,14 +13,14 @@ use crate::memory::Memory;
 pub trait Integer: sealed::Sealed + Copy + Send + Sync + core::fmt::Debug + 'static {
     /// The largest value of the type.
     const MAX: i128;
-    /// The value, exactly.
+    /// Converts the value to `i128` without loss.
     fn widen(self) -> i128;
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
     fn int_view<'a, M: Memory>(view: M::View<'a, Self>) -> IntView<'a, M>;
 }
 
-/// What a deferred buffer may hold: an [`Integer`], or the `f32` of a parameter of
+/// An element type for deferred buffers: an [`Integer`], or `f32` for the parameters of
 /// [`sampling`](crate::sampling).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an integer",
@@ -35,8 +33,7 @@ impl sealed::Sealed for f32 {}
 impl Number for f32 {}
 impl<T: Integer> Number for T {}
 
-/// An integer type whose whole range is within the limit, so that it needs no bound: `u8`, `i8`, `u16`,
-/// `i16`.
+/// An integer type that cannot exceed 2^31 − 1, and so needs no bounds: `u8`, `i8`, `u16` or `i16`.
 #[diagnostic::on_unimplemented(
     message = "a deferred `{Self}` could exceed 2^31 - 1",
     label = "this deferred number needs a bound",

@@ -1,33 +1,42 @@
-//! The forms of a numeric argument: segment size, `k`, number of segments.
+//! The ways to pass `k`, segment lengths and the number of segments.
 //!
-//! | form | who knows the value | write |
+//! | form | meaning | syntax |
 //! | --- | --- | --- |
-//! | constant | the type system | [`constant::<5>()`](constant) |
-//! | immediate | the host, at the call | `5`, or [`Immediate::new(5)`](Immediate) to add static bounds |
-//! | deferred | one number in the engine's memory, read when the work runs | [`Deferred::new(&value)`](Deferred) |
-//! | deferred sequence | one number per segment in the engine's memory | [`DeferredSequence::new(&values)`](DeferredSequence) |
+//! | immediate | a scalar that the host knows at the time of the call | `5`, or [`Immediate::new(5)`](Immediate) to add static bounds |
+//! | constant | a scalar that is known at compile time | [`constant::<5>()`](constant) |
+//! | deferred | one value for all segments, read from a buffer when the work runs | [`Deferred::new(&value)`](Deferred) |
+//! | deferred sequence | one value per segment, read from a buffer when the work runs | [`DeferredSequence::new(&values)`](DeferredSequence) |
 //!
-//! Sizes and `k` take all four forms. The number of segments decides the launch shape, so it is a constant or
-//! an immediate. Usually write plain integers: a constant is not faster, it only lets the compiler check a
-//! forced backend.
+//! Plain integers are usually all that you need. A constant is not faster, and only lets the compiler check
+//! that a forced backend supports the request. The deferred forms live in the engine's memory, so on a GPU an
+//! earlier kernel can compute them.
+//!
+//! Lengths and `k` accept all four forms. The number of segments determines the launch configuration, so it
+//! must be an immediate or a constant.
 //!
 //! # Bounds
 //!
-//! A segment holds at most 2^31 − 1 keys, and `k` is at most that. A constant and an immediate are checked
-//! against the limit, the first by the compiler, the second at the call. A deferred number is unknown to the
-//! host, so its type must guarantee the limit: `u8`, `i8`, `u16` and `i16` do by themselves, wider types need
-//! a bound, static ([`static_bounds`](Deferred::static_bounds)) or stated at run time
-//! ([`bounds`](Deferred::bounds)). Launches are planned for the upper bound: tight bounds are faster. Where a
-//! default pitch is an upper bound, that of a constant or an immediate is its value.
+//! Segment lengths and `k` are limited to 2^31 − 1. A constant is checked against this limit at compile time,
+//! and an immediate is checked at the call.
 //!
-//! A value above its upper bound is an error where the host knows it (always with the CPU engine), and is
-//! clamped to that bound otherwise. A `k` below its lower bound is an error where the host knows it, and is
-//! used unchanged otherwise. A negative size counts as an empty segment and is never an error.
+//! The host may not be able to read a deferred value, so you have to give it a range with
+//! [`bounds`](Deferred::bounds) or [`static_bounds`](Deferred::static_bounds). Only `u8`, `i8`, `u16` and
+//! `i16` need no bounds, because they cannot exceed the limit. Launches are planned for the upper bound, so
+//! tight bounds are faster.
 //!
-//! # Why a slice is not an argument
+//! Default pitches are also taken from the upper bound. For this purpose, the upper bound of a constant or an
+//! immediate is its value.
 //!
-//! `&[5, 3]` could mean one deferred number (its first element) or one per segment. So a slice of numbers is
-//! accepted only through [`Deferred`] and [`DeferredSequence`], which say which.
+//! | value | if the host can read it (always, on the CPU engine) | in device memory |
+//! | --- | --- | --- |
+//! | above its upper bound | an error | clamped to the upper bound |
+//! | a `k` below its lower bound | an error | used as it is, or as 0 if it is negative |
+//! | a negative length | an empty segment | an empty segment |
+//!
+//! # Why you cannot pass a slice directly
+//!
+//! `&[5, 3]` could mean one value per segment, or a single deferred value in the first element. Wrap the
+//! slice in [`DeferredSequence`] or [`Deferred`] to say which you mean.
 
 mod bounds;
 mod deferred;
@@ -49,12 +58,12 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// The largest size, and the largest `k`: 2^31 − 1.
+/// The maximum segment length and the maximum `k`: 2^31 − 1.
 pub const LIMIT: i64 = i32::MAX as i64;
 
-/// A number in one of its forms: what [`SizeArg`] and [`KArg`] have in common. Sealed.
+/// The common supertrait of [`SizeArg`] and [`KArg`]. This trait is sealed.
 pub trait Argument<'a, M: Memory>: sealed::Sealed {
-    /// The largest value the type admits, at most [`LIMIT`]: what a compile-time check may rely on.
+    /// The largest value that the type allows, which compile-time checks use. It is at most [`LIMIT`].
     const STATIC_MAX: i64;
 
     #[doc(hidden)]
@@ -62,7 +71,7 @@ pub trait Argument<'a, M: Memory>: sealed::Sealed {
     fn lower(self) -> Lowered<'a, M>;
 }
 
-/// What a segment size may be written as.
+/// A type that can be passed as a segment length.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the length of a row",
     label = "not a length",
@@ -73,7 +82,7 @@ pub trait Argument<'a, M: Memory>: sealed::Sealed {
 )]
 pub trait SizeArg<'a, M: Memory>: Argument<'a, M> {}
 
-/// What `k` may be written as.
+/// A type that can be passed as `k`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be `k`",
     label = "not a number of items to select",
@@ -84,9 +93,9 @@ pub trait SizeArg<'a, M: Memory>: Argument<'a, M> {}
 )]
 pub trait KArg<'a, M: Memory>: Argument<'a, M> {}
 
-/// What the offset of indices may be written as: one number for all segments, or one per segment.
+/// A type that can be passed as an index offset, either for all segments or per segment.
 ///
-/// Any value will do, so a deferred one needs no bound.
+/// An offset may have any value, so a deferred offset needs no bounds.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be added to indices",
     label = "not an offset of indices",
@@ -100,7 +109,7 @@ pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
     fn lower_offset(self) -> Lowered<'a, M>;
 }
 
-/// What a number of segments may be written as: an integer or a [`Constant`].
+/// A type that can be passed as the number of segments: an integer or a [`Constant`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a number of rows",
     label = "not a number of rows",
@@ -113,15 +122,15 @@ pub trait SegmentCount: sealed::Sealed {
     fn count(self) -> i128;
 }
 
-/// A number the type system knows. Made by [`constant`].
+/// An integer that is known at compile time. Create one with [`constant`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Constant<const V: i32>(());
 
 impl<const V: i32> Constant<V> {
-    /// The constant `V`, 0 ≤ V ≤ 2^31 − 1; a negative one does not compile.
+    /// Creates the constant `V`. A negative `V` is a compile error.
     ///
-    /// The assertion fires when code is generated. `const K: Constant<5> = Constant::new();` makes `cargo
-    /// check` fire it.
+    /// The error is only reported during code generation. To have `cargo check` report it, declare a constant
+    /// item: `const K: Constant<5> = Constant::new();`.
     #[must_use]
     pub const fn new() -> Self {
         const {
@@ -140,7 +149,7 @@ impl<const V: i32> Default for Constant<V> {
     }
 }
 
-/// A number the type system knows: `constant::<5>()`.
+/// Creates an integer argument that is known at compile time, such as `constant::<5>()`.
 #[must_use]
 pub const fn constant<const V: i32>() -> Constant<V> {
     Constant::new()
@@ -162,9 +171,10 @@ impl<const V: i32> SegmentCount for Constant<V> {
     }
 }
 
-/// A number the host knows at the call, with bounds that the type system knows.
+/// An integer that the host knows at the time of the call, optionally with compile-time bounds.
 ///
-/// A plain integer is an immediate too; this form is for stating [static bounds](Immediate::static_bounds).
+/// You only need this type to declare [static bounds](Immediate::static_bounds). Otherwise, pass a plain
+/// integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Immediate<T, B = Unbounded> {
     value: T,
@@ -172,14 +182,16 @@ pub struct Immediate<T, B = Unbounded> {
 }
 
 impl<T: Integer> Immediate<T> {
-    /// The number `value`.
+    /// Wraps `value`.
     #[must_use]
     pub const fn new(value: T) -> Self {
         Self { value, bounds: Unbounded }
     }
 
-    /// States that `LO ≤ value ≤ HI`. Checked at the call: `k` against both bounds, a size against `HI`. `HI`
-    /// is at least 0 and at least `LO`, or it does not compile.
+    /// Declares at compile time that `LO ≤ value ≤ HI`.
+    ///
+    /// The call checks a `k` against both bounds, and a length against `HI` only. It is a compile error if
+    /// `HI` is negative or less than `LO`.
     #[must_use]
     pub const fn static_bounds<const LO: i32, const HI: i32>(self) -> Immediate<T, StaticBounds<LO, HI>> {
         Immediate { value: self.value, bounds: StaticBounds::new() }

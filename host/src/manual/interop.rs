@@ -1,16 +1,16 @@
-//! Other libraries: how the GPU engine works on their streams and buffers.
+//! Using the GPU engine with the streams and buffers of other libraries.
 //!
-//! | the stream and the buffers come from | write |
+//! | your stream and buffers come from | what to use |
 //! | --- | --- |
-//! | cudarc | [`Gpu::on`], and pass the buffers: below |
-//! | candle | the package `cluster-topk-candle`, which takes tensors and returns tensors; [`Gpu::on`] refuses the stream of `Device::new_cuda`, which is the per-thread default stream |
-//! | cust | [`Gpu::on_cust`](crate::Gpu), with the feature `cust` |
-//! | PyTorch (also by the crate tch), ONNX Runtime, cubecl, C++ | [`Gpu::on_raw`] and raw addresses: below |
+//! | cudarc | [`Gpu::on`]. Pass the buffers directly, as shown below |
+//! | candle | the `cluster-topk-candle` crate, which takes and returns tensors. [`Gpu::on`] rejects the stream of `Device::new_cuda`, because it is the per-thread default stream |
+//! | cust | [`Gpu::on_cust`](crate::Gpu), with the `cust` feature |
+//! | PyTorch (including the tch crate), ONNX Runtime, cubecl, C++ | [`Gpu::on_raw`] and raw device pointers, as shown below |
 //!
 //! # cudarc
 //!
-//! Allocate the buffers on the engine's stream, and nothing has to wait for another stream.
-//! [`manual::streams`](super::streams) says what happens to buffers of other streams.
+//! Allocate the buffers on the stream that the engine uses, so that no cross-stream synchronisation is
+//! needed. [`manual::streams`](super::streams) explains how buffers from other streams are handled.
 //!
 //! ```no_run
 //! use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
@@ -26,9 +26,9 @@
 //!
 //! # Raw addresses
 //!
-//! An engine on the stream that the other library works on needs no synchronisation: the driver runs
-//! everything on one stream in the order of the calls. This is a type that a binding to C++ or Python could
-//! keep for each stream:
+//! Create the engine on the stream that the other library uses. CUDA runs the work of one stream in order, so
+//! you need no further synchronisation. The example shows a wrapper that a C++ or Python binding could keep
+//! for each stream:
 //!
 //! ```no_run
 //! use cluster_topk::gpu::{DeviceView, DeviceViewMut};
@@ -71,15 +71,15 @@
 //! }
 //! ```
 //!
-//! The caller must ensure the following. The library checks only the stream's context and the alignment of
-//! addresses.
+//! You must meet the following conditions. The library can only check the context of the stream and the
+//! alignment of the addresses.
 //!
-//! | | |
+//! | topic | condition |
 //! | --- | --- |
-//! | context | The stream and the memory belong to the primary context of the device. The CUDA runtime uses that context, and so do PyTorch, ONNX Runtime, cudarc and cubecl. Streams of other contexts are refused: [`Error::NotPrimaryContext`](crate::Error::NotPrimaryContext). |
-//! | lifetime | The memory stays allocated until the stream has done the work. A library that frees in the order of the same stream, as PyTorch's allocator does, may free it right after the call. |
-//! | order | Work on the same stream is in order. If another stream writes the inputs or reads the outputs, the caller orders the two by events (`cudaStreamWaitEvent`), before and after the call. |
-//! | contents | Inputs are initialised, and every address is a multiple of the element's size. The latter is checked. |
+//! | context | The stream and the memory belong to the device's primary context. The CUDA runtime, PyTorch, ONNX Runtime, cudarc and cubecl all use the primary context. A stream from any other context is rejected with [`Error::NotPrimaryContext`](crate::Error::NotPrimaryContext). |
+//! | lifetime | The memory stays allocated until the stream has finished the work. A stream-ordered allocator on the same stream, such as PyTorch's, may free the memory right after the call. |
+//! | ordering | If another stream writes the inputs or reads the outputs, you synchronise the two streams with events (`cudaStreamWaitEvent`), before and after the call. Work on the same stream is already ordered. |
+//! | contents | The inputs are initialised, and every address is a multiple of the element size. |
 //!
 //! [`Gpu::on`]: crate::Gpu::on
 //! [`Gpu::on_raw`]: crate::Gpu::on_raw

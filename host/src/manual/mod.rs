@@ -1,11 +1,11 @@
-//! The manual: topics that concern more than one item.
+//! Manual pages on topics that apply to the whole crate.
 //!
-//! | page | answers |
+//! | page | contents |
 //! | --- | --- |
-//! | [`requirements`] | which items are selected, in what order, and what is guaranteed |
-//! | [`options`] | which function takes which option, in Rust and in Python |
-//! | [`streams`] | in which order the GPU engine uses buffers, what keeps them alive, how calls get into CUDA graphs |
-//! | [`interop`] | how the GPU engine works on streams and buffers of cudarc, candle, PyTorch, C++ and others |
+//! | [`requirements`] | determinism, tie-breaking and output order |
+//! | [`options`] | which function supports which option, in Rust and in Python |
+//! | [`streams`] | stream ordering, buffer lifetimes, running beside NCCL, and CUDA graphs |
+//! | [`interop`] | using the streams and buffers of cudarc, candle, PyTorch, C++ and other libraries |
 
 #[cfg(feature = "gpu")]
 pub mod interop;

@@ -1,17 +1,17 @@
-//! Which items come back, and in what order.
+//! Determinism, tie-breaking and output order.
 //!
 //! # Two questions
 //!
-//! A selection answers two independent questions:
+//! The result of a top-k call depends on two independent choices:
 //!
-//! 1. **Which items?** The keys decide, unless more items share the k-th key than can be selected. A
-//!    *determinism* level says how reproducible the choice among these is, and a *tie-break* says which of
-//!    them are selected.
-//! 2. **In what order are they written?** An *output ordering* decides that. It never changes which items are
-//!    selected.
+//! 1. **Which items are selected?** This is only ambiguous when several keys equal the k-th key and they do
+//!    not all fit into the output. The *determinism* level says how reproducible the choice among those keys
+//!    is, and the *tie-break* says which of them are selected.
+//! 2. **In what order are the items written?** The *output ordering* controls this. It never changes which
+//!    items are selected.
 //!
-//! The answers are *tokens*, values of marker types, which you pass as one tuple to
-//! [`Env::require`](crate::Env::require):
+//! Together these choices are the *contract* of a call. You state each choice with a *token*, which is a unit
+//! struct, and pass the tokens as a tuple to [`Env::require`](crate::Env::require):
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -19,30 +19,30 @@
 //! # let _ = env;
 //! ```
 //!
-//! # The three axes
+//! # The tokens
 //!
-//! | axis | token | the caller gets |
+//! | category | token | guarantee |
 //! | --- | --- | --- |
-//! | determinism | [`NotGuaranteed`] | any correct set of items, possibly a different one the next time |
-//! | | [`RunToRun`] | the same items whenever this device is given the same keys |
-//! | | [`GpuToGpu`] | the same items on every device of an architecture |
-//! | tie-break | [`Unspecified`] | the library picks among the items that tie with the k-th |
-//! | | [`PreferSmallerIndex`] | those that come first in their segment are kept |
-//! | | [`PreferLargerIndex`] | those that come last in their segment are kept |
-//! | ordering | [`Unsorted`] | any order, possibly a different one the next time |
-//! | | [`Sorted`] | best key first (largest for `max_*`, smallest for `min_*`); equal keys in any order |
-//! | | [`StableSorted`] | best key first; equal keys by ascending index, whichever tie-break chose them |
-//! | | [`SortedByIndex`] | by ascending index, whatever the keys are |
+//! | determinism | [`NotGuaranteed`] | a correct set of items, which may differ between runs |
+//! | | [`RunToRun`] | the same items whenever the same device gets the same keys |
+//! | | [`GpuToGpu`] | the same items on all GPUs of one architecture |
+//! | tie-break | [`Unspecified`] | the library chooses among the keys that tie with the k-th key |
+//! | | [`PreferSmallerIndex`] | the tied keys with the smallest indices are selected |
+//! | | [`PreferLargerIndex`] | the tied keys with the largest indices are selected |
+//! | ordering | [`Unsorted`] | any order, which may differ between runs |
+//! | | [`Sorted`] | best key first (largest for `max_*`, smallest for `min_*`), with equal keys in any order |
+//! | | [`StableSorted`] | best key first, with equal keys in ascending index order, under any tie-break |
+//! | | [`SortedByIndex`] | ascending index order, regardless of the keys |
 //!
-//! Give a determinism and a tie-break together, or leave both out. `Unspecified` goes with every determinism.
-//! A tie-break by index fixes the set on every device, so it requires `GpuToGpu`; other levels do not
-//! compile.
+//! Specify both a determinism level and a tie-break, or neither. `Unspecified` can be combined with any
+//! determinism level. A tie-break by index determines the selected set on every device, so it can only be
+//! combined with `GpuToGpu`. Any other combination is a compile error.
 //!
 //! # Defaults
 //!
-//! Each question has its own default: the pair (`GpuToGpu`, `PreferSmallerIndex`), and the ordering
-//! `StableSorted`. Together they are the strongest contract. Tokens may come in any order. A further
-//! `require` changes only the answers that it names.
+//! The default is `(GpuToGpu, PreferSmallerIndex)` for the selected set, and `StableSorted` for the order.
+//! This is the strongest contract. You may list tokens in any order. If you call `require` again, it changes
+//! only the choices that you name.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -55,18 +55,19 @@
 //! assert_eq!(meaning((Unspecified, RunToRun)), meaning((RunToRun, Unspecified, StableSorted)));
 //! ```
 //!
-//! # What determinism promises
+//! # What determinism guarantees
 //!
-//! Determinism is about the *set*, not about the order: an `Unsorted` result may hold the same items in other
-//! places the next time, and a `Sorted` one may exchange equal keys. With a tie-break by index,
-//! `StableSorted` and `SortedByIndex` fix the *sequence*, bit for bit, on every device and on every engine of
-//! this library. With `Unspecified` each engine makes its own choice; give a tie-break where the CPU and a
-//! GPU must agree.
+//! Determinism applies to the *set* of selected items, not to their order. An `Unsorted` result may contain
+//! the same items in different positions on the next run, and a `Sorted` result may swap equal keys.
 //!
-//! At `RunToRun` and `GpuToGpu` the set of a segment depends only on its keys, `k`, the direction, and
-//! options such as a mask. It does not depend on the segment's neighbours, its place in the batch, or the
-//! batch's size. So a query keeps its answer when the batch around it changes. That is more than
-//! "run-to-run" often means elsewhere, which is only the same answer to the same *whole* call.
+//! To get bit-identical output on every device and engine, combine a tie-break by index with `StableSorted`
+//! or `SortedByIndex`. With `Unspecified`, each engine breaks ties in its own way, so the CPU and a GPU may
+//! disagree.
+//!
+//! `RunToRun` and `GpuToGpu` are also *batch-invariant*. The items selected from a segment depend only on its
+//! keys, `k`, the direction, and options such as a mask. They do not depend on the other segments, the
+//! segment's position in the batch, or the batch size. This is stronger than the usual meaning of
+//! "run-to-run", which only covers repeating the whole call.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -80,9 +81,9 @@
 //!
 //! # The order of floats
 //!
-//! −0.0 and +0.0 are equal, so they tie like any two equal keys and the index decides between them. NaNs are
-//! the largest keys, as in torch and NumPy: −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN < −NaN. Selected keys are
-//! returned bit for bit.
+//! −0.0 and +0.0 compare equal, so they tie like any other equal keys. NaNs are the largest keys, as in
+//! PyTorch and NumPy. The full order is −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN < −NaN. Selected keys are copied
+//! to the output bit for bit.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -94,19 +95,19 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! [`nan_order`](crate::Request::nan_order) makes NaNs the smallest or the worst keys instead, or orders them
-//! by sign and payload, as CUB does.
+//! Use [`nan_order`](crate::Request::nan_order) to make NaNs the smallest keys, to rank them last in either
+//! direction, or to order them by sign and payload as CUB does.
 //!
 //! # Worked example
 //!
-//! Six keys, the three largest:
+//! Suppose that we select the three largest of these six keys:
 //!
 //! | index | 0 | 1 | 2 | 3 | 4 | 5 |
 //! | --- | --- | --- | --- | --- | --- | --- |
 //! | **key** | 10 | 8 | 8 | 8 | 6 | 5 |
 //!
-//! The 10 is selected. Three 8s, at the indices 1, 2 and 3, tie for the two places left. Two runs might write
-//! this, as key@index:
+//! The 10 is always selected. The three 8s, at indices 1, 2 and 3, tie for the two remaining slots. The table
+//! shows what two consecutive runs could return under each contract, with each item written as key@index:
 //!
 //! | | `Unsorted` | `Sorted` | `StableSorted` |
 //! | --- | --- | --- | --- |
@@ -115,55 +116,69 @@
 //! | `GpuToGpu, PreferSmallerIndex` | 8@1 8@2 10@0, then 8@2 10@0 8@1 | 10@0 8@2 8@1, then 10@0 8@1 8@2 | 10@0 8@1 8@2, both times |
 //! | `GpuToGpu, PreferLargerIndex` | 8@2 10@0 8@3, then 8@3 8@2 10@0 | 10@0 8@3 8@2, then 10@0 8@2 8@3 | 10@0 8@2 8@3, both times |
 //!
-//! Going down a column changes which items are selected. Going along a row keeps the items (except in the
-//! first row), and makes their order stricter. The last row shows that `PreferLargerIndex` affects the set
-//! alone: `StableSorted` still writes 8@2 before 8@3. This program asserts what each cell promises:
+//! The row of the table determines which items are selected, and the column determines their order. Only in
+//! the first row can the items change between runs. The last row shows that `PreferLargerIndex` affects the
+//! selected set but not the order: `StableSorted` still writes 8@2 before 8@3.
+//!
+//! The following program checks the guarantee in each cell:
 #![doc = include_str!("worked_example.md")]
 //!
-//! # Which requirement for which use
 //!
-//! | you want | write |
+//! # Choosing a contract
+//!
+//! | use case | contract |
 //! | --- | --- |
-//! | the same bytes every time, everywhere: tests, reproducible evaluation, bisecting a regression | nothing: the default |
-//! | the best items in order, equal keys may trade places | `Sorted` |
-//! | the same items everywhere, the order does not matter (a mask, a sparsifier) | `Unsorted` |
-//! | items that are gathered from memory later, as in sparse attention | `SortedByIndex` |
-//! | speed alone; any right answer will do | `(NotGuaranteed, Unspecified, Unsorted)` |
-//! | candidates of a vector search, re-ranked later by exact distance | `(NotGuaranteed, Unspecified, Unsorted)` |
-//! | neighbours of a vector search, shown to a user | `(NotGuaranteed, Unspecified, Sorted)`, or `Sorted` where paging must not repeat items |
-//! | the next token of a language model, sampled from the k largest logits with a seed that must replay | nothing: the default. Sampling adds up probabilities in output order |
-//! | the same, if it need not replay | `(NotGuaranteed, Unspecified, Sorted)` |
-//! | the experts of a mixture, routed alike on every device and in every batch: low-precision gates tie often | `Unsorted` |
-//! | gradients to send after sparsifying, on one device, repeatable | `(RunToRun, Unspecified, Unsorted)` |
-//! | the most recent of equal items, where the index is a time | `(GpuToGpu, PreferLargerIndex)`, and an ordering if it should not be stable-sorted |
+//! | bit-identical results on every run and device, for tests, reproducible evaluation or bisecting a regression | the default |
+//! | sorted results, where the order of equal keys does not matter | `Sorted` |
+//! | the same set of items on every device, in any order, as for a mask or a sparsifier | `Unsorted` |
+//! | indices for a later gather from memory, as in sparse attention | `SortedByIndex` |
+//! | maximum speed, where any correct result is acceptable | `(NotGuaranteed, Unspecified, Unsorted)` |
+//! | vector search candidates that are re-ranked later by exact distance | `(NotGuaranteed, Unspecified, Unsorted)` |
+//! | vector search results that are shown to a user | `(NotGuaranteed, Unspecified, Sorted)`, or just `Sorted` if pagination must not repeat items |
+//! | top-k logits for your own sampler, reproducible from a seed | the default, because a sampler that accumulates probabilities depends on their order |
+//! | top-k logits for your own sampler, without reproducibility | `(NotGuaranteed, Unspecified, Sorted)` |
+//! | MoE routing that agrees across devices and batches, although low-precision gates often tie | `Unsorted` |
+//! | gradient sparsification that is reproducible on one device | `(RunToRun, Unspecified, Unsorted)` |
+//! | the most recent of equal items, when the index represents time | `(GpuToGpu, PreferLargerIndex)`, plus an ordering if you do not want `StableSorted` |
 //!
-//! # Coming from elsewhere
+//! # Migrating from other libraries
 //!
-//! **CUB.** The tokens have the names of `cuda::execution::determinism`, `tie_break` and `output_ordering`,
-//! in camel case, and the legal pairs are the same. What differs: in the version compared
-//! (`cuda-cccl` 1.2.1), CUB's batched top-k writes unsorted output only, and serves deterministic sets on
-//! sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
-//! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not
-//! depend on its batch. Passing no requirement gives the strongest contract, not the fastest; the fastest is
-//! `(NotGuaranteed, Unspecified, Unsorted)`. For CUB's NaNs and short rows add
+//! ## CUB
+//!
+//! The tokens have the same names as the values of `cuda::execution::determinism`, `tie_break` and
+//! `output_ordering`, written in camel case, and the same combinations are valid. The differences from
+//! `cuda-cccl` 1.2.1 are:
+//!
+//! * CUB's batched top-k only writes unsorted output. It rejects sorted output at compile time, although that
+//!   is its documented default. It supports deterministic selection only on sm_90 and newer. This library
+//!   supports every contract on every engine.
+//! * This library accepts the tokens in any order, and its deterministic results do not depend on the batch.
+//!
+//! If you pass no requirement, you get the strongest contract. The fastest one is
+//! `(NotGuaranteed, Unspecified, Unsorted)`. To handle NaNs and short rows as CUB does, add
 //! `.nan_order(NanOrder::BySignAndPayload).without_fill()`.
 //!
-//! **torch.** `torch.topk` promises nothing about ties:
+//! ## PyTorch
 //!
-//! | torch | here |
+//! `torch.topk` makes no guarantee about ties.
+//!
+//! | PyTorch | this library |
 //! | --- | --- |
-//! | `topk(x, k)`, `sorted=True` | [`max_keys_and_indices`](crate::max_keys_and_indices), `(NotGuaranteed, Unspecified, Sorted)` or stronger |
-//! | `sorted=False` | `(NotGuaranteed, Unspecified, Unsorted)` or stronger |
+//! | `topk(x, k)`, `sorted=True` | [`max_keys_and_indices`](crate::max_keys_and_indices) with `(NotGuaranteed, Unspecified, Sorted)` or a stronger contract |
+//! | `sorted=False` | `(NotGuaranteed, Unspecified, Unsorted)` or a stronger contract |
 //! | `dim` | [`Segments::axis`](crate::Segments::axis) |
 //! | NaN is the largest key | the default |
 //! | `largest=False` | [`min_keys_and_indices`](crate::min_keys_and_indices) |
-//! | int64 indices | an index buffer of `i64` |
-//! | `sort(stable=True)`, then the first k | the default |
-//! | `k` larger than the row: an error | the whole row; the rest of the output is [filled](crate::Request::without_fill) |
+//! | int64 indices | an `i64` index buffer |
+//! | the first k results of `sort(stable=True)` | the default |
+//! | a `k` larger than the row raises an error | returns the whole row and [pads](crate::Request::without_fill) the rest of the output |
 //!
-//! **NumPy.** `argpartition` is `(NotGuaranteed, Unspecified, Unsorted)`; `argsort(kind="stable")[:k]` is the
-//! default of [`min_indices`](crate::min_indices). Its reverse, `[::-1][:k]`, puts equal keys by *descending*
-//! index, which no ordering here does.
+//! ## NumPy
+//!
+//! `argpartition` corresponds to `(NotGuaranteed, Unspecified, Unsorted)`. `argsort(kind="stable")[:k]` gives
+//! the same result as [`min_indices`](crate::min_indices) with the default contract. The reversed form,
+//! `argsort(kind="stable")[::-1][:k]`, puts equal keys in *descending* index order, and has no equivalent
+//! here.
 //!
 //! [`NotGuaranteed`]: crate::requirement::NotGuaranteed
 //! [`RunToRun`]: crate::requirement::RunToRun

@@ -7,19 +7,10 @@ use crate::memory::{HostMemory, Input, Memory};
 use crate::table::{Mask, MaskLengths};
 use crate::validate::known_size;
 
-/// The words of a [`Mask`], made from booleans or from indices such as token ids.
+/// An owned bitmask, built from booleans or from indices such as token ids. Use it to create a [`Mask`].
 ///
-/// Each constructor makes one row, which all segments share. Collect several for a row per segment.
-///
-/// A row knows its length, and a call that states another is [`Error::MaskLength`]:
-///
-/// | the segments have | a shared row has | collected rows have |
-/// | --- | --- | --- |
-/// | one length | that length | that length |
-/// | `bounds` or a `max_length` | that maximum | at most that maximum |
-///
-/// A row must also reach the end of its segment. Where only a GPU knows that end, the keys behind the row's
-/// are excluded.
+/// Each constructor creates a single row that applies to all segments. To give each segment its own row,
+/// collect several `MaskBits` into one.
 ///
 /// ```
 /// use cluster_topk::{MaskBits, prelude::*};
@@ -33,6 +24,17 @@ use crate::validate::known_size;
 /// assert_eq!(best, [2, 0]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// Each row remembers the number of keys that it was built for. If that number does not match the segments,
+/// the call returns [`Error::MaskLength`]:
+///
+/// | if the segments have | a shared row must have | collected rows must have |
+/// | --- | --- | --- |
+/// | a fixed length | that length | that length |
+/// | `bounds` or a `max_length` | that maximum length | at most that maximum length |
+///
+/// Each row must also be at least as long as its segment. If the segment's length is in device memory this
+/// cannot be checked, and keys beyond the end of the row are treated as masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaskBits {
     words: Vec<u32>,
@@ -43,7 +45,7 @@ pub struct MaskBits {
 }
 
 impl MaskBits {
-    /// Allows key `i` if boolean `i` is true.
+    /// Creates a mask that allows key `i` if the `i`-th boolean is true.
     #[must_use]
     pub fn from_bools(allowed: impl IntoIterator<Item: core::borrow::Borrow<bool>>) -> Self {
         use core::borrow::Borrow;
@@ -56,12 +58,12 @@ impl MaskBits {
         Self { words, lengths: vec![length], is_shared: true }
     }
 
-    /// Of `length` keys, allows those with these indices.
+    /// Creates a mask for `length` keys that allows only the given indices.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] for an index outside the keys, or a length above 2^31 − 1, and
-    /// [`Error::OutOfMemory`].
+    /// Returns [`Error::OutOfBounds`] if an index is outside `0..length` or `length` exceeds 2^31 − 1, and
+    /// [`Error::OutOfMemory`] if the mask cannot be allocated.
     pub fn only(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
         let mut words = filled(0, known_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
         for index in indices {
@@ -74,11 +76,11 @@ impl MaskBits {
         Ok(Self { words, lengths: vec![length], is_shared: true })
     }
 
-    /// Of `length` keys, allows all but those with these indices.
+    /// Creates a mask for `length` keys that allows everything except the given indices.
     ///
     /// # Errors
     ///
-    /// Those of [`only`](Self::only).
+    /// Returns the same errors as [`only`](Self::only).
     pub fn except(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
         let mut bits = Self::only(length, indices)?;
         for (word, first) in bits.words.iter_mut().zip((0..length).step_by(32)) {
@@ -87,19 +89,21 @@ impl MaskBits {
         Ok(bits)
     }
 
-    /// The mask, for keys in host memory.
+    /// Returns the mask to use with keys in host memory.
     #[must_use]
     pub fn mask(&self) -> Mask<'_, HostMemory> {
         self.mask_in(&self.words)
     }
 
-    /// The words, to be copied to a GPU.
+    /// Returns the packed 32-bit words, for example to copy them to a GPU.
     #[must_use]
     pub fn words(&self) -> &[u32] {
         &self.words
     }
 
-    /// The mask whose [`words`](Self::words) have been copied to `copy`.
+    /// Returns a mask that reads its bits from `copy`, which must be a copy of [`words`](Self::words).
+    ///
+    /// Use this after you have copied the words to a GPU.
     #[must_use]
     pub fn mask_in<'a, M: Memory>(&'a self, copy: impl Input<'a, Elem = u32, Memory = M>) -> Mask<'a, M> {
         let mask = if self.is_shared { Mask::shared(copy) } else { Mask::rows(copy, self.pitch()) };
@@ -114,7 +118,7 @@ impl MaskBits {
 }
 
 impl FromIterator<Self> for MaskBits {
-    /// The rows of all masks, one for each segment.
+    /// Stacks the rows of several masks, so that each segment has its own row.
     fn from_iter<I: IntoIterator<Item = Self>>(masks: I) -> Self {
         let masks = Vec::from_iter(masks);
         let pitch = masks.iter().map(Self::pitch).max().unwrap_or(0);

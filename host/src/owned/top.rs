@@ -8,11 +8,11 @@ use crate::request::select;
 use crate::segments::Segments;
 use crate::validate::long_enough;
 
-/// The `k` largest or smallest keys along an axis, best first, and their indices along it; equal keys by
-/// smaller index.
+/// A simple top-k along one axis, which runs on the CPU and allocates its results.
 ///
-/// The results have the shape of the keys, with min(`k`, length) along the axis. Runs on the CPU, and
-/// allocates.
+/// It returns the `k` largest or smallest keys and their indices along the axis. The results are sorted best
+/// first, and ties go to the smaller index. They have the same shape as the input, except that the size of
+/// the axis is min(`k`, length).
 ///
 /// ```
 /// use cluster_topk::Top;
@@ -32,33 +32,34 @@ pub struct Top {
 }
 
 impl Top {
-    /// The `k` best keys in `direction`.
+    /// Selects the `k` largest or smallest keys, depending on `direction`.
     pub const fn new(direction: Direction, k: usize) -> Self {
         Self { direction, k, axis: None, nans: NanOrder::Largest, by_magnitude: false }
     }
 
-    /// The `k` largest keys.
+    /// Selects the `k` largest keys.
     pub const fn largest(k: usize) -> Self {
         Self::new(Direction::Largest, k)
     }
 
-    /// The `k` smallest keys.
+    /// Selects the `k` smallest keys.
     pub const fn smallest(k: usize) -> Self {
         Self::new(Direction::Smallest, k)
     }
 
-    /// Selects along this axis, counted from 0, instead of the last.
+    /// Sets the axis to select along, counted from 0. The default is the last axis.
     pub const fn axis(self, axis: usize) -> Self {
         Self { axis: Some(axis), ..self }
     }
 
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does.
+    /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub const fn nan_order(self, nans: NanOrder) -> Self {
         Self { nans, ..self }
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys
-    /// keep their signs.
+    /// Compares keys by absolute value, like [`Request::by_magnitude`](crate::Request::by_magnitude).
+    ///
+    /// The selected keys keep their signs.
     ///
     /// ```
     /// assert_eq!(cluster_topk::Top::largest(2).by_magnitude().of(&[3, -8, 5], &[3])?, (vec![-8, 5], vec![1, 2]));
@@ -68,12 +69,13 @@ impl Top {
         Self { by_magnitude: true, ..self }
     }
 
-    /// Selects from keys of the shape `shape`, in row-major order.
+    /// Runs the selection on a row-major array of the given `shape`, and returns the keys and their indices.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchAxis`], [`Error::BufferTooShort`], or an error of the sizes: neither the length of the
-    /// axis nor the product of the others exceeds 2^31 − 1.
+    /// Returns [`Error::NoSuchAxis`] if the axis does not exist, and [`Error::BufferTooShort`] if `keys` is
+    /// too short for `shape`. It is also an error if the size of the axis, or the product of the other
+    /// dimensions, exceeds 2^31 − 1.
     pub fn of<K: Key>(self, keys: &[K], shape: &[usize]) -> Result<(Vec<K>, Vec<usize>), Error> {
         let axis = self.axis_of(shape)?;
         let product = |dims: &[usize]| dims.iter().fold(1, |all: u128, &dim| all.saturating_mul(dim as u128));
@@ -93,8 +95,9 @@ impl Top {
         Ok((best, indices))
     }
 
-    /// Selects from an array of ndarray, or from any view of one (feature `ndarray`). Unless it is contiguous
-    /// in row-major order, it is copied first.
+    /// Runs the selection on an ndarray array or view. Requires the `ndarray` feature.
+    ///
+    /// An array that is not contiguous in row-major order is copied first.
     ///
     /// ```
     /// use ndarray::array;
@@ -105,7 +108,7 @@ impl Top {
     ///
     /// # Errors
     ///
-    /// Those of [`of`](Self::of).
+    /// Returns the same errors as [`of`](Self::of).
     #[cfg(feature = "ndarray")]
     #[allow(clippy::type_complexity, reason = "a pair of arrays")]
     pub fn of_array<K: Key, D: ndarray::Dimension>(

@@ -6,24 +6,22 @@ use crate::memory::Memory;
 use crate::table::Mask;
 
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
-    /// Selects only keys whose bit in `mask` is set.
+    /// Restricts the selection to keys whose bit is set in `mask`.
     ///
-    /// If fewer than `k` bits of a segment are set, the rest of its output row is
-    /// [filled](Request::without_fill). Indices count all keys of the segment.
+    /// The indices in the output still refer to positions in the whole segment, including masked keys. If a
+    /// segment has fewer than `k` allowed keys, the rest of its output row is
+    /// [padded](Request::without_fill).
     ///
-    /// For large `k`, and keys of 8 or 64 bits, the GPU engine first copies the keys that may be selected to
-    /// the [workspace](Self::workspace_bytes).
+    /// For large `k`, and for 8-bit or 64-bit keys, the GPU engine first copies the allowed keys to the
+    /// [workspace](Self::workspace_bytes).
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.call.eligible.mask = Some(mask);
         self
     }
 
-    /// Skips keys that equal −∞, as if a [`mask`](Self::mask) excluded them: scores that a causal mask has
-    /// overwritten, for example.
+    /// Excludes keys that equal −∞, as if they were [masked](Self::mask).
     ///
-    /// They are not selected, by `max_*` or by `min_*`, and do not count for the [k-th key](Self::kth_keys)
-    /// and its counts. [`always_first`](Self::always_first) and [`always_last`](Self::always_last) still
-    /// select them. Has no effect on integers.
+    /// This is useful for scores to which a causal mask has already been applied.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -33,17 +31,19 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!(best, [2, 0, -1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The keys are excluded for both `max_*` and `min_*`, and do not count towards the
+    /// [k-th key](Self::kth_keys) or its counts. [`always_first`](Self::always_first) and
+    /// [`always_last`](Self::always_last) still select them. The option has no effect on integer keys.
     pub fn skip_negative_infinity(mut self) -> Self {
         self.call.eligible.skips_negative_infinity = true;
         self
     }
 
-    /// Always selects the first `keys` keys of each segment, whatever their value or a [`mask`](Self::mask)
-    /// says: attention sinks, for example.
+    /// Always selects the first `keys` keys of each segment, such as attention sinks.
     ///
-    /// They are written first, by ascending index, then those of [`always_last`](Self::always_last), then the
-    /// other items in the requested order. With `SortedByIndex` all items are written by index. If `k` is
-    /// less than `keys`, the first `k` keys are selected.
+    /// These keys count towards `k`, and are selected regardless of their values and of any
+    /// [`mask`](Self::mask). If `k` is less than `keys`, the first `k` keys are selected.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -53,23 +53,28 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!(best, [0, 5, 2, 4]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The output starts with these keys in index order, followed by the keys of
+    /// [`always_last`](Self::always_last), and then the remaining items in the requested order. With
+    /// `SortedByIndex`, the whole output is in index order.
     pub fn always_first(mut self, keys: usize) -> Self {
         self.call.eligible.first = keys;
         self
     }
 
-    /// Always selects the last `keys` keys of each segment, like [`always_first`](Self::always_first): the
-    /// latest tokens, for example.
+    /// Always selects the last `keys` keys of each segment, such as a window of recent tokens.
     ///
-    /// The first keys have priority. If `k` leaves too few places for all of the last ones, those nearest the
-    /// end are selected.
+    /// This works like [`always_first`](Self::always_first), which takes priority. If `k` leaves too little
+    /// room for all of the last keys, the ones closest to the end are selected.
     pub fn always_last(mut self, keys: usize) -> Self {
         self.call.eligible.last = keys;
         self
     }
 
-    /// Compares keys by their absolute values, and writes them with their signs. `x` and `−x` tie, and every
-    /// NaN counts as a positive one.
+    /// Compares keys by absolute value.
+    ///
+    /// The selected keys keep their signs in the output. `x` and `−x` tie, and every NaN is treated as a
+    /// positive NaN.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -79,16 +84,17 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// The GPU engine must copy the keys to the [workspace](Self::workspace_bytes) where it must for a
-    /// [`mask`](Self::mask): for `k` above 4,096, and keys of 8 or 64 bits. It also does so for many rows
-    /// of up to 1,024 keys, if it has a workspace and expects to be faster. A few long rows of keys of 16 or
-    /// 32 bits need no copy, unless the call has further options or sorts more than 2,048 items.
+    /// As with a [`mask`](Self::mask), the GPU engine copies the keys to the
+    /// [workspace](Self::workspace_bytes) if `k` is above 4,096 or the keys have 8 or 64 bits. It also copies
+    /// many rows of up to 1,024 keys if it has a workspace and expects the copy to be faster. A few long rows
+    /// of 16-bit or 32-bit keys need no copy, unless the call has other options or sorts more than 2,048
+    /// items.
     pub fn by_magnitude(mut self) -> Self {
         self.call.eligible.by_magnitude = true;
         self
     }
 
-    /// Sets the position of NaNs in the order of keys. Has no effect on integers.
+    /// Sets where NaNs rank among the keys. By default they are the largest keys.
     ///
     /// ```
     /// use cluster_topk::{NanOrder, prelude::*};
@@ -103,11 +109,12 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// With `Largest` and `Smallest`, negative NaNs (0.0 / 0.0 on x86) are above positive ones. `Last` acts
-    /// like `Smallest` for `max_*` and like `Largest` for `min_*`. Among NaNs of one sign the payload
-    /// decides: the larger payload is the larger key if they are positive, and the smaller key
-    /// if they are negative. So NaNs with different bits do not tie. The call has the same plan and workspace
-    /// as without it.
+    /// The option has no effect on integer keys, and does not change the plan or the workspace size.
+    ///
+    /// With `Largest` and `Smallest`, negative NaNs (which 0.0 / 0.0 produces on x86) are larger than
+    /// positive NaNs. `Last` is equivalent to `Smallest` for `max_*`, and to `Largest` for `min_*`. NaNs of
+    /// the same sign are ordered by their payload bits. A larger payload makes a positive NaN larger and a
+    /// negative NaN smaller. NaNs with different bit patterns therefore never tie.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.call.eligible.nans = nans;
         self

@@ -8,7 +8,7 @@ use crate::memory::{Memory, Output};
 use crate::payload::Index;
 use crate::table::PageTable;
 
-/// Outputs with indices among them: [`Indices`] and [`KeysAndIndices`].
+/// Implemented by the output kinds that include indices: [`Indices`] and [`KeysAndIndices`].
 #[diagnostic::on_unimplemented(
     message = "this request writes no indices",
     label = "there are no indices to map",
@@ -31,16 +31,9 @@ mod sealed {
 }
 
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
-    /// Adds a number to the indices of each segment: one for all segments, or one per segment.
+    /// Adds an offset to the output indices. Pass one offset for all segments, or one per segment.
     ///
-    /// Indices can then count from the start of the key buffer, for example: for ragged segments pass their
-    /// offsets. Selection, tie-break and output order do not change, nor does the index that
-    /// [`fill_with`](Request::fill_with) writes.
-    ///
-    /// If any key of a segment, selected or not, would get an index that the output's type cannot hold, the
-    /// call returns [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in
-    /// device memory, the index keeps its low 32 or 64 bits instead. But if only the lengths lie there,
-    /// the call is checked as if a segment had one key.
+    /// For example, pass the offsets of ragged segments to get indices into the whole key buffer.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -53,6 +46,14 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!(place, [5, 7, 4, 2]); // 9, 6 and 5, 4
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The offsets do not affect which items are selected or their order, and they are not added to the
+    /// padding index of [`fill_with`](Request::fill_with).
+    ///
+    /// The call returns [`Error::OutOfBounds`](crate::Error::OutOfBounds) if any key of a segment, selected
+    /// or not, would get an index that does not fit the output type. The host cannot check values in device
+    /// memory, so an overflow that depends on them truncates the index to its low 32 or 64 bits. If only the
+    /// lengths are in device memory, the host checks the call as if each segment had one key.
     pub fn index_offsets(mut self, offsets: impl OffsetArg<'i, M>) -> Self
     where
         O: WithIndices,
@@ -62,20 +63,12 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         self
     }
 
-    /// Translates the indices of each segment through a page table, as the caches of language models have
-    /// them: the index `i` becomes `row[i / page_size] * page_size + i % page_size`, where `row` is the
-    /// segment's row of the table.
+    /// Translates the output indices through a page table, as used by a paged KV cache.
     ///
-    /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated. Neither the
-    /// selection nor fill values change.
-    ///
-    /// A row has at least one entry, and covers all keys of its segment, whatever is selected; the output's
-    /// type holds their translated indices. Otherwise the call returns an error. Only a page whose keys are
-    /// all masked or skipped may have a negative entry beside unsigned indices.
-    ///
-    /// A segment whose length lies in device memory is cut to the table instead. Entries there are not
-    /// checked: an index keeps its low 32 or 64 bits. Nor are offsets there, so cut the lengths where you
-    /// compute those: a sum beyond the last page is mapped into that page, and a negative one counts as 0.
+    /// Index `i` becomes `row[i / page_size] * page_size + i % page_size`, where `row` is the segment's row
+    /// of the page table. If the request also has [`index_offsets`](Self::index_offsets), the offset is added
+    /// before the translation. The page table does not affect which items are selected, and padding values
+    /// are not translated.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};
@@ -87,8 +80,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// In an indexer of sparse attention, each query selects the best-scoring tokens of its sequence. This
-    /// call writes their slots in a paged cache, padded with −1:
+    /// In a sparse attention indexer, each query selects the best-scoring tokens of its sequence. The
+    /// following call writes the KV cache slots of those tokens, padded with −1:
     ///
     /// ```
     /// use cluster_topk::{Direction::Largest, PageTable, prelude::*};
@@ -108,6 +101,24 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!((slots, tokens, counts), ([17, 6, 11, -1], [1, 2, 1, -1], [2, 1]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// # Requirements
+    ///
+    /// The call returns an error unless all of the following hold:
+    ///
+    /// * Each row of the table has at least one entry, and covers all keys of its segment, whether or not
+    ///   they are selected.
+    /// * The translated indices fit the output type. With an unsigned index type, a page may have a negative
+    ///   entry only if all its keys are masked or skipped.
+    ///
+    /// The host cannot check values in device memory, so they are handled as follows:
+    ///
+    /// * A segment whose length is in device memory is truncated to the part that the table covers.
+    /// * If the table is in device memory, a translated index that overflows is truncated to its low 32 or 64
+    ///   bits.
+    /// * If the offsets are in device memory, an index beyond the last page is mapped into the last page, and
+    ///   a negative index is treated as 0. To avoid this, clamp the lengths in the code that computes the
+    ///   offsets.
     pub fn paged(mut self, table: PageTable<'i, M>, page_size: usize) -> Self
     where
         O: WithIndices,
@@ -119,10 +130,10 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
 }
 
 impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
-    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page
-    /// table](Self::paged) change them.
+    /// Also writes the untranslated indices, before [`index_offsets`](Self::index_offsets) and the
+    /// [page table](Self::paged) are applied.
     ///
-    /// This output has the type, the order, the pitch and the fill of the other indices.
+    /// This output has the same type, order, pitch and padding as the main index output.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};
@@ -139,8 +150,10 @@ impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
 }
 
 impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, KeysAndIndices<I>> {
-    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page
-    /// table](Self::paged) change them, as for indices alone.
+    /// Also writes the untranslated indices, before [`index_offsets`](Self::index_offsets) and the
+    /// [page table](Self::paged) are applied.
+    ///
+    /// This output has the same type, order, pitch and padding as the main index output.
     pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
         self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
         self

@@ -5,17 +5,10 @@ use crate::key::Key;
 use crate::memory::{Memory, Output};
 
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
-    /// Also writes the k-th key of each segment, one element per segment.
+    /// Also writes the k-th best key of each segment, which is the threshold of the selection.
     ///
-    /// If a segment has fewer than `k` keys, its worst key is written. Of −0.0 and +0.0, which tie, it may be
-    /// either. For `k` = 0 or an empty segment nothing is written. If you call this twice, only the last
-    /// output is written. It also replaces the output of `kth_largest` and `kth_smallest`.
-    ///
-    /// [By magnitude](Self::by_magnitude) it has its sign, so compare with its absolute value.
-    ///
-    /// Keys that are [always selected](Self::always_first) are left out: if they are `a` of the `k` items,
-    /// the (`k` − `a`)-th best of the others is written. If no other item is selected, neither the key
-    /// nor its counts are written.
+    /// The output has one element per segment. To get the k-th key without the items, use
+    /// [`kth_largest`](crate::kth_largest).
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -30,36 +23,47 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// [`kth_largest`](crate::kth_largest) writes it without the items. Like a [`mask`](Self::mask), it may
-    /// cost the GPU engine further passes over the keys.
+    /// # Details
+    ///
+    /// * If a segment has fewer than `k` keys, the result is its worst key. If `k` is 0 or the segment is
+    ///   empty, nothing is written.
+    /// * −0.0 and +0.0 tie, so the result may be either zero.
+    /// * With [`by_magnitude`](Self::by_magnitude) the result keeps its sign. Take its absolute value before
+    ///   you use it as a threshold.
+    /// * Keys that are [always selected](Self::always_first) do not count. If `a` of the `k` items are always
+    ///   selected, the result is the (`k` − `a`)-th best of the other keys. If no other key is selected,
+    ///   neither the k-th key nor its counts are written.
+    /// * If you call this method twice, only the last buffer is written. It also replaces the output buffer
+    ///   of `kth_largest` and `kth_smallest`.
+    /// * Like a [`mask`](Self::mask), this option may cost the GPU engine extra passes over the keys.
     pub fn kth_keys(mut self, keys: impl Output<'o, Elem = K, Memory = M>) -> Self {
         self.call.kth.keys = Some(keys.into_view_mut());
         self
     }
 
-    /// Also writes how many keys of each segment are better than the [k-th](Self::kth_keys): greater for
-    /// `max_*`, less for `min_*`. Keys that a [`mask`](Self::mask) excludes, or that are [always
-    /// selected](Self::always_first), are not counted.
+    /// Also writes the number of keys in each segment that are strictly better than the
+    /// [k-th key](Self::kth_keys).
+    ///
+    /// Better means larger for `max_*` and smaller for `min_*`. The count leaves out keys that are
+    /// [masked](Self::mask) or [always selected](Self::always_first).
     pub fn better_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
         self.call.kth.better = Some(counts.into_view_mut());
         self
     }
 
-    /// Also writes how many keys of each segment tie with the [k-th](Self::kth_keys), itself among them. Some
-    /// keys are [not counted](Self::better_counts).
+    /// Also writes the number of keys in each segment that equal the [k-th key](Self::kth_keys).
     ///
-    /// If not all of them are selected, the tie-break decides which.
+    /// The count includes the k-th key itself, and tied keys that the tie-break did not select. Like
+    /// [`better_counts`](Self::better_counts), it leaves out keys that are masked or always selected.
     pub fn tie_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
         self.call.kth.ties = Some(counts.into_view_mut());
         self
     }
 
-    /// Also writes how many items each segment has, one element per segment. What
-    /// [`fill_with`](Request::fill_with) writes is not counted, and keys that are [always
-    /// selected](Self::always_first) are.
+    /// Also writes the number of items that were selected from each segment.
     ///
-    /// Every count is written, also if it is 0 or `k` is 0. [`kth_largest`](crate::kth_largest) counts the
-    /// items that it does not write.
+    /// The count includes keys that are [always selected](Self::always_first), and does not include
+    /// [padding](Request::fill_with).
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -68,6 +72,9 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// assert_eq!(counts, [2, 0, 1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// A count is written for every segment, even if the count or `k` is 0. With
+    /// [`kth_largest`](crate::kth_largest), it is the number of items that would have been written.
     pub fn item_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
         self.call.item_counts = Some(counts.into_view_mut());
         self

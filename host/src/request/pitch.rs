@@ -7,7 +7,7 @@ use crate::key::Key;
 use crate::memory::Memory;
 use crate::payload::{Index, Payload};
 
-/// Outputs of keys together with indices or values: [`KeysAndIndices`] and [`Pairs`].
+/// Implemented by the output kinds that have two buffers: [`KeysAndIndices`] and [`Pairs`].
 #[diagnostic::on_unimplemented(
     message = "this request has one output, and so one pitch",
     label = "there is no other output",
@@ -24,12 +24,14 @@ mod sealed {
 }
 
 impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, O> {
-    /// The distance between the starts of neighbouring output rows, in elements.
+    /// Sets the row stride of the outputs, in elements. The default is the upper bound of `k`.
     ///
-    /// The default is the upper bound of `k`. With more than one segment it must be at least the upper bound
-    /// of `k`, or beside `without_fill` the smaller of that and the longest segment.
-    /// The longest segment is the declared one, whatever the data: for ragged segments `max_length`, or
-    /// without it the whole key buffer. k-th keys are one element per segment, whatever the pitch.
+    /// If there is more than one segment, the pitch must be at least the upper bound of `k`. With
+    /// `without_fill`, the length of the longest segment is enough if that is smaller. This refers to the
+    /// declared maximum length, not the actual data. For ragged segments it is `max_length`, or the size of
+    /// the whole key buffer if you did not set one.
+    ///
+    /// The pitch does not apply to k-th keys, which always take one element per segment.
     pub fn output_pitch(mut self, elements: usize) -> Self {
         // Without items there are no rows.
         if self.call.keys_out.is_some() || !matches!(self.call.payload, PayloadOut::None) {
@@ -38,7 +40,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self
     }
 
-    /// The row pitch of the key output, if it differs from that of the indices or values.
+    /// Sets a separate row stride for the key output, if it differs from that of the indices or payloads.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -52,8 +54,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// The GPU engine then launches additional kernels, and needs a [`workspace`](Self::workspace) of 4 bytes
-    /// for each item.
+    /// With this option the GPU engine launches additional kernels, and needs a
+    /// [`workspace`](Self::workspace) of 4 bytes per item.
     pub fn keys_pitch(mut self, elements: usize) -> Self
     where
         O: WithTwoOutputs,
@@ -62,12 +64,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self
     }
 
-    /// Fills each row up to the [pitch](Self::output_pitch) of its
-    /// output, and not only up to the `k` of its segment.
-    ///
-    /// Each output then holds segments × pitch elements, and each pitch is at least the upper bound of `k`,
-    /// also for a single segment. Beside [`without_fill`](Self::without_fill) the call returns
-    /// [`Error::FillMissing`](crate::Error::FillMissing).
+    /// Pads each output row up to the full [pitch](Self::output_pitch), instead of up to the segment's `k`.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -77,6 +74,10 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// assert_eq!(best, [2, -1, -1, 2, 1, -1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// Each output buffer must then hold segments × pitch elements, and each pitch must be at least the upper
+    /// bound of `k`, even for a single segment. Combining this option with
+    /// [`without_fill`](Self::without_fill) returns [`Error::FillMissing`](crate::Error::FillMissing).
     pub fn fill_to_pitch(mut self) -> Self {
         self.call.fills_to_pitch = true;
         self

@@ -9,13 +9,10 @@ use crate::payload::{Index, Payload, payload_width};
 use crate::segments::{IntoSegments, Segments};
 use core::marker::PhantomData;
 
-/// Selects the `k` best keys of each segment in a direction. A method of [`Selecting`] names the outputs, and
-/// gives the [`Request`].
+/// Selects the `k` largest or smallest keys of each segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each
-/// segment, or fewer with a mask. The rest of a row is [filled](Request::without_fill) with the worst key,
-/// and an index or value with all bits set.
+/// Call a method of the returned [`Selecting`] to provide the output buffers. That gives you a [`Request`],
+/// which you can then run.
 ///
 /// ```
 /// use cluster_topk::{Direction, prelude::*, select};
@@ -27,8 +24,17 @@ use core::marker::PhantomData;
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// [`max_keys`](crate::max_keys), [`min_indices`](crate::min_indices) and the like are short for it, where
-/// the direction is fixed.
+/// Functions such as [`max_keys`](crate::max_keys) and [`min_indices`](crate::min_indices) are shorthands for
+/// a fixed direction and kind of output.
+///
+/// # Output layout
+///
+/// The results of segment `i` start at element `i × pitch` of each output buffer. The pitch is the upper
+/// bound of `k`, unless you set [`output_pitch`](Request::output_pitch).
+///
+/// Each segment yields min(`k`, length) items, or fewer with a mask. The rest of its output row is
+/// [padded](Request::without_fill) with the worst possible key, and with an index or payload that has all
+/// bits set.
 pub fn select<'i, G: IntoSegments<'i>>(
     direction: Direction,
     segments: G,
@@ -37,7 +43,7 @@ pub fn select<'i, G: IntoSegments<'i>>(
     Selecting { direction, segments: segments.into_segments(), k: k.lower() }
 }
 
-/// A selection that has no outputs yet. Made by [`select`].
+/// A selection that still needs its output buffers. Returned by [`select`].
 #[must_use = "name the outputs, such as by `.indices(&mut out)`"]
 pub struct Selecting<'i, K: Key, M: Memory, S> {
     direction: Direction,
@@ -46,13 +52,14 @@ pub struct Selecting<'i, K: Key, M: Memory, S> {
 }
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
-    /// Writes the keys.
+    /// Writes the selected keys.
     pub fn keys<'o>(self, keys_out: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Keys> {
         self.request(Some(keys_out.into_view_mut()), PayloadOut::None)
     }
 
-    /// Writes the keys and their payloads. The payload of key element `i` is element `i` of `values`, which
-    /// must reach as far as the segments do.
+    /// Writes the selected keys and their payloads.
+    ///
+    /// `values[i]` is the payload of element `i` of the key buffer, so `values` must cover every segment.
     pub fn pairs<'o, V: Payload>(
         self,
         values: impl Input<'i, Elem = V, Memory = M>,
@@ -66,7 +73,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         )
     }
 
-    /// Writes the indices of the keys, counted from the start of their segment.
+    /// Writes the indices of the selected keys, relative to the start of each segment.
     pub fn indices<'o, I: Index>(
         self,
         indices_out: impl Output<'o, Elem = I, Memory = M>,
@@ -74,7 +81,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         self.request(None, PayloadOut::Index(I::output::<M>(indices_out.into_view_mut())))
     }
 
-    /// Writes the keys and their indices.
+    /// Writes the selected keys and their indices.
     pub fn keys_and_indices<'o, I: Index>(
         self,
         keys_out: impl Output<'o, Elem = K, Memory = M>,
@@ -86,7 +93,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         )
     }
 
-    /// Writes the `k`-th key of each segment, as [`kth_keys`](Request::kth_keys) does, and no items.
+    /// Writes only the `k`-th key of each segment. See [`kth_keys`](Request::kth_keys) for details.
     pub fn kth<'o>(self, kth_keys: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Kth> {
         self.request(None, PayloadOut::None).kth_keys(kth_keys)
     }

@@ -21,7 +21,9 @@ pub struct NoTieBreak;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoOrdering;
 
-/// The three slots a tuple of tokens fills: determinism, tie-break, output ordering.
+/// The tokens of a requirement, sorted into three slots: determinism, tie-break and output ordering.
+///
+/// This type is part of the compile-time check of a requirement. You may see it in compiler messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Given<D, T, O>(PhantomData<(D, T, O)>);
 
@@ -61,11 +63,12 @@ impl Named {
     }
 }
 
-/// A tuple of requirement tokens with a meaning.
+/// A valid combination of requirement tokens.
 ///
-/// Implemented for `()`, for a single token, and for tuples of up to three tokens in any order. An axis that
-/// is left out stays as it is in [`amend`](Self::amend). In [`CONTRACT`](Self::CONTRACT) it has its default:
-/// the pair (`GpuToGpu`, `PreferSmallerIndex`), the ordering `StableSorted`.
+/// This trait is implemented for `()`, for a single ordering token, and for tuples of up to three tokens in
+/// any order. For a choice that the tuple leaves out, [`amend`](Self::amend) keeps the current setting, and
+/// [`CONTRACT`](Self::CONTRACT) uses the default. The defaults are `(GpuToGpu, PreferSmallerIndex)` and
+/// `StableSorted`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a top-k requirement",
     label = "not a tuple of requirement tokens",
@@ -75,20 +78,20 @@ impl Named {
             PreferLargerIndex; ordering: Unsorted, Sorted, StableSorted, SortedByIndex"
 )]
 pub trait Requirements: tuples::Sealed + Copy {
-    /// What the tuple means.
+    /// The contract that these tokens describe, with defaults for anything that they leave out.
     const CONTRACT: Contract = Self::NAMED.over(Contract::DEFAULT);
 
     #[doc(hidden)]
     const NAMED: Named;
 
-    /// `contract`, changed on the axes that the tuple names.
+    /// Returns `contract` with the choices that these tokens name replaced.
     #[must_use]
     fn amend(self, contract: Contract) -> Contract {
         Self::NAMED.over(contract)
     }
 }
 
-/// Puts one token into its slot. Sealed.
+/// Adds a token to its slot during the compile-time check of a requirement. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be added to this requirement: it is no token, or its axis is already named",
     label = "no token, or the second one of its axis",
@@ -97,11 +100,11 @@ pub trait Requirements: tuples::Sealed + Copy {
             PreferLargerIndex), one ordering (Unsorted, Sorted, StableSorted, SortedByIndex)"
 )]
 pub trait Insert<State: Sealed>: Sealed {
-    /// The slots after the token was put in.
+    /// The slots after the token has been added.
     type Out: Sealed;
 }
 
-/// A determinism level and a tie-break that may stand together. Sealed.
+/// Implemented for each valid pair of a determinism level and a tie-break. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "determinism `{Self}` and tie-break `{T}` do not make a request",
     label = "no determinism and tie-break that go together",
@@ -115,7 +118,7 @@ pub trait PairsWith<T: Sealed>: Sealed {
     const PAIR: Option<(plain::Determinism, plain::TieBreak)>;
 }
 
-/// Slots that form a legal request. Sealed.
+/// Implemented for each set of slots that forms a valid contract. This trait is sealed.
 pub trait Selection: Sealed {
     // With a default, a foreign type is told that the trait is sealed, and not to write a hidden item.
     #[doc(hidden)]

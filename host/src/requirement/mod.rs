@@ -1,9 +1,10 @@
-//! The two questions a top-k request answers, as types.
+//! Tokens that specify determinism, tie-breaking and output order.
 //!
-//! *Which items?* is answered by a determinism level and a tie-break, given together or not at all. *In what
-//! order?* is answered by an output ordering. [`Env::require`](crate::Env::require) takes a tuple of these
-//! tokens, in any order; an invalid combination does not compile. The [manual](crate::manual::requirements)
-//! explains the model with an example.
+//! A determinism level and a tie-break control *which* items are selected. Specify both or neither. An output
+//! ordering controls the *order* in which the items are written.
+//!
+//! Pass a tuple of tokens, in any order, to [`Env::require`](crate::Env::require). An invalid combination is
+//! a compile error. The [manual](crate::manual::requirements) explains the guarantees with a worked example.
 
 mod fold;
 #[cfg(feature = "serde")]
@@ -37,7 +38,7 @@ macro_rules! axis {
     ($(#[$doc:meta])* $trait:ident, $value:ty) => {
         $(#[$doc])*
         pub trait $trait: sealed::Sealed + Copy + 'static {
-            /// The same answer as a plain value.
+            /// The run-time value that corresponds to this token.
             const VALUE: $value;
         }
     };
@@ -46,20 +47,20 @@ macro_rules! axis {
 mod axes {
     use super::{plain, sealed};
     axis! {
-        /// How far the *set* of selected items is reproducible.
+        /// A token that says how reproducible the *set* of selected items is.
         Determinism, plain::Determinism
     }
     axis! {
-        /// Which of the items that tie for the last places are selected.
+        /// A token that says which keys are selected when several tie with the k-th key.
         TieBreak, plain::TieBreak
     }
     axis! {
-        /// In what order the selected items are written.
+        /// A token that says in which order the selected items are written.
         OutputOrdering, plain::OutputOrdering
     }
 }
 
-/// The traits of the three axes, for code generic over a requirement.
+/// One trait for each category of token, for code that is generic over requirements.
 pub mod axis {
     pub use super::axes::{Determinism, OutputOrdering, TieBreak};
 }
@@ -69,40 +70,42 @@ mod token_types {
     use super::{plain, sealed};
 
     tokens! {
-        /// Of the items that tie for the last places any may be selected, different ones each time.
+        /// Nondeterministic selection: the choice among keys that tie with the k-th key may change between
+        /// runs.
         ///
-        /// Pairs with [`Unspecified`] only.
+        /// Can only be combined with [`Unspecified`].
         NotGuaranteed: Determinism = plain::Determinism::NotGuaranteed;
-        /// The same input on the same device gives the same set, every time.
+        /// The same input on the same device always selects the same set of items.
         ///
-        /// The set of a segment depends on that segment's keys alone, not on the batch it came in. Pairs with
-        /// [`Unspecified`] only: a tie-break by index fixes the set on every device, which is [`GpuToGpu`].
+        /// The items of a segment do not depend on the rest of the batch. Can only be combined with
+        /// [`Unspecified`]. For a tie-break by index, use [`GpuToGpu`].
         RunToRun: Determinism = plain::Determinism::RunToRun;
-        /// The same input gives the same set on every device of an architecture.
+        /// The same input selects the same set of items on all GPUs of one architecture.
         ///
-        /// The only level that goes with a tie-break by index, which makes the set the same on every device and engine.
+        /// This is the only level that can be combined with a tie-break by index. That combination selects
+        /// the same set on every device and engine, including the CPU.
         GpuToGpu: Determinism = plain::Determinism::GpuToGpu;
 
-        /// The library chooses among the items that tie for the last places.
+        /// The library chooses among the keys that tie with the k-th key.
         ///
-        /// Goes with every determinism level.
+        /// Can be combined with any determinism level.
         Unspecified: TieBreak = plain::TieBreak::Unspecified;
-        /// Of the items that tie for the last places, those with the smallest indices are selected.
+        /// Among the keys that tie with the k-th key, selects those with the smallest indices.
         ///
         /// Requires [`GpuToGpu`].
         PreferSmallerIndex: TieBreak = plain::TieBreak::PreferSmallerIndex;
-        /// Of the items that tie for the last places, those with the largest indices are selected.
+        /// Among the keys that tie with the k-th key, selects those with the largest indices.
         ///
         /// Requires [`GpuToGpu`].
         PreferLargerIndex: TieBreak = plain::TieBreak::PreferLargerIndex;
 
-        /// The items are written in any order.
+        /// Writes the items in any order.
         Unsorted: OutputOrdering = plain::OutputOrdering::Unsorted;
-        /// The items are written best first; equal keys in any order.
+        /// Writes the best item first. Equal keys may be in any order.
         Sorted: OutputOrdering = plain::OutputOrdering::Sorted;
-        /// The items are written best first; equal keys by ascending index, whatever the tie-break.
+        /// Writes the best item first. Equal keys are in ascending index order, under any tie-break.
         StableSorted: OutputOrdering = plain::OutputOrdering::StableSorted;
-        /// The items are written by ascending index, whatever their keys are.
+        /// Writes the items in ascending index order, regardless of their keys.
         SortedByIndex: OutputOrdering = plain::OutputOrdering::SortedByIndex;
     }
 }

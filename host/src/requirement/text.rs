@@ -1,4 +1,6 @@
-//! A [`Contract`] in a configuration, for serde's attribute `with` (feature `serde`).
+//! Serializes a [`Contract`] as a string, for configuration files. Requires the `serde` feature.
+//!
+//! Use this module with serde's `with` attribute:
 //!
 //! ```
 //! use cluster_topk::{Env, requirement::Contract};
@@ -20,20 +22,20 @@ use super::{Contract, Determinism, OutputOrdering, TieBreak};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 
-/// Writes the contract as its words: determinism, tie-break, ordering.
+/// Serializes a contract as a comma-separated string of its determinism, tie-break and ordering.
 ///
 /// # Errors
 ///
-/// Those of the serializer.
+/// Returns any error of the serializer.
 pub fn serialize<S: Serializer>(contract: &Contract, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(contract)
 }
 
-/// Reads what [`serialize`] writes.
+/// Deserializes a contract from the string that [`serialize`] writes.
 ///
 /// # Errors
 ///
-/// Those of the deserializer, and for text that names no legal contract.
+/// Returns any error of the deserializer, or an error if the string is not a valid contract.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Contract, D::Error> {
     let text = String::deserialize(deserializer)?;
     all().find(|contract| contract.to_string() == text).ok_or_else(|| {

@@ -7,7 +7,7 @@ use crate::memory::HostMemory;
 use ndarray::{ArrayRef, ArrayView, Dimension, SliceArg, SliceInfoElem};
 
 impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
-    /// The rows of an array, or of a view of one: a segment is a run along the last axis (feature `ndarray`).
+    /// Treats the last axis of an ndarray array or view as the segments. Requires the `ndarray` feature.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -28,15 +28,18 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// [`Error::ArrayLayout`] unless the elements are one run of memory in which the rows are evenly spaced.
-    /// A slice of an array that leaves out whole rows at its ends is one. For a slice with gaps use
-    /// [`array_slice`](Self::array_slice): a view does not borrow its gaps, which may be written
-    /// meanwhile, and an engine takes one run of memory.
+    /// Returns [`Error::ArrayLayout`] unless the elements occupy one contiguous block of memory and the rows
+    /// are evenly spaced. A slice that only drops whole rows at either end meets this condition.
+    ///
+    /// For a slice with gaps, use [`array_slice`](Self::array_slice). The engine borrows one contiguous block
+    /// of memory, but a view does not borrow its gaps, so other code could be writing to them.
     pub fn array<D: Dimension>(array: &'a ArrayRef<K, D>) -> Result<Self, Error> {
         Self::within(array.as_slice_memory_order(), array.view())
     }
 
-    /// The rows of `array.slice(slice)`, which may have gaps; nothing is copied (feature `ndarray`).
+    /// Treats the last axis of `array.slice(slice)` as the segments. Requires the `ndarray` feature.
+    ///
+    /// The slice may have gaps, and nothing is copied.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -52,8 +55,8 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// [`Error::BadSlice`]; [`Error::ArrayLayout`] if `array` has gaps itself, or the rows of the slice are
-    /// reversed or not evenly spaced.
+    /// Returns [`Error::BadSlice`] if the slice does not fit the array. Returns [`Error::ArrayLayout`] if
+    /// `array` itself has gaps, or if the rows of the slice are reversed or not evenly spaced.
     pub fn array_slice<D: Dimension>(
         array: &'a ArrayRef<K, D>,
         slice: impl SliceArg<D>,

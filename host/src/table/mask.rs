@@ -5,11 +5,10 @@ use crate::args::{IntView, Integer};
 use crate::error::Error;
 use crate::memory::{HostMemory, Input, Memory};
 
-/// A bit for each key: bit `i % 32` of word `i / 32` says whether key `i` of a segment may be selected.
-/// `words[i / 32] |= 1 << (i % 32)` allows it.
+/// A packed bitmask that says which keys may be selected.
 ///
-/// Words are `u32` or `i32`. A mask must cover the longest segment. This is not checked if lengths are in
-/// device memory; keys beyond the last word are not selected.
+/// Key `i` of a segment is allowed if bit `i % 32` of word `i / 32` is set. To allow it, write
+/// `words[i / 32] |= 1 << (i % 32)`. The words are `u32` or `i32`.
 ///
 /// ```
 /// use cluster_topk::{Mask, prelude::*};
@@ -21,6 +20,9 @@ use crate::memory::{HostMemory, Input, Memory};
 /// assert_eq!(best, [0, 2, 0, 1]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// The mask must cover the longest segment. If the lengths are in device memory this cannot be checked, and
+/// keys beyond the last word are treated as masked.
 #[derive(Clone, Copy)]
 pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
@@ -125,13 +127,15 @@ impl<'a, M: Memory> Mask<'a, M> {
         }
     }
 
-    /// The same bits for all segments.
+    /// Creates a mask that applies the same bits to every segment.
     #[must_use]
     pub fn shared<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
         Self::new(words, TableRows::Shared)
     }
 
-    /// A row of `pitch` words for each segment. The buffer may have more rows than the call has segments.
+    /// Creates a mask with one row of `pitch` words per segment.
+    ///
+    /// The buffer may have more rows than the call has segments.
     #[must_use]
     pub fn rows<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, pitch: usize) -> Self {
         Self::spaced(words, pitch, pitch)
@@ -149,14 +153,9 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self::new(words, TableRows::Pitched(Spacing { width, pitch }))
     }
 
-    /// Gives segment `i` row `map[i]` of the mask, or no mask if that is negative. `map` may be of any
-    /// integer type.
+    /// Chooses a mask row for each segment: segment `i` uses row `map[i]`.
     ///
-    /// A mask of [`rows`](Self::rows) then has as many rows as fit its buffer. A [`shared`](Self::shared) one
-    /// has the single row 0. A row beyond these
-    /// is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0.
-    /// In a map in device memory it counts as the last row. A row still covers the longest segment, also if
-    /// that has no mask.
+    /// A negative entry means that the segment is not masked. `map` may have any integer type.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*};
@@ -167,6 +166,13 @@ impl<'a, M: Memory> Mask<'a, M> {
     /// assert_eq!(best, [2, 0, 1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// A mask that was created with [`rows`](Self::rows) has as many rows as fit in its buffer, and a
+    /// [`shared`](Self::shared) mask has only row 0. An entry beyond the last row returns
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0. If the
+    /// map is in device memory, such an entry is clamped to the last row instead.
+    ///
+    /// The mask rows must still cover the longest segment, even if that segment is not masked.
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
@@ -194,7 +200,7 @@ mod sealed {
     impl Sealed for i32 {}
 }
 
-/// A word of a [`Mask`]: `u32` or `i32`.
+/// The element type of a [`Mask`]: `u32` or `i32`.
 #[diagnostic::on_unimplemented(
     message = "a mask is not made of `{Self}`",
     label = "not a word of 32 bits",

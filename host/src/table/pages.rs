@@ -4,8 +4,9 @@ use super::{Spacing, TableRows};
 use crate::args::{IntView, Integer};
 use crate::memory::{Input, Memory};
 
-/// For each segment a row with the numbers of its pages, in any integer type.
-/// [`Request::paged`](crate::Request::paged) has an example.
+/// A page table (block table) with one row of page numbers per segment.
+///
+/// The entries may have any integer type. See [`Request::paged`](crate::Request::paged) for an example.
 #[derive(Clone, Copy)]
 pub struct PageTable<'a, M: Memory> {
     pub(crate) entries: IntView<'a, M>,
@@ -15,7 +16,9 @@ pub struct PageTable<'a, M: Memory> {
 }
 
 impl<'a, M: Memory> PageTable<'a, M> {
-    /// A row of `pitch` entries for each segment. The buffer may have more rows than the call has segments.
+    /// Creates a page table with one row of `pitch` entries per segment.
+    ///
+    /// The buffer may have more rows than the call has segments.
     #[must_use]
     pub fn rows<T: Integer>(entries: impl Input<'a, Elem = T, Memory = M>, pitch: usize) -> Self {
         Self {
@@ -25,12 +28,9 @@ impl<'a, M: Memory> PageTable<'a, M> {
         }
     }
 
-    /// Gives segment `i` row `map[i]` of the table: the tokens of one sequence share a row, for example.
-    /// `map` may be of any integer type.
+    /// Chooses a row of the page table for each segment: segment `i` uses row `map[i]`.
     ///
-    /// The table then has as many rows as fit its buffer. A row outside it is
-    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0.
-    /// In a map in device memory it counts as the nearest row.
+    /// For example, this lets all query tokens of a sequence share one row. `map` may have any integer type.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};
@@ -41,6 +41,10 @@ impl<'a, M: Memory> PageTable<'a, M> {
     /// assert_eq!(slots, [21, 20, 71]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The table has as many rows as fit in its buffer. An entry outside that range returns
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0. If the
+    /// map is in device memory, such an entry is clamped to the nearest row instead.
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
