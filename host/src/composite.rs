@@ -42,33 +42,39 @@ macro_rules! composite {
     ([$($generics:tt)*] $job:ty; [$($with_workspace:tt)*] $named:ty: $w:lifetime) => {
         #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
         impl<$($generics)*> $job {
-            /// [`Job::plan`](crate::Job::plan).
+            /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
             pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<$crate::plan::Plan, Error> {
                 self.outline(&env.engine, env.contract)?.plan(&env.engine)
             }
 
-            /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): what lies between the steps, and what the selections need.
+            /// Returns the size of the workspace in bytes. See
+            /// [`Job::workspace_bytes`](crate::Job::workspace_bytes).
+            ///
+            /// The workspace holds the job's intermediate results and the scratch memory of its selections.
             pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
                 Ok(self.outline(&env.engine, env.contract)?.workspace_bytes)
             }
 
-            /// [`Job::prepare`](crate::Job::prepare).
+            /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
             pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
                 self.outline(&env.engine, env.contract)?.prepare(&env.engine)
             }
 
-            /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It returns the same
-            /// errors as a job in host memory, as far as the host can detect them, and then writes no output.
+            /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
+            ///
+            /// It returns the same errors as on host memory, as far as the host can detect them. No output is
+            /// written in that case.
             pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
                 // SAFETY: nothing is captured.
                 unsafe { self.enqueue(&env.engine, env.contract, Lifetimes::Ordered) }
             }
 
+            /// Records the call into the CUDA graph that is being captured. See
             /// [`Job::capture`](crate::Job::capture).
             ///
             /// # Safety
             ///
-            /// That of [`Request::capture`](crate::Request::capture).
+            /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
             pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
                 // SAFETY: the caller's promise.
                 unsafe { self.enqueue(&env.engine, env.contract, Lifetimes::Captured) }

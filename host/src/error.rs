@@ -11,63 +11,65 @@ pub use fallback::Fallback;
 pub use names::{ArgumentName, BufferName};
 pub use shard::{ShardError, ShardTerm};
 
-/// Why a request was refused. An error of validation means that nothing was written.
+/// The error type of this crate. If a call fails validation, it writes no output.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A buffer holds fewer elements than the request may read or write.
+    /// A buffer has fewer elements than the request may read or write.
     ///
-    /// An output needs (segments − 1) × pitch + `k` elements, and with `fill_to_pitch` segments × pitch.
-    /// Beside `without_fill` the longest segment counts in place of a larger `k`. That is the declared one:
-    /// without `max_length`, a ragged segment counts as long as the key buffer.
+    /// An output needs (segments − 1) × pitch + `k` elements, or segments × pitch with `fill_to_pitch`. With
+    /// `without_fill`, `k` is capped at the declared maximum segment length. For ragged segments without a
+    /// `max_length`, that maximum is the size of the whole key buffer.
     #[error("{buffer} is too short: {required} elements are needed, {given} are there{}", buffer.fill_advice())]
     BufferTooShort {
-        /// Which buffer.
+        /// The buffer that is too short.
         buffer: BufferName,
         /// The number of elements needed.
         required: u128,
         /// The number of elements given.
         given: u128,
     },
-    /// Two neighbouring offsets decrease.
+    /// An offset is smaller than the previous offset.
     #[error("offsets are not monotone: row {segment} starts at {start} and ends at {end}")]
     OffsetsNotMonotone {
         /// The segment between the two offsets.
         segment: usize,
-        /// Its first offset.
+        /// The offset at which the segment starts.
         start: i128,
-        /// Its second offset.
+        /// The offset at which the segment ends.
         end: i128,
     },
-    /// An offset is negative or lies beyond the keys.
+    /// An offset is negative, or beyond the end of the key buffer.
     #[error("offset {index} is {offset}: offsets of these keys must be from 0 to {limit}")]
     OffsetOutOfRange {
         /// The position in the offset buffer.
         index: usize,
-        /// The offset there.
+        /// The invalid offset.
         offset: i128,
         /// The number of keys.
         limit: u64,
     },
-    /// A segment of [`Segments::windows`](crate::Segments::windows) begins before the first key or ends
-    /// beyond the last, or a row with [`starts`](crate::Segments::starts) does not lie within its pitch.
+    /// A segment extends outside the keys that it may use.
+    ///
+    /// For [`Segments::windows`](crate::Segments::windows), it begins before the first key or ends after the
+    /// last. For a row with [`starts`](crate::Segments::starts), it does not fit within the pitch.
     #[error("row {segment} holds keys {begin} to {end}: both must be from 0 to {limit}")]
     WindowOutOfRange {
-        /// Which segment.
+        /// The index of the segment.
         segment: usize,
-        /// Its begin.
+        /// The position at which the segment begins.
         begin: i128,
-        /// Its end.
+        /// The position at which the segment ends.
         end: i128,
-        /// The number of keys, of the buffer or of a pitch.
+        /// The number of keys in the buffer, or in one pitch.
         limit: u64,
     },
-    /// A number lies outside the bounds that were stated for it, or outside what its type allows.
+    /// A value is outside its declared bounds, or outside the range that its type allows.
     #[error("{argument}{} is {value}: it must be from {lo} to {hi}", of_segment(*.segment))]
     OutOfBounds {
-        /// Which number.
+        /// The invalid argument.
         argument: ArgumentName,
-        /// The segment it belongs to, where there is one number per segment.
+        /// The index of the segment, if the argument has one value per segment.
         segment: Option<usize>,
         /// The smallest value allowed.
         lo: i128,
@@ -76,33 +78,33 @@ pub enum Error {
         /// The value given.
         value: i128,
     },
-    /// A contract chosen at run time combines a tie-break toward an index with less than
+    /// A contract that was chosen at run time has a tie-break by index, but its determinism level is not
     /// [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
     #[error("the contract ({contract}) is invalid: a tie-break by index requires gpu_to_gpu")]
     IllegalContract {
-        /// The contract.
+        /// The invalid contract.
         contract: Contract,
     },
-    /// The bounds stated at run time are invalid: the upper one is outside 0..=2^31 − 1 or below the lower
-    /// one.
+    /// The bounds that were given at run time are invalid. The upper bound must be between 0 and 2^31 − 1,
+    /// and must not be less than the lower bound.
     #[error(
         "the bounds of {argument} are {lo} and {hi}: the upper one must be from 0 to 2147483647, and not below the lower one"
     )]
     BadBounds {
-        /// Which number the bounds are for.
+        /// The argument to which the bounds belong.
         argument: ArgumentName,
         /// The lower bound given.
         lo: i128,
         /// The upper bound given.
         hi: i128,
     },
-    /// The rows of an output would overlap, or those of a mask or page table do not cover the longest
-    /// segment.
+    /// A pitch is too small. Either the output rows would overlap, or the rows of a mask or page table do not
+    /// cover the longest segment.
     #[error("{argument} is {given}: it must be at least {required}, the elements that a row may need{}", argument.fill_advice())]
     PitchTooSmall {
-        /// Which pitch.
+        /// The pitch that is too small.
         argument: ArgumentName,
-        /// The elements that a row may need.
+        /// The number of elements that a row may need.
         required: u64,
         /// The pitch given.
         given: u64,
@@ -110,45 +112,50 @@ pub enum Error {
     /// The element stride is 0.
     #[error("the element stride is 0: it must be at least 1")]
     ZeroStride,
-    /// Several rows have deferred lengths and no [`pitch`](crate::Segments::pitch), and the key buffer has
-    /// not exactly rows × the upper bound of the lengths elements.
+    /// The row stride is ambiguous, and must be set with [`pitch`](crate::Segments::pitch).
+    ///
+    /// This happens if several rows have deferred lengths, and the size of the key buffer is not exactly the
+    /// number of rows times the upper bound of the lengths.
     #[error(
         "the key buffer has {elements} elements, but {rows} rows of up to {bound} keys: state the distance between \
          the rows with `.pitch(…)`"
     )]
     PitchMissing {
-        /// The elements of the key buffer.
+        /// The number of elements in the key buffer.
         elements: usize,
         /// The number of rows.
         rows: u64,
-        /// The upper bound of their lengths.
+        /// The upper bound of the row lengths.
         bound: u64,
     },
-    /// A [`MaskBits`](crate::MaskBits) was made for rows of another length.
+    /// A [`MaskBits`](crate::MaskBits) was built for a different row length.
     #[error(
         "the mask was made for {mask} keys, but {} {keys}: make a `MaskBits` of that length, and for \
          a chunk of a row one of the chunk alone",
         .segment.map_or("a row may have".to_owned(), |row| format!("row {row} has"))
     )]
     MaskLength {
-        /// The segment, where each has its own length.
+        /// The index of the segment, if each segment has its own length.
         segment: Option<usize>,
         /// The length of the mask, in keys.
         mask: usize,
-        /// The length of the segment, or its stated maximum.
+        /// The length of the segment, or its declared maximum.
         keys: usize,
     },
-    /// An [`Accumulator`](crate::merging::Accumulator) got chunks with ids and without. The columns that
-    /// stand for the ids of some could be the ids of others.
+    /// Some chunks of an [`Accumulator`](crate::merging::Accumulator) have ids and others do not.
+    ///
+    /// This is rejected because the implicit ids of some chunks could collide with the explicit ids of
+    /// others.
     #[error(
         "this chunk has {}: all chunks must have ids, or none",
         if *.has_ids { "ids, but the earlier ones had none" } else { "no ids, but the earlier ones had" }
     )]
     MixedIds {
-        /// Whether the refused chunk has ids.
+        /// Whether the rejected chunk has ids.
         has_ids: bool,
     },
-    /// The groups of a [`GroupedRouter`](crate::routing::GroupedRouter) would differ in size.
+    /// The experts of a [`GroupedRouter`](crate::routing::GroupedRouter) cannot be divided into groups of
+    /// equal size.
     #[error("{experts} experts do not make {groups} groups of one size")]
     UnequalGroups {
         /// The number of experts.
@@ -156,37 +163,38 @@ pub enum Error {
         /// The number of groups.
         groups: u32,
     },
-    /// A parameter of [`sampling`](crate::sampling), or [`next_n`](crate::Segments::next_n), lies outside its
+    /// A [`sampling`](crate::sampling) parameter or [`next_n`](crate::Segments::next_n) is outside its valid
     /// range.
     #[error("{argument}{} is {value}: it must {required}", of_segment(*.segment))]
     BadParameter {
-        /// Which parameter.
+        /// The invalid parameter.
         argument: ArgumentName,
-        /// The row it belongs to, where there is one number per row.
+        /// The index of the row, if the parameter has one value per row.
         segment: Option<usize>,
-        /// Its range, in words.
+        /// A description of the valid range.
         required: &'static str,
-        /// The value given, as it prints.
+        /// The value given, formatted as text.
         value: String,
     },
-    /// Logits, keys to be sparsified, or the chunk of an accumulator are segments of another form than rows
-    /// of one length that the host knows.
+    /// The input is not a batch of rows with one length that the host knows.
+    ///
+    /// Logits, keys to be sparsified, and the chunks of an accumulator must have this layout.
     #[error(
         "this call takes rows of one length: write `Segments::rows(&keys, rows, length)` with a plain length"
     )]
     NotRows,
-    /// An array has fewer axes than the one to select along.
+    /// The array does not have the requested axis.
     #[error("there is no axis {axis}: the number of axes is {axes}, and numbering starts at 0")]
     NoSuchAxis {
-        /// The axis asked for.
+        /// The requested axis.
         axis: usize,
-        /// How many there are.
+        /// The number of axes in the array.
         axes: usize,
     },
-    /// A slice does not fit the array that it is to be taken of.
+    /// A slice does not fit the shape of its array.
     #[error("the slice {slice} does not fit an array of shape {shape:?}")]
     BadSlice {
-        /// The slice, as it prints.
+        /// The slice, formatted as text.
         slice: String,
         /// The array's shape.
         shape: Vec<usize>,
@@ -201,143 +209,149 @@ pub enum Error {
         /// The array's shape.
         shape: Vec<usize>,
     },
-    /// More segments than one launch can have.
+    /// The call has more segments than one launch can handle.
     #[error("{given} rows are too many: at most {limit}{}", at_width(*.cluster_width))]
     TooManySegments {
         /// The number of segments given, or 2^127 − 1 if it is larger.
         given: u128,
-        /// The largest number, (2^31 − 1) / cluster width.
+        /// The maximum number of segments, which is (2^31 − 1) / cluster width.
         limit: u64,
-        /// The thread blocks that work on one segment.
+        /// The number of thread blocks that work on one segment.
         cluster_width: u32,
     },
-    /// A buffer does not start at a multiple of its elements' alignment.
+    /// A buffer is not correctly aligned.
     #[error("{buffer} starts at address {address:#x}: the address must be a multiple of {required}")]
     Unaligned {
-        /// Which buffer.
+        /// The misaligned buffer.
         buffer: BufferName,
-        /// Where it starts.
+        /// The address of the buffer.
         address: u64,
         /// The alignment needed, in bytes.
         required: usize,
     },
-    /// An output shares memory with an input or with another output.
+    /// An output overlaps an input or another output in memory.
     #[error("{first} and {second} share memory")]
     Overlap {
-        /// One of the two.
+        /// One of the overlapping buffers.
         first: BufferName,
-        /// The other.
+        /// The other buffer.
         second: BufferName,
     },
-    /// Every launch of the request needs a workspace in device memory, and it was given none.
+    /// The request cannot run without a workspace in device memory, and none was provided.
     #[error(
         "this request needs a workspace of {required} bytes: pass a `u8` device buffer of that size to `Request::workspace`"
     )]
     WorkspaceMissing {
-        /// Bytes with which it runs. `Request::workspace_bytes` says more if faster kernels need more.
+        /// A size in bytes with which the request can run. `Request::workspace_bytes` may return a larger
+        /// size that allows faster kernels.
         required: u64,
     },
-    /// There is no CUDA driver on this machine.
+    /// No CUDA driver was found on this machine.
     #[error("no CUDA driver was found on this machine; `Env::cpu()` and `Env::best_available()` need none")]
     NoDriver,
-    /// The CUDA driver knows no device of that number.
+    /// There is no CUDA device with the requested ordinal.
     #[error("there is no CUDA device {ordinal}: the number of devices is {count}, and numbering starts at 0")]
     NoDevice {
-        /// The device asked for.
+        /// The requested ordinal.
         ordinal: usize,
-        /// How many there are.
+        /// The number of devices.
         count: usize,
     },
-    /// The engine, or the backend that was forced, does not run on that architecture.
+    /// The engine, or the forced backend, does not support this GPU architecture.
     #[error("compute capability {capability} is not supported: {reason}")]
     UnsupportedArchitecture {
         /// The device's compute capability.
         capability: String,
-        /// What is missing, and what would help.
+        /// What is unsupported, and how to work around it.
         reason: String,
     },
-    /// This version of the GPU engine does not serve the request.
+    /// The GPU engine does not support this request.
     #[error("the GPU engine cannot serve this request: {reason}")]
     Unsupported {
-        /// What is missing, and what would help.
+        /// What is unsupported, and how to work around it.
         reason: String,
     },
-    /// [`ClusterCaps`](crate::gpu::ClusterCaps) with a field outside its range.
+    /// A field of [`ClusterCaps`](crate::gpu::ClusterCaps) is outside its valid range.
     #[error("these caps of the cluster backend are not usable: {fault}")]
     BadClusterCaps {
-        /// The first field that is wrong, and its range.
+        /// The first invalid field, and its valid range.
         fault: PolicyError,
     },
-    /// A buffer belongs to another context than the engine's stream.
+    /// A buffer belongs to a different device or context than the engine's stream.
     #[error("{buffer} belongs to another device or context than the engine's stream")]
     WrongDevice {
-        /// Which buffer.
+        /// The buffer in question.
         buffer: BufferName,
     },
-    /// A buffer of cust's was borrowed by a scope of another stream than the engine's.
+    /// A cust buffer was borrowed by a scope that belongs to a different stream than the engine's.
     #[error("{buffer} was borrowed by a scope that waits for another stream than the engine's")]
     WrongStream {
-        /// Which buffer.
+        /// The buffer in question.
         buffer: BufferName,
     },
-    /// A stream that another library made lies on another device, or in a context of its own, which the
-    /// engine cannot share.
+    /// A stream from another library belongs to a different device, or to a context other than the device's
+    /// primary context.
     #[error(
         "the stream belongs to another device, or to another context than the device's primary one, which \
          the CUDA runtime, cudarc and `cust::context::Context` use"
     )]
     NotPrimaryContext,
-    /// The engine's stream, or the stream that a buffer was allocated on, is the per-thread default stream.
-    /// Its handle stands for another stream on each thread, so the order in which the buffer is used and
-    /// freed is unknown.
+    /// The engine or a buffer uses the per-thread default stream.
+    ///
+    /// That handle refers to a different stream on each thread, so the library cannot ensure that a buffer is
+    /// only freed after its last use.
     #[error(
         "{} is the per-thread default stream, which is another stream on each thread: use `CudaContext::new_stream` or `default_stream`",
         .buffer.map_or("the engine's stream".to_owned(), |buffer| format!("the stream that {buffer} was allocated on"))
     )]
     PerThreadStream {
-        /// The buffer; none where it is the engine's own stream.
+        /// The buffer that was allocated on this stream, or `None` if the engine uses it.
         buffer: Option<BufferName>,
     },
-    /// The engine's stream, or the stream that a buffer was allocated on, is being captured into a CUDA
-    /// graph, which would keep neither the buffers nor the kernels alive.
+    /// The engine's stream, or the stream on which a buffer was allocated, is being captured into a CUDA
+    /// graph.
+    ///
+    /// A graph does not keep buffers or kernels alive, so calls must be captured with the unsafe `capture`
+    /// method.
     #[error(
         "the stream is being captured into a CUDA graph, which keeps no buffer alive: the unsafe `Request::capture` leaves that to you"
     )]
     Capturing,
-    /// [`Request::capture`](crate::Request::capture) was called while the engine's stream was not being
+    /// [`Request::capture`](crate::Request::capture) was called, but the engine's stream is not being
     /// captured.
     #[error(
         "the engine's stream is not being captured into a CUDA graph: begin a capture, or call `Request::run`"
     )]
     NotCapturing,
-    /// The stream is capturing while cudarc tracks the buffers' events, which a capture cannot wait for.
+    /// The stream is being captured while cudarc's event tracking is enabled. A capture cannot wait for the
+    /// events of the buffers.
     #[error(
         "the stream is being captured while its context tracks events: call \
          `CudaContext::disable_event_tracking` before the buffers are made"
     )]
     TrackedUnderCapture,
-    /// This build of the library carries no device code.
+    /// This build of the library contains no GPU kernels.
     #[error("this build carries no device code; {remedy}")]
     DeviceCodeMissing {
-        /// What to do about it.
+        /// How to fix the build.
         remedy: &'static str,
     },
-    /// The stream is capturing and the kernels are not loaded yet.
+    /// The stream is being captured, but the kernels have not been loaded. Call `prepare` before the capture.
     #[error(
         "the stream is being captured and these kernels are not loaded yet: call `Request::prepare` before the capture begins"
     )]
     NotPrepared,
-    /// A call into the CUDA driver failed (feature `gpu`).
+    /// A call into the CUDA driver failed. This variant requires the `gpu` feature.
     #[cfg(feature = "gpu")]
     #[error("{call} failed: {code} ({message})")]
     Driver {
-        /// The driver's function.
+        /// The name of the driver function.
         call: &'static str,
-        /// The driver's error name.
+        /// The name of the driver's error code.
         code: String,
-        /// The driver's explanation.
+        /// The driver's description of the error.
         message: String,
-        /// The error as cudarc has it.
+        /// The underlying cudarc error.
         source: cudarc::driver::DriverError,
     },
     /// An error that only sharded calls return.
@@ -346,58 +360,61 @@ pub enum Error {
     /// The worker threads could not be started.
     #[error("no pool of {threads} threads could be started: {source}")]
     ThreadPool {
-        /// The number of threads asked for.
+        /// The requested number of threads.
         threads: usize,
-        /// The reason the system gave.
+        /// The underlying error.
         source: ThreadPoolError,
     },
-    /// The CUDA driver is older than the device code needs on this GPU. Versions are the driver's numbers:
-    /// 11080 for CUDA 11.8.
+    /// The CUDA driver is too old for the kernels on this GPU.
+    ///
+    /// Versions use the driver's encoding, in which 11080 means CUDA 11.8.
     #[error("the driver supports CUDA {}, and this GPU needs one for CUDA {} or newer", cuda(*.found), cuda(*.required))]
     DriverTooOld {
-        /// The newest CUDA that the driver supports.
+        /// The newest CUDA version that the driver supports.
         found: u32,
-        /// The oldest that is enough.
+        /// The minimum required CUDA version.
         required: u32,
     },
-    /// No cubin runs, and the driver's compiler for PTX is missing, disabled or too old, or has failed.
+    /// No precompiled cubin can be used, and the driver's PTX JIT compiler is missing, disabled or too old,
+    /// or has failed.
     #[error(
         "the driver cannot compile PTX ({code}): it needs its library `libnvidia-ptxjitcompiler`, and \
          `CUDA_DISABLE_PTX_JIT` and `CUDA_DISABLE_JIT` unset"
     )]
     Jit {
-        /// The driver's error name.
+        /// The name of the driver's error code.
         code: String,
     },
-    /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was called beside `without_fill`.
+    /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was combined with `without_fill`.
     #[error("`fill_to_pitch` has nothing to fill the rows with: leave `without_fill` out")]
     FillMissing,
-    /// The CPU engine cannot allocate the scratch memory that the call may need. Nothing is written.
+    /// The CPU engine could not allocate the scratch memory that the call may need. No output is written.
     #[error(
         "the CPU engine cannot allocate {bytes} bytes of scratch memory: select fewer items or from shorter rows at a time"
     )]
     OutOfMemory {
-        /// What was asked for. For a selection that is an upper bound of what all threads need.
+        /// The requested size. For a selection, this is an upper bound on what all threads need together.
         bytes: u64,
     },
-    /// The segments of a call with [packed](crate::packing) results are not ragged.
+    /// A call with [packed](crate::packing) output was given segments that are not ragged.
     #[error("packed results are those of ragged rows: write `Segments::ragged(&keys, &offsets)`")]
     NotRagged,
-    /// The driver would have to compile the kernels for sm_90, and supports no CUDA 12.5. Such a driver makes
-    /// machine code that gives wrong results. Nothing is written.
+    /// The driver would have to JIT-compile the sm_90 kernels, but is older than CUDA 12.5.
+    ///
+    /// Such drivers miscompile the kernels, which would give wrong results. No output is written.
     #[error(
         "the driver for CUDA {} compiles the kernels wrongly for this GPU, and would have to compile them, since {fallback}: {}",
         cuda(*.found), .fallback.remedy()
     )]
     FaultyCompiler {
-        /// The newest CUDA that the driver supports: 12040 for 12.4.
+        /// The newest CUDA version that the driver supports, such as 12040 for CUDA 12.4.
         found: u32,
-        /// Why no cubin runs.
+        /// The reason why no precompiled cubin can be used.
         fallback: Fallback,
     },
 }
 
-/// Why a pool of threads could not be started. Two are equal if they read the same.
+/// The reason why a thread pool could not be started. Two values are equal if their messages are equal.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct ThreadPoolError(pub(crate) Arc<dyn core::error::Error + Send + Sync>);

@@ -1,5 +1,8 @@
-//! Group-limited expert routing, as in DeepSeek-V3 and GLM-4.5: the experts of a mixture lie in groups, and
-//! only the best groups serve a token.
+//! Expert routing for mixture-of-experts (MoE) layers, including group-limited routing.
+//!
+//! In group-limited routing, as used by DeepSeek-V3 and GLM-4.5, the experts are divided into groups. Each
+//! token first selects its best groups, and then its best `k` experts within those groups. For plain top-k
+//! routing, use a single group.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -15,30 +18,37 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! For each token:
+//! # How experts are chosen
 //!
-//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by an [`Activation`].
-//!    [`route`](GroupedRouter::route) takes scores.
-//! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts
-//!    for the selection only.
-//! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its
-//!    best or only expert.
-//! 4. The best groups are selected, and the `k` best experts of these groups.
-//! 5. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) or
-//!    [`weight_factor`](Routing::weight_factor) scales the weights of a token.
+//! Each token goes through these steps:
 //!
-//! With [`select_by_logits`](Routing::select_by_logits) steps 2 to 4 use the logits, and only the selected
-//! experts get scores.
+//! 1. [`route_logits`](GroupedRouter::route_logits) converts the logits to scores with an [`Activation`].
+//!    [`route`](GroupedRouter::route) takes the scores directly.
+//! 2. The load-balancing [`bias`](Routing::bias) is added to the scores. It only affects which experts are
+//!    selected.
+//! 3. Each group gets a [group score](Routing::group_score). By default this is the sum of its two highest
+//!    scores, or the single score if the group has one expert. You can choose the highest score instead.
+//! 4. The best groups are selected, and then the best `k` experts within those groups.
+//! 5. The weight of each selected expert is its score without the bias. Use
+//!    [`weight_sum`](Routing::weight_sum) to normalise the weights, or
+//!    [`weight_factor`](Routing::weight_factor) to scale them.
 //!
-//! Experts are written best first. Ties between groups and between experts go to the smaller number. So the
-//! CPU and the GPU engine select the same experts, with the same weights bit for bit, except for NaNs.
+//! With [`select_by_logits`](Routing::select_by_logits), steps 2 to 4 use the logits, and the activation is
+//! only applied to the selected experts.
 //!
-//! If a biased score or the score of a group is a NaN, it counts as −∞. `k` experts are always selected, so a
-//! bias of −∞ only ranks an expert last. It also ranks its group last if that has only one other usable
-//! expert. With scores between 0 and 1, use a bias of −1 to avoid this.
+//! The experts are written best first, and ties between groups or experts go to the smaller index. The CPU
+//! and GPU engines select the same experts and return bit-identical weights, except for NaNs.
 //!
-//! A router without groups has one group. Beyond its limits,
-//! [`max_keys_and_indices`](crate::max_keys_and_indices) selects from any number of experts.
+//! # Special cases
+//!
+//! A biased score or a group score that is NaN is treated as −∞.
+//!
+//! The router always selects `k` experts, so a bias of −∞ does not exclude an expert, but only ranks it last.
+//! If its group has just one other usable expert, the group's score also becomes −∞, which ranks the whole
+//! group last. If your scores are between 0 and 1, avoid this by using a bias of −1.
+//!
+//! If a router without groups exceeds the limits of [`GroupedRouter`], use
+//! [`max_keys_and_indices`](crate::max_keys_and_indices), which handles any number of experts.
 
 use crate::args::{IntView, Integer};
 use crate::call::RouteCall;
@@ -53,53 +63,58 @@ use crate::requirement::{Contract, Requirements};
 use crate::validate::{long_enough, pitched_rows};
 use cluster_topk_abi::params::{RouterRule, RouterShape, Scaling, Scoring};
 
-/// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
+/// The function that converts router logits to scores. It is computed in `f32`.
 ///
-/// Without a bias, the experts of a token keep their order however low all its logits are. Only those whose
-/// logits lie more than 67 below the best can tie by underflow;
-/// [`select_by_logits`](Routing::select_by_logits) keeps them apart.
+/// A logit of NaN or −∞ gets the score 0, except with `Identity`.
+///
+/// Without a bias, the experts keep the order of their logits even if all logits of a token are very
+/// negative. Scores can only tie through underflow if their logits are more than 67 below the largest logit.
+/// Use [`select_by_logits`](Routing::select_by_logits) to keep those experts in order as well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Activation {
-    /// The softmax over all experts of a token, as in DeepSeek-V2 and Qwen3. Logits of +∞ share the sum 1.
+    /// A softmax over all experts, as in DeepSeek-V2 and Qwen3. Logits of +∞ share a total score of 1.
     Softmax,
     /// The sigmoid of each logit, as in DeepSeek-V3.
     Sigmoid,
     /// The square root of the softplus of each logit, √ln(1 + e^x), as in DeepSeek-V4.
     SqrtSoftplus,
-    /// The numbers are the scores already, as for [`route`](GroupedRouter::route).
+    /// No activation. The inputs are already scores, as in [`route`](GroupedRouter::route).
     Identity,
 }
 
-/// What the groups are selected by.
+/// How the score of a group is computed from the scores of its experts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GroupScore {
-    /// The sum of the two best biased scores, as in DeepSeek-V3.
+    /// The sum of the two highest biased scores, as in DeepSeek-V3.
     #[default]
     BestTwo,
-    /// The best biased score, as in DeepSeek-V2.
+    /// The highest biased score, as in DeepSeek-V2.
     Best,
 }
 
-/// How the experts lie in groups, and how many of them serve a token. The [module](self) has an example.
+/// The configuration of an MoE router. See the [module documentation](self) for an example.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GroupedRouter {
-    /// All experts, 1 to 1,024.
+    /// The total number of experts, from 1 to 1,024.
     pub experts: usize,
-    /// The groups, 1 to 32. They divide the experts evenly: group 0 has the first experts.
+    /// The number of groups, from 1 to 32. It must divide `experts`. Each group is a range of consecutive
+    /// experts.
     pub groups: usize,
-    /// How many groups serve a token, 1 to `groups`.
+    /// The number of groups that each token selects, from 1 to `groups`.
     pub best_groups: usize,
-    /// How many experts serve a token: at most 32, and at most the experts of `best_groups` groups.
+    /// The number of experts that each token selects. It is at most 32, and at most the number of experts in
+    /// `best_groups` groups.
     pub k: usize,
 }
 
 impl GroupedRouter {
-    /// Selects the experts of each of `tokens` tokens.
+    /// Selects the experts for `tokens` tokens from their scores.
     ///
-    /// `scores` has a row of `experts` scores for each token, usually the sigmoid of the router's logits.
-    /// Both outputs have a row of `k` elements for each: the numbers of the experts, and their weights.
+    /// `scores` has the shape `[tokens, experts]`, and is usually the sigmoid of the router's logits. Both
+    /// outputs have the shape `[tokens, k]`, and receive the indices of the selected experts and their
+    /// weights.
     pub fn route<'i, 'o, M: Memory>(
         self,
         scores: impl Input<'i, Elem = f32, Memory = M>,
@@ -110,8 +125,10 @@ impl GroupedRouter {
         self.routing(scores, tokens, Scoring::Given, experts_out.into_view_mut(), weights_out.into_view_mut())
     }
 
-    /// [`route`](Self::route) for the logits of a router, in the same single launch. Experts are written as
-    /// `i32`.
+    /// Selects the experts for `tokens` tokens from the router's logits.
+    ///
+    /// This works like [`route`](Self::route), and applies the activation in the same kernel launch. The
+    /// expert indices are written as `i32`.
     ///
     /// ```
     /// use cluster_topk::routing::{Activation, GroupedRouter};
@@ -199,7 +216,7 @@ impl GroupedRouter {
     }
 }
 
-/// Tokens to be routed, by [`run`](Self::run).
+/// A routing call that is ready to [`run`](Self::run).
 #[must_use = "nothing is routed before `run`"]
 pub struct Routing<'i, 'o, M: Memory> {
     router: GroupedRouter,
@@ -227,35 +244,36 @@ impl<'o> Routing<'_, 'o, HostMemory> {
 }
 
 impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
-    /// Adds a number for each expert to its scores, for the selection only.
+    /// Adds a per-expert bias to the scores. The bias affects the selection, but not the weights.
     pub fn bias(self, bias: impl Input<'i, Elem = f32, Memory = M>) -> Self {
         Self { bias: Some(bias.into_view()), ..self }
     }
 
-    /// Scales the weights of each token to the sum `sum`, up to rounding.
+    /// Normalises the weights of each token so that they add up to `sum`, apart from rounding.
     ///
-    /// Weights whose sum is exactly 0 stay as they are, such as those of logits of −∞. Any other finite sum
-    /// is scaled, even if the scores of the logits are too small for an `f32`.
+    /// Weights that add up to exactly 0, such as those for logits of −∞, are left unchanged. Weights with any
+    /// other finite sum are normalised, even if the scores are too small to be represented in `f32`.
     pub fn weight_sum(self, sum: f32) -> Self {
         Self { rule: RouterRule { scale: sum, scaling: Scaling::Sum, ..self.rule }, ..self }
     }
 
-    /// Multiplies the weights by `factor`, whatever their sum. Of this and [`weight_sum`](Self::weight_sum)
-    /// the last call counts.
+    /// Multiplies the weights by `factor`, without normalising them.
+    ///
+    /// If you call both this method and [`weight_sum`](Self::weight_sum), only the last call takes effect.
     pub fn weight_factor(self, factor: f32) -> Self {
         Self { rule: RouterRule { scale: factor, scaling: Scaling::Factor, ..self.rule }, ..self }
     }
 
-    /// Sets what the groups are selected by.
+    /// Sets how the score of a group is computed.
     pub fn group_score(self, score: GroupScore) -> Self {
         Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
     }
 
-    /// Selects groups and experts by the logits, and activates only the selected ones. The bias is then added
-    /// to the logits.
+    /// Selects groups and experts by their logits, and applies the activation only to the selected experts.
     ///
-    /// Large logits stay apart whose sigmoids are equal. A softmax is that over the `k` selected experts, as
-    /// in Mixtral and gpt-oss.
+    /// The bias is then added to the logits. A softmax is taken over the `k` selected experts only, as in
+    /// Mixtral and gpt-oss. This option also distinguishes large logits whose sigmoids round to the same
+    /// value:
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -272,16 +290,16 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { rule: RouterRule { is_by_logits: true, ..self.rule }, ..self }
     }
 
-    /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA
-    /// graph for a larger batch.
+    /// Routes only the first `count[0]` tokens, and treats the remaining tokens as padding.
     ///
-    /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and
-    /// their weights 0.
+    /// The count is read when the work runs, so a CUDA graph that was captured for a large batch can also
+    /// process smaller batches. The scores of padding tokens are not read. Their experts are set to −1
+    /// (`u32::MAX` in a `u32` output), and their weights to 0.
     pub fn unpadded_tokens<T: Integer>(self, count: impl Input<'i, Elem = T, Memory = M>) -> Self {
         Self { unpadded: Some(T::int_view::<M>(count.into_view())), ..self }
     }
 
-    /// Treats each token whose flag is not 0 as [padding](Self::unpadded_tokens), wherever it stands.
+    /// Treats each token whose flag is nonzero as [padding](Self::unpadded_tokens), anywhere in the batch.
     ///
     /// ```
     /// use cluster_topk::{prelude::*, routing::GroupedRouter};
@@ -297,23 +315,24 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { padding: Some(flags.into_view()), ..self }
     }
 
-    /// The distance between the rows of both outputs, in elements: at least `k`, the default. What lies
-    /// between them stays as it is.
+    /// Sets the row stride of both outputs, in elements.
+    ///
+    /// The default and the minimum is `k`. Elements between the rows are left unchanged.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }
 
-    /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are
-    /// ignored.
+    /// Routes the tokens on the engine of `env`.
     ///
-    /// The GPU engine launches one kernel, and returns when it is enqueued on its stream. Buffers in host
-    /// memory are always routed on the CPU, since copies to a GPU would take longer.
+    /// The GPU engine launches one kernel, and returns as soon as it is enqueued. Buffers in host memory are
+    /// always processed on the CPU, because copying them to a GPU would take longer. The environment's
+    /// contract, target architectures and backend are ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] and [`Error::UnequalGroups`] for the router's numbers,
-    /// [`Error::BufferTooShort`], [`Error::PitchTooSmall`], and those of the GPU engine that
-    /// [`Request::run`](crate::Request::run) has, too.
+    /// Returns [`Error::OutOfBounds`] or [`Error::UnequalGroups`] for an invalid router configuration, and
+    /// [`Error::BufferTooShort`] or [`Error::PitchTooSmall`] for invalid buffers. The GPU engine can also
+    /// return the same GPU errors as [`Request::run`](crate::Request::run).
     pub fn run<E, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
         E: Engine<M>,
@@ -325,11 +344,11 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         env.engine.route(self.checked()?)
     }
 
-    /// The [plan](crate::Job::plan): tokens are its segments, and experts its keys.
+    /// Returns the [plan](crate::Job::plan), in which each token is a segment and each expert is a key.
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run), except those about the buffers' addresses or the driver.
+    /// Returns the same errors as [`run`](Self::run), except for errors about buffer addresses or the driver.
     pub fn plan<E: Engine<M>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.check()?;
         Ok(Plan {
@@ -346,7 +365,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         })
     }
 
-    /// Ignores a [workspace](crate::Job::workspace): routing needs none.
+    /// Accepts a [workspace](crate::Job::workspace) and ignores it, because routing needs none.
     pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         self
     }
@@ -430,16 +449,16 @@ job!(
 
 #[cfg(feature = "gpu")]
 impl Routing<'_, '_, crate::gpu::DeviceMemory> {
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as
-    /// [`Request::capture`](crate::Request::capture) does.
+    /// Records the call into the CUDA graph that is being captured, like
+    /// [`Request::capture`](crate::Request::capture).
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run) and of [`Request::capture`](crate::Request::capture).
+    /// Returns the errors of [`run`](Self::run) and of [`Request::capture`](crate::Request::capture).
     ///
     /// # Safety
     ///
-    /// That of [`Request::capture`](crate::Request::capture).
+    /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
     #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: the caller's promise.

@@ -10,24 +10,27 @@ use {
     std::sync::Arc,
 };
 
-/// The CPU engine: the whole contract, deterministic at every level.
+/// The CPU engine. It supports every contract, and is deterministic even if the contract does not require it.
 ///
-/// Segments are shared between the threads of a rayon pool, and a long segment is shared within. Without the
-/// feature `rayon` the calling thread does all the work. Results do not depend on the number of threads.
+/// The segments are distributed over the threads of a rayon pool, and a long segment is split among several
+/// threads. Without the `rayon` feature, the calling thread does all the work. Results do not depend on the
+/// number of threads.
 #[derive(Clone, Debug, Default)]
 pub struct Cpu {
     pub(super) pool: Pool,
 }
 
 impl Cpu {
-    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`, or if the
-    /// pool's threads cannot be started.
+    /// Creates an engine that uses rayon's global thread pool.
+    ///
+    /// It uses the calling thread instead if the `rayon` feature is disabled, or if the pool's threads cannot
+    /// be started.
     #[must_use]
     pub const fn new() -> Self {
         Self { pool: Pool::GLOBAL }
     }
 
-    /// The number of threads that share the work.
+    /// Returns the number of threads that the engine uses.
     #[must_use]
     pub fn threads(&self) -> usize {
         self.pool.threads()
@@ -52,12 +55,13 @@ impl Cpu {
 
 #[cfg(feature = "rayon")]
 impl Cpu {
-    /// The CPU engine on a pool of its own (feature `rayon`). For one thread it starts none, and works on the
-    /// calling thread.
+    /// Creates an engine with its own pool of `threads` threads. Requires the `rayon` feature.
+    ///
+    /// Pass 0 for one thread per core. With 1, the engine starts no threads and runs on the calling thread.
     ///
     /// # Errors
     ///
-    /// [`Error::ThreadPool`] when the threads cannot be started; 0 threads means as many as there are cores.
+    /// Returns [`Error::ThreadPool`] if the threads cannot be started.
     pub fn with_threads(threads: usize) -> Result<Self, Error> {
         if threads == 1 {
             return Ok(Self { pool: Pool::CallingThread });
@@ -69,7 +73,7 @@ impl Cpu {
         Ok(Self::with_pool(Arc::new(pool)))
     }
 
-    /// The CPU engine on the caller's pool (feature `rayon`).
+    /// Creates an engine that uses the given rayon pool. Requires the `rayon` feature.
     #[must_use]
     pub const fn with_pool(pool: Arc<rayon::ThreadPool>) -> Self {
         Self { pool: Pool::Own(pool) }

@@ -13,8 +13,10 @@ mod sealed {
     impl Sealed for super::ForceGrid {}
 }
 
-/// A choice of backend, for [`Env::backend`](super::Env::backend): a token where it is known when the program
-/// is compiled, a [`BackendOverride`] where it is not. Sealed.
+/// A backend choice for [`Env::backend`](super::Env::backend).
+///
+/// Use a token such as [`ForceCluster`] to choose at compile time, or a [`BackendOverride`] to choose at run
+/// time. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a choice of backend",
     label = "not a choice of backend",
@@ -22,11 +24,11 @@ mod sealed {
             `BackendOverride` that is known at run time only"
 )]
 pub trait BackendChoice: sealed::Sealed + Copy {
-    /// The choice as the compiler knows it: [`Automatic`](BackendOverride::Automatic) for one made at run
-    /// time.
+    /// The choice as known at compile time. It is [`Automatic`](BackendOverride::Automatic) for a run-time
+    /// choice.
     const STATIC: BackendOverride;
 
-    /// The choice.
+    /// Returns the chosen backend.
     fn choice(self) -> BackendOverride {
         Self::STATIC
     }
@@ -40,21 +42,21 @@ impl BackendChoice for BackendOverride {
     }
 }
 
-/// Forces the baseline: at most a thread block per segment.
+/// Forces the baseline backend, which uses at most one thread block per segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForceBaseline;
 impl BackendChoice for ForceBaseline {
     const STATIC: BackendOverride = BackendOverride::ForceBaseline;
 }
 
-/// Forces the cluster backend: a thread-block cluster per segment.
+/// Forces the cluster backend, which uses one thread-block cluster per segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForceCluster;
 impl BackendChoice for ForceCluster {
     const STATIC: BackendOverride = BackendOverride::ForceCluster;
 }
 
-/// Forces the grid backend: any number of thread blocks per segment.
+/// Forces the grid backend, which can use any number of thread blocks per segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForceGrid;
 impl BackendChoice for ForceGrid {

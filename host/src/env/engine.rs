@@ -13,14 +13,14 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// What runs a request whose buffers are in memory `M`. Sealed.
+/// An engine that runs requests whose buffers are in memory of kind `M`. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "the engine `{Self}` does not work on buffers in `{M}`",
     label = "engine and buffers do not match",
     note = "the CPU engine and `best_available` take slices, vectors and arrays; the GPU engine takes cudarc's slices and views"
 )]
 pub trait Engine<M: Memory>: Sealed {
-    /// Whether the engine may use a GPU, so that the target architectures matter.
+    /// Whether the engine may use a GPU, in which case the target architectures are checked.
     const USES_GPU: bool;
 
     #[doc(hidden)]

@@ -16,7 +16,7 @@ use cudarc::driver::sys::CUresult;
 use std::sync::Arc;
 
 impl Env<Gpu> {
-    /// The GPU engine, under the default contract (feature `gpu`).
+    /// Creates an environment that runs on `gpu`, with the default contract. Requires the `gpu` feature.
     #[must_use]
     pub const fn gpu(gpu: Gpu) -> Self {
         Self::new(gpu)
@@ -63,13 +63,16 @@ impl Engine<DeviceMemory> for Gpu {
     }
 }
 
-/// Runs a request on the GPU if there is one that serves it, otherwise on the CPU engine.
+/// An engine that runs each request on a GPU if possible, and otherwise falls back to the CPU.
 ///
-/// Buffers are in host memory. On the GPU a call copies them to the device, and waits for the results to be
-/// copied back. For many calls on the same data keep the buffers on the device and use [`Gpu`]. If the driver
-/// cannot compile the kernels, or the buffers do not fit the device, the CPU engine runs the call. A plan
-/// does not foresee the latter, since the memory may be taken at any time. Without the feature `gpu` this is
-/// the CPU engine.
+/// The buffers are always in host memory. On a GPU, each call copies the inputs to the device and waits for
+/// the results to be copied back. If you make many calls on the same data, keep it on the device and use
+/// [`Gpu`] instead.
+///
+/// The engine falls back to the CPU if there is no GPU that supports the request, if the driver cannot
+/// compile the kernels, or if the buffers do not fit in device memory. A plan cannot predict the last case,
+/// because the free memory may change at any time. Without the `gpu` feature, this engine always uses the
+/// CPU.
 #[derive(Clone, Debug)]
 pub struct BestAvailable {
     cpu: Cpu,
@@ -77,13 +80,13 @@ pub struct BestAvailable {
 }
 
 impl BestAvailable {
-    /// Looks for device 0, once.
+    /// Uses GPU 0 if it is available. The check happens once, when you call this function.
     #[must_use]
     pub fn detect() -> Self {
         Self::with(Gpu::new(0))
     }
 
-    /// Uses this GPU, or the CPU engine in case of an error, which plans then state as the reason.
+    /// Uses the given GPU, or the CPU if `gpu` is an error. Plans then show that error as the reason.
     #[must_use]
     pub fn with(gpu: Result<Gpu, Error>) -> Self {
         Self { cpu: Cpu::new(), gpu: gpu.map_err(|why_not| why_not.to_string().into()) }

@@ -1,4 +1,4 @@
-//! The environment of a call: which engine runs it, under which requirement, for which architectures.
+//! The environment of a call: its engine, its contract, and its target GPU architectures.
 
 mod backend;
 mod engine;
@@ -17,10 +17,11 @@ use crate::error::Error;
 use crate::requirement::{Contract, Requirements};
 use core::marker::PhantomData;
 
-/// A request that no backend can serve on one of the declared architectures does not compile.
+/// Makes it a compile error if a request is unsupported on any of the target architectures. This is the
+/// default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Strict;
-/// A request that no backend can serve is refused when it runs, by the device that cannot serve it.
+/// Checks at run time whether the actual device supports a request, instead of checking at compile time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lenient;
 
@@ -30,7 +31,7 @@ mod sealed {
     impl Sealed for super::Lenient {}
 }
 
-/// [`Strict`] or [`Lenient`].
+/// When a request is checked against the target architectures: [`Strict`] or [`Lenient`].
 pub trait Strictness: sealed::Sealed {
     /// Whether the check happens at compile time.
     const STRICT: bool;
@@ -42,10 +43,10 @@ impl Strictness for Lenient {
     const STRICT: bool = false;
 }
 
-/// Where and how a request runs.
+/// The environment in which requests run, which consists of an engine and a contract.
 ///
-/// Built in the order in which the decisions are made: the engine, then the requirement, then (for GPUs) the
-/// architectures, then overrides.
+/// First choose the engine, and then call `require` if you want a contract other than the default. For a GPU
+/// you can also declare target architectures and force a backend.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -56,11 +57,18 @@ impl Strictness for Lenient {
 /// # let _ = (strongest, fastest, reproducible_set);
 /// ```
 ///
-/// The requirement and the engine are part of the type, so that a request which cannot be served does not
-/// compile. Where either is chosen at run time, use [`require_contract`](Self::require_contract) and
-/// [`BestAvailable::with`]. The type is then plain `Env`, as a field of a structure, too. With an engine that
-/// is always a GPU it is `Env<Gpu>`. The tokens of the last `require` are part of the type: `Env<Gpu,
-/// (NotGuaranteed, Unspecified, Sorted)>`.
+/// Create an environment once and reuse it. A GPU engine loads each kernel on first use, and the kernels are
+/// unloaded when the last engine for the device is dropped. Clones are cheap, and threads may share an
+/// environment.
+///
+/// # Naming the type
+///
+/// The engine and the tokens of the last `require` call are part of the type, so that unsupported requests
+/// can be rejected at compile time. For example, a GPU environment has the type `Env<Gpu>`, or
+/// `Env<Gpu, (NotGuaranteed, Unspecified, Sorted)>` after such a call.
+///
+/// To choose the contract or the engine at run time, use [`require_contract`](Self::require_contract) and
+/// [`BestAvailable::with`]. The type is then just `Env`, which is convenient for a struct field:
 #[cfg_attr(feature = "gpu", doc = "```")]
 #[cfg_attr(not(feature = "gpu"), doc = "```ignore")]
 /// use cluster_topk::env::BestAvailable;
@@ -78,9 +86,6 @@ impl Strictness for Lenient {
 /// # let _ = ranker.env;
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
-///
-/// Make an environment once and keep it. A GPU engine loads a kernel when it is first used, and unloads it
-/// when the last engine of the device is dropped. Clones are cheap, and threads may share an environment.
 #[derive(Debug)]
 pub struct Env<E = BestAvailable, R = (), A = DefaultTargets, S = Strict, B = BackendOverride> {
     pub(crate) engine: E,
@@ -101,8 +106,9 @@ impl<E: Clone, R, A, S, B> Clone for Env<E, R, A, S, B> {
 }
 
 impl Env<Cpu> {
-    /// The CPU engine, under the default contract: on rayon's global thread pool, or on the calling thread
-    /// without the feature `rayon`.
+    /// Creates an environment that runs on the CPU, with the default contract.
+    ///
+    /// It uses rayon's global thread pool, or the calling thread if the `rayon` feature is disabled.
     #[must_use]
     pub fn cpu() -> Self {
         Self::new(Cpu::new())
@@ -110,13 +116,13 @@ impl Env<Cpu> {
 }
 
 impl Env<BestAvailable> {
-    /// The GPU where there is one that this build can use, the CPU engine otherwise, under the default
-    /// contract. Without the feature `gpu` it is always the CPU engine.
+    /// Creates an environment that uses a GPU if possible and the CPU otherwise, with the default contract.
     ///
-    /// Takes buffers in host memory either way; a [plan](crate::Request::plan) says which one was chosen and
-    /// why. On a GPU each call copies all buffers there and back. That can take longer than the selection
-    /// on the CPU, so compare it with [`Env::cpu`]. If the data is on the GPU already, use the engine
-    /// `Gpu`.
+    /// The buffers are in host memory in both cases. A request's [plan](crate::Request::plan) shows which
+    /// engine was chosen, and why. Without the `gpu` feature, it is always the CPU.
+    ///
+    /// On a GPU, each call copies all buffers to the device and back. This can take longer than selecting on
+    /// the CPU, so compare it with [`Env::cpu`]. If your data is already on the GPU, use `Env::gpu` instead.
     #[must_use]
     pub fn best_available() -> Self {
         Self::new(BestAvailable::detect())
@@ -124,7 +130,8 @@ impl Env<BestAvailable> {
 }
 
 impl<E> Env<E> {
-    /// `engine`, under the default contract: (`GpuToGpu`, `PreferSmallerIndex`, `StableSorted`).
+    /// Creates an environment for `engine`, with the default contract
+    /// `(GpuToGpu, PreferSmallerIndex, StableSorted)`.
     #[must_use]
     pub const fn new(engine: E) -> Self {
         let contract = <() as Requirements>::CONTRACT;
@@ -133,9 +140,10 @@ impl<E> Env<E> {
 }
 
 impl<E, R, A, S, B> Env<E, R, A, S, B> {
-    /// Changes the requirement by a tuple of tokens from [`requirement`](crate::requirement), in any order.
+    /// Changes the contract. Pass a tuple of tokens from [`requirement`](crate::requirement), in any order.
     ///
-    /// Determinism and tie-break are given together or not at all. An axis that is left out stays as it is.
+    /// Specify both a determinism level and a tie-break, or neither. Anything that you leave out keeps its
+    /// current setting.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -149,13 +157,12 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         Env { contract: requirement.amend(self.contract), ..self.retyped() }
     }
 
-    /// Replaces the requirement by one that is known at run time. The type of the environment says nothing of
-    /// it.
+    /// Replaces the contract with one that is chosen at run time, and is not part of the environment's type.
     ///
     /// # Errors
     ///
-    /// [`Error::IllegalContract`] for a tie-break toward an index without
-    /// [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
+    /// Returns [`Error::IllegalContract`] if a tie-break by index is combined with a determinism level other
+    /// than [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
     pub fn require_contract(self, contract: Contract) -> Result<Env<E, (), A, S, B>, Error> {
         if contract.is_legal() {
             Ok(Env { contract, ..self.retyped() })
@@ -164,35 +171,32 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         }
     }
 
-    /// Declares the architectures that the program must serve, as tokens of [`targets`]; by default sm_90 and
-    /// newer.
+    /// Declares the GPU architectures that your program must support, as tokens from [`targets`].
     ///
-    /// In a strict environment a request that no backend serves on one of them does not compile. This matters
-    /// only if you force a backend: otherwise every request runs on every GPU from sm_80 on.
+    /// The default is sm_90 and newer. In a strict environment, a request that is unsupported on any of the
+    /// targets is a compile error. This only matters if you force a backend, because otherwise every request
+    /// runs on every GPU from sm_80 on.
     #[must_use]
     pub fn targets<T: TargetArchitectures>(self, architectures: T) -> Env<E, R, T, S, B> {
         let _list_is_in_the_type = architectures;
         self.retyped()
     }
 
-    /// Checks architectures and forced backends at the call instead of at compile time.
+    /// Checks architectures and forced backends at run time, instead of at compile time.
     ///
-    /// On the engine [`Gpu`](crate::Gpu), a request that the device cannot serve is then
-    /// [`UnsupportedArchitecture`](crate::Error::UnsupportedArchitecture) if another device could, else
-    /// [`Unsupported`](crate::Error::Unsupported). With [`best_available`](Env::best_available) the CPU
-    /// engine runs it.
+    /// If the device does not support a request, the [`Gpu`](crate::Gpu) engine returns
+    /// [`UnsupportedArchitecture`](crate::Error::UnsupportedArchitecture) if a different device would support
+    /// it, and [`Unsupported`](crate::Error::Unsupported) otherwise. [`best_available`](Env::best_available)
+    /// falls back to the CPU.
     #[must_use]
     pub fn lenient(self) -> Env<E, R, A, Lenient, B> {
         self.retyped()
     }
 
-    /// Overrides the selector's choice of a GPU backend.
+    /// Forces a GPU backend, instead of letting the planner choose one.
     ///
-    /// A forced backend is never replaced by another GPU backend, except that the grid may leave options such
-    /// as a mask to the serving kernel. If the backend cannot serve the request, a strict
-    /// environment does not compile with the tokens [`ForceBaseline`], [`ForceCluster`] and
-    /// [`ForceGrid`]. With a [`BackendOverride`], which is a choice at run time, the call returns an
-    /// error, except that with [`best_available`](Env::best_available) the CPU engine runs it.
+    /// Pass [`ForceBaseline`], [`ForceCluster`] or [`ForceGrid`] to choose at compile time, or a
+    /// [`BackendOverride`] to choose at run time.
     ///
     /// ```
     /// use cluster_topk::env::{BackendOverride, ForceBaseline};
@@ -209,12 +213,17 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// max_keys(rows(), 2, &mut best).run(&Env::best_available().backend(choice))?;
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The engine never falls back to another GPU backend, except that the grid backend may leave options
+    /// such as a mask to the serving kernel. If the backend does not support a request, a compile-time choice
+    /// in a strict environment is a compile error. A run-time choice makes the call return an error, or fall
+    /// back to the CPU with [`best_available`](Env::best_available).
     #[must_use]
     pub fn backend<C: BackendChoice>(self, choice: C) -> Env<E, R, A, S, C> {
         Env { backend: choice.choice(), ..self.retyped() }
     }
 
-    /// The engine.
+    /// Returns the engine.
     #[must_use]
     pub const fn engine(&self) -> &E {
         &self.engine

@@ -8,17 +8,17 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 
-/// The CPU engine, since this build has no feature `gpu`. With it, the GPU where there is one that serves the
-/// request.
+/// An engine that always uses the CPU, because this build does not have the `gpu` feature.
 ///
-/// Buffers are in host memory either way.
+/// With that feature, it uses a GPU for the requests that the GPU supports. The buffers are in host memory in
+/// both cases.
 #[derive(Clone, Debug, Default)]
 pub struct BestAvailable {
     cpu: Cpu,
 }
 
 impl BestAvailable {
-    /// The CPU engine.
+    /// Creates the engine, which uses the CPU in this build.
     #[must_use]
     pub const fn detect() -> Self {
         Self { cpu: Cpu::new() }

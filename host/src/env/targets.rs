@@ -1,4 +1,4 @@
-//! The architectures that a program declares it serves.
+//! Tokens for the GPU architectures that a program must support.
 
 use cluster_topk_abi::arch::ComputeCapability;
 
@@ -6,7 +6,7 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// A list of target architectures: one token of [this module](self), or a tuple of up to eight.
+/// A list of target architectures: one token from [this module](self), or a tuple of up to eight tokens.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a list of target architectures",
     label = "not an architecture, or not a tuple of them",
@@ -14,11 +14,11 @@ mod sealed {
     note = "without `targets` a program serves sm_90 and newer"
 )]
 pub trait TargetArchitectures: sealed::Sealed + Copy {
-    /// The compute capabilities of the list.
+    /// The compute capabilities in the list.
     const CAPABILITIES: &'static [ComputeCapability];
 }
 
-/// The targets of an environment that declares none: sm_90 and newer.
+/// The default target architectures: sm_90 and newer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DefaultTargets;
 impl sealed::Sealed for DefaultTargets {}
@@ -27,14 +27,14 @@ impl TargetArchitectures for DefaultTargets {
         &[ComputeCapability::new(9, 0), ComputeCapability::new(10, 0), ComputeCapability::new(12, 0)];
 }
 
-/// A single architecture.
+/// A token for a single GPU architecture.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a target architecture",
     label = "not an architecture",
     note = "write tokens of `cluster_topk::env::targets`, for example `(Sm80, Sm90)`; requirement tokens go to `require`"
 )]
 pub trait Architecture: sealed::Sealed + Copy {
-    /// Its compute capability.
+    /// The compute capability of the architecture.
     const CAPABILITY: ComputeCapability;
 }
 

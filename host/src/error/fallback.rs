@@ -2,20 +2,20 @@
 
 use core::fmt;
 
-/// Why the driver gets a kernel as PTX and compiles it, in place of the machine code that the library
-/// carries.
+/// The reason why the driver JIT-compiles a kernel from PTX, instead of loading a precompiled cubin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Fallback {
     /// This build of the library has no cubin for the GPU.
     NoCubin,
-    /// The driver is too old for the cubins. They need CUDA 12.0, and from compute capability 10.0 on 13.0.
+    /// The driver is too old for the cubins, which need CUDA 12.0, or CUDA 13.0 for compute capability 10.0
+    /// and newer.
     OldDriver,
-    /// The driver has refused the cubin.
+    /// The driver rejected the cubin.
     Refused,
-    /// The environment has `CUDA_FORCE_PTX_JIT=1`, or its older name `CUDA_FORCE_JIT=1`.
+    /// The environment variable `CUDA_FORCE_PTX_JIT`, or its older name `CUDA_FORCE_JIT`, is set to 1.
     Forced,
-    /// A measurement of this library has edited the PTX.
+    /// One of this library's benchmarks has instrumented the PTX.
     Edited,
 }
 

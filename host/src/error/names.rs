@@ -16,87 +16,87 @@ macro_rules! names {
 pub(super) use names;
 
 names! {
-    /// The buffers of a request.
+    /// Identifies the buffer to which an error refers.
     BufferName {
-        /// The keys read.
+        /// The input keys.
         Keys = "the key buffer",
-        /// The values read.
+        /// The input payloads.
         Values = "the value buffer",
         /// The segment offsets.
         Offsets = "the offset buffer",
-        /// The first key of each segment.
+        /// The position at which each segment begins.
         Begins = "the buffer of row begins",
-        /// The end of each segment.
+        /// The position at which each segment ends.
         Ends = "the buffer of row ends",
-        /// The segment sizes.
+        /// The segment lengths.
         Sizes = "the buffer of lengths",
-        /// The numbers of items to select.
+        /// The values of `k`.
         Ks = "the buffer of k",
-        /// The numbers that are added to indices.
+        /// The offsets that are added to the output indices.
         IndexOffsets = "the buffer of index offsets",
         /// The mask of the keys that may be selected.
         Mask = "the mask",
         /// The page table that translates indices.
         PageTable = "the page table",
-        /// The keys written.
+        /// The output keys.
         KeysOut = "the key output",
-        /// The values written.
+        /// The output payloads.
         ValuesOut = "the value output",
-        /// The indices written.
+        /// The output indices.
         IndicesOut = "the index output",
         /// The k-th key of each segment.
         KthKeys = "the output of k-th keys",
-        /// How many keys of each segment are better.
+        /// The number of keys in each segment that are better than the k-th key.
         BetterCounts = "the output of counts of better keys",
-        /// How many keys of each segment tie with the k-th.
+        /// The number of keys in each segment that equal the k-th key.
         TieCounts = "the output of counts of ties",
-        /// The workspace, in bytes.
+        /// The workspace. Its size is counted in bytes.
         Workspace = "the workspace",
-        /// The scores of experts.
+        /// The router's scores or logits.
         Scores = "the buffer of scores",
-        /// What is added to them.
+        /// The router's per-expert bias.
         Bias = "the bias",
-        /// The numbers of the selected experts.
+        /// The indices of the selected experts.
         Experts = "the output of experts",
-        /// Their weights.
+        /// The weights of the selected experts.
         Weights = "the output of weights",
-        /// The first key of each row.
+        /// The start position within each row.
         Starts = "the buffer of row starts",
-        /// Which row of the mask each segment has.
+        /// The map from segments to rows of the mask.
         MaskRowMap = "the row map of the mask",
-        /// Which row of the page table each segment has.
+        /// The map from segments to rows of the page table.
         PageTableRowMap = "the row map of the page table",
-        /// The indices before offset and page table.
+        /// The output indices before offsets and the page table are applied.
         RawIndices = "the output of raw indices",
-        /// How many items each segment has.
+        /// The number of items that were selected from each segment.
         ItemCounts = "the output of counts of items",
-        /// How many tokens are not padding.
+        /// The number of tokens that are not padding.
         UnpaddedTokens = "the buffer of the number of unpadded tokens",
-        /// The seeds of a draw.
+        /// The sampling seeds.
         Seeds = "the buffer of seeds",
-        /// Its positions.
+        /// The sampling positions.
         Positions = "the buffer of positions",
-        /// Its temperatures.
+        /// The temperatures.
         Temperatures = "the buffer of temperatures",
-        /// Its min-p.
+        /// The min-p thresholds.
         MinPs = "the buffer of min-p",
-        /// Its top-p.
+        /// The top-p thresholds.
         TopPs = "the buffer of top-p",
-        /// The tokens drawn or selected.
+        /// The sampled or selected tokens.
         Tokens = "the output of tokens",
-        /// The tokens that they are drawn from.
+        /// The tokens that survive the sampling filters.
         Survivors = "the output of surviving tokens",
-        /// Their probabilities.
+        /// The probabilities of the surviving tokens.
         Probabilities = "the output of probabilities",
-        /// The ids of lists or of a chunk.
+        /// The input ids of lists, chunks or tokens.
         Ids = "the buffer of ids",
-        /// The numbers that are added to them.
+        /// The offsets that are added to the ids.
         IdOffsets = "the buffer of id offsets",
-        /// The ids written.
+        /// The output ids.
         IdsOut = "the output of ids",
-        /// The log-probabilities of the tokens drawn or selected.
+        /// The log-probabilities of the sampled or selected tokens.
         LogProbabilities = "the output of log-probabilities",
-        /// The flags of the tokens that are padding.
+        /// The flags that mark padding tokens.
         Padding = "the buffer of padding flags",
         /// The output of filtered logits.
         Filtered = "the output of filtered logits",
@@ -110,57 +110,57 @@ names! {
 }
 
 names! {
-    /// The numbers of a request.
+    /// Identifies the numeric argument to which an error refers.
     ArgumentName {
-        /// How many items to select.
+        /// The number of items to select.
         K = "k",
-        /// How many keys a segment holds.
+        /// The length of a segment.
         SegmentSize = "the length",
-        /// How many segments there are.
+        /// The number of segments.
         SegmentCount = "the number of rows",
-        /// The distance between output rows.
+        /// The row stride of the outputs.
         OutputPitch = "the output pitch",
-        /// The distance between rows of the key output, if it has a pitch of its own.
+        /// The row stride of the key output, if it was set separately.
         KeysPitch = "the pitch of the key output",
-        /// How many keys a page holds.
+        /// The number of keys per page.
         PageSize = "the page size",
-        /// How many experts a router has.
+        /// The number of experts of a router.
         Experts = "the number of experts",
-        /// How many groups they lie in.
+        /// The number of expert groups.
         Groups = "the number of groups",
-        /// How many groups serve a token.
+        /// The number of groups that each token selects.
         BestGroups = "the number of groups that serve a token",
-        /// How many tokens are routed.
+        /// The number of tokens to route.
         Tokens = "the number of tokens",
-        /// The words of a row of the mask.
+        /// The number of words per row of the mask.
         MaskPitch = "the pitch of the mask",
-        /// The entries of a row of the page table.
+        /// The number of entries per row of the page table.
         PageTablePitch = "the pitch of the page table",
-        /// An index as it would be written, after offset and page table.
+        /// An output index, after the offset and the page table are applied.
         OutputIndex = "an output index",
-        /// The sum of index and offset that a page table translates.
+        /// An index plus its offset, before the page table translates it.
         PagedIndex = "a paged index",
-        /// How many multiprocessors an engine plans for.
+        /// The number of SMs for which an engine plans.
         Multiprocessors = "the number of multiprocessors",
         /// An entry of the mask's row map.
         MaskRow = "the mask row",
         /// An entry of the page table's row map.
         PageTableRow = "the page table row",
-        /// What logits are divided by.
+        /// The sampling temperature.
         Temperature = "the temperature",
-        /// The least probability that survives, relative to the largest.
+        /// The min-p threshold.
         MinP = "min-p",
-        /// The share of the probability that survives.
+        /// The top-p threshold.
         TopP = "top-p",
-        /// The id of a merged item or of a token, as it would be written.
+        /// The id of a merged item or of a token, after any offset is added.
         Id = "an id",
-        /// An index that a mask is made from.
+        /// An index from which a mask is built.
         MaskedIndex = "an index of the mask",
-        /// The number of rows that share a size.
+        /// The number of adjacent rows that share one length.
         NextN = "next_n",
-        /// Where a row begins.
+        /// The start position within a row.
         Start = "the start",
-        /// Where a row ends.
+        /// The end position within a row.
         End = "the end",
     }
 }

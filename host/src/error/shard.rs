@@ -3,98 +3,98 @@
 use super::ArgumentName;
 use super::names::names;
 
-/// Why a [sharded](crate::sharded) call failed where a call on one device would not have.
+/// An error that is specific to [sharded](crate::sharded) calls.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShardError {
-    /// Two ranks ask for different things.
+    /// Two ranks made different requests.
     #[error("the ranks disagree about {term}: rank {rank} asks for {theirs}, this one for {ours}")]
     Disagreement {
         /// The other rank.
         rank: usize,
-        /// What differs.
+        /// The property that differs.
         term: ShardTerm,
-        /// What the other rank asks for.
+        /// The value on the other rank.
         theirs: String,
-        /// What this rank asks for.
+        /// The value on this rank.
         ours: String,
     },
-    /// A call differs from the request that the ranks have agreed on.
+    /// A call differs from the request that the ranks agreed on.
     #[error("this call differs from what the ranks have agreed on: {term} was {agreed}, and is {given}")]
     NotAgreed {
-        /// What differs.
+        /// The property that differs.
         term: ShardTerm,
-        /// What was agreed on.
+        /// The agreed value.
         agreed: String,
-        /// What the call asks for.
+        /// The value in this call.
         given: String,
     },
-    /// A length or `k` is not one number that the host knows. Other ranks need these numbers, too.
+    /// The length or `k` is not a scalar that the host knows. It must be, because the other ranks need it.
     #[error("a sharded call needs {argument} as one number for all rows, which the host knows")]
     NotOneNumber {
-        /// Which argument.
+        /// The argument in question.
         argument: ArgumentName,
     },
-    /// A method of the request that sharded calls do not support.
+    /// The request uses an option that sharded calls do not support.
     #[error("a sharded call does not support `{method}`")]
     Unsupported {
-        /// The method.
+        /// The name of the method that sets the option.
         method: &'static str,
     },
-    /// Another rank has refused its request, and has the reason.
+    /// The request of another rank is invalid. The error on that rank gives the reason.
     #[error("rank {rank} has refused its request")]
     Refused {
-        /// The first rank that did.
+        /// The first rank whose request is invalid.
         rank: usize,
     },
-    /// Another rank has given up its communicator, so it will not take part.
+    /// Another rank has dropped or left its communicator, and will not take part in the call.
     #[error("another rank has given up its communicator before it took part")]
     Left,
     /// Two ranks have called [`Communicator::all_reduce_sum`](crate::sharded::Communicator::all_reduce_sum)
     /// with a different number of words.
     #[error("the ranks add up a different number of words: one has {theirs}, this one {ours}")]
     UnequalWords {
-        /// The other rank's.
+        /// The number of words on the other rank.
         theirs: usize,
-        /// This rank's.
+        /// The number of words on this rank.
         ours: usize,
     },
-    /// A rank that is not below the number of ranks.
+    /// A rank index is not less than the number of ranks.
     #[error("there is no rank {rank} among {ranks}")]
     NoSuchRank {
-        /// The rank.
+        /// The invalid rank index.
         rank: usize,
-        /// How many ranks there are.
+        /// The number of ranks.
         ranks: usize,
     },
-    /// A communicator of your own has failed.
+    /// A custom communicator has failed.
     #[error("the communicator has failed: {reason}")]
     Communicator {
-        /// What it says.
+        /// The communicator's error message.
         reason: String,
     },
-    /// The engine works on another stream than the communicator.
+    /// The engine and the communicator use different streams.
     #[error("the engine's stream is not the one that the communicator was made for")]
     OtherStream,
-    /// There is no NCCL on this machine.
+    /// The NCCL library was not found on this machine.
     #[error(
         "NCCL was not found: neither `libnccl.so.2` nor `libnccl.so` is where the system looks for libraries"
     )]
     NoNccl,
-    /// The NCCL that was found lacks a function.
+    /// The installed NCCL lacks a required function.
     #[error("the NCCL that was found has no function `{function}`")]
     NcclTooOld {
-        /// The function.
+        /// The name of the missing function.
         function: &'static str,
     },
     /// A call into NCCL has failed.
     #[error("{call} failed: {message} (code {code})")]
     Nccl {
-        /// NCCL's function.
+        /// The name of the NCCL function.
         call: &'static str,
-        /// NCCL's result.
+        /// NCCL's result code.
         code: i32,
-        /// NCCL's explanation.
+        /// NCCL's description of the error.
         message: String,
     },
     /// An earlier call failed after this rank had begun to exchange data, or the communicator was aborted.
@@ -102,7 +102,7 @@ pub enum ShardError {
         "this rank is out of step with the others after an earlier failure or abort: make a new communicator on every rank"
     )]
     OutOfStep,
-    /// The other ranks have not done their part within the communicator's time limit. The communicator is
+    /// The other ranks did not respond within the communicator's time limit. The communicator has been
     /// aborted.
     #[error("the other ranks have not answered within {limit:?}; the communicator is aborted")]
     TimedOut {
@@ -112,25 +112,25 @@ pub enum ShardError {
 }
 
 names! {
-    /// What all ranks of a sharded call have in common, and the length of a shard, which they have not.
+    /// A property of a sharded request. All ranks must agree on each property, except for the shard length.
     ShardTerm {
-        /// The type of the keys.
+        /// The key type.
         KeyType = "the key type",
-        /// Largest or smallest.
+        /// Whether the largest or the smallest keys are selected.
         Direction = "the direction",
         /// Determinism, tie-break and ordering.
         Contract = "the contract",
-        /// What is written beside the keys.
+        /// The type of the indices or payloads that are written with the keys.
         PayloadType = "the payload",
         /// The number of segments.
         SegmentCount = "the number of rows",
-        /// How many items to select.
+        /// The number of items to select.
         K = "k",
-        /// Where NaNs stand among the keys.
+        /// Where NaNs rank among the keys.
         NanOrder = "the order of NaNs",
-        /// The keys that a rank has of each segment.
+        /// The number of keys that this rank holds of each segment.
         Length = "the length of the shard",
-        /// Where the buffers of the call are.
+        /// Whether the buffers are in host or device memory.
         Memory = "the memory of the buffers",
     }
 }

@@ -3,17 +3,13 @@
 use crate::error::Error;
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 
-/// Restrictions on launches of the cluster backend, for
+/// Limits on the launches of the cluster backend. Pass them to
 /// [`Gpu::with_cluster_caps`](super::Gpu::with_cluster_caps).
 ///
-/// By default the backend uses as many multiprocessors and as much shared memory as make it fast. Caps leave
-/// some for a kernel that runs concurrently, and control measurements and tests. They change the time that a
-/// call takes, never its result: keys that no longer fit shared memory are read from global memory in each
-/// pass.
-///
-/// Caps restrict only the kernels of this backend. Those of the grid backend, and those that sort many items,
-/// may use all multiprocessors. If a call has a workspace, the engine may choose the grid backend;
-/// [`ForceCluster`](crate::env::ForceCluster) prevents that.
+/// By default, the backend uses clusters of up to 8 thread blocks and as much shared memory as makes it
+/// fastest. Use these limits to leave resources for a concurrent kernel, or to control benchmarks and tests.
+/// They only affect speed, never results. Keys that no longer fit in shared memory are read from global
+/// memory in each pass.
 ///
 /// ```
 /// use cluster_topk::gpu::ClusterCaps;
@@ -22,36 +18,46 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 /// # let _ = caps;
 /// ```
 ///
-/// [`PORTABLE`](Self::PORTABLE) goes further: one launch shape for every GPU with clusters, planned without
-/// calls to the driver. The draw from a whole vocabulary and `filter_logits` take only the greatest width
-/// from the caps: they may have any width up to it, and always need about 85 KiB of shared memory.
+/// The limits only apply to the cluster backend. The grid backend and the kernels that sort many items may
+/// still use all SMs. The engine may choose the grid backend whenever a call has a workspace, unless you use
+/// [`ForceCluster`](crate::env::ForceCluster).
+///
+/// Sampling from a whole vocabulary and `filter_logits` only respect the maximum cluster width. They may use
+/// any width up to that maximum, and always need about 85 KiB of shared memory.
+///
+/// For a single launch configuration that works on every GPU with clusters and is planned without driver
+/// calls, use [`PORTABLE`](Self::PORTABLE).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterCaps {
-    /// Searches for the best cluster width and shared memory, or takes the portable launch.
+    /// Whether to search for the best cluster width and shared memory size, or to use the portable launch.
     pub sizing: ClusterSizing,
-    /// Thread blocks per segment: 1 to 16, and by default 8. Widths are powers of two, so that a cap of 12 counts
-    /// as 8. A portable launch has 8, and a cap below that is refused.
+    /// The maximum number of thread blocks per cluster, from 1 to 16. The default is 8.
     ///
-    /// 16 makes some calls on few long rows faster, but such a cluster can
-    /// [stall beside another kernel](crate::manual::streams#beside-other-kernels).
+    /// Widths are powers of two, so a limit of 12 acts like 8. A portable launch always has 8 blocks, and
+    /// cannot be combined with a lower limit.
+    ///
+    /// A limit of 16 speeds up some calls on a few long rows, but such large clusters can
+    /// [stall while another kernel is running](crate::manual::streams#beside-other-kernels).
     pub max_cluster_width: Option<u32>,
-    /// Chunks of 16 KiB in the shared memory of one thread block: at least 1.
+    /// The maximum number of 16 KiB chunks that a block keeps in shared memory. It must be at least 1.
     pub max_resident_chunks: Option<u32>,
-    /// Whether chunks that do not fit shared memory are streamed through it.
+    /// Whether chunks that do not fit in shared memory are streamed through it.
     pub streaming: Streaming,
-    /// The longest segment, in keys, that a single thread block serves if it fits shared memory: up to 2^31
-    /// − 1.
+    /// The maximum length, in keys, of a segment that is given to a single block if it fits in shared memory.
+    /// It may be up to 2^31 − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest k for which the thread blocks of a cluster may read all keys once, instead of chunk by
-    /// chunk in every pass: up to 4,096, or 0 for never. They then keep those within a bound from a
-    /// sample. Other caps that concern chunks turn this off.
+    /// The largest `k` for which a cluster may use the single-read algorithm. It may be up to 4,096, and 0
+    /// disables the algorithm.
+    ///
+    /// That algorithm reads all keys once and keeps those that pass a threshold estimated from a sample,
+    /// instead of making several passes over chunks. Setting any of the limits on chunks also disables it.
     pub read_once_max_k: u32,
-    /// The fewest chunks for which another thread block is used: at least 1.
+    /// The minimum number of chunks that justifies an additional thread block. It must be at least 1.
     pub min_chunks_per_block: u32,
 }
 
 impl ClusterCaps {
-    /// The defaults: what an engine has that was given no caps.
+    /// The default settings, which an engine has until you set limits.
     pub const NONE: Self = Self {
         sizing: ClusterPolicy::DEFAULT.sizing,
         max_cluster_width: ClusterPolicy::DEFAULT.max_cluster_width,
@@ -62,13 +68,7 @@ impl ClusterCaps {
         min_chunks_per_block: ClusterPolicy::DEFAULT.min_chunks_per_block,
     };
 
-    /// Clusters of 8 blocks with at most 48 KiB of shared memory each, and no other restriction.
-    ///
-    /// Every GPU with clusters can launch that, except a partition of very few multiprocessors, whose driver
-    /// refuses the call. Planning does not call the driver, so the plan does not state how many clusters run
-    /// at once; no kernel attribute is changed; and the launch needs no attributes, since the cluster
-    /// width is compiled into these kernels. Segments that do not fit shared memory are read from global
-    /// memory in each pass, which is slower.
+    /// Clusters of 8 blocks with at most 48 KiB of shared memory per block, and no other limits.
     ///
     /// ```no_run
     /// use cluster_topk::Gpu;
@@ -77,6 +77,14 @@ impl ClusterCaps {
     /// # let _ = gpu;
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// Every GPU with clusters supports this configuration. The only exception is a GPU partition with very
+    /// few SMs, where the driver rejects the call. Segments that do not fit in shared memory are read from
+    /// global memory in each pass, which is slower.
+    ///
+    /// Planning makes no driver calls, so the plan does not show how many clusters run at once. The cluster
+    /// width is compiled into these kernels, so the launch needs no launch attributes and changes no kernel
+    /// attributes.
     pub const PORTABLE: Self = Self { sizing: ClusterSizing::Portable, ..Self::NONE };
 
     /// The policy that launches are planned under. What kernels are compiled with is not the caller's to

@@ -1,12 +1,18 @@
-//! The GPU engine.
+//! The GPU engine, its device buffers and its settings.
+//!
+//! Create a [`Gpu`], and pass it to [`Env::gpu`](crate::Env::gpu). See
+//! [`manual::streams`](crate::manual::streams) for stream ordering and CUDA graphs, and
+//! [`manual::interop`](crate::manual::interop) for using the buffers of other libraries.
+//!
+//! # Source layout
 //!
 //! | folder | contents |
 //! | --- | --- |
-//! | `driver` | calls into the driver: the embedded kernels, buffers, and the order between streams that keeps buffers alive |
-//! | `lower` | checks of a call, and the parameters of its kernels: pure functions |
-//! | `launch` | from the [planner's](cluster_topk_abi::plan) choice to a list of steps, which is prepared, enqueued or described |
-//! | `tuning` | the tuner: it checks and times the launches of a call, and keeps the winners in a table |
-//! | `interop` | host memory, other libraries' streams, and further GPUs |
+//! | `driver` | calls into the CUDA driver: embedded kernels, buffers, and the stream ordering that keeps buffers alive |
+//! | `lower` | pure functions that validate a call and compute its kernel parameters |
+//! | `launch` | turns the [planner's](cluster_topk_abi::plan) choice into a list of steps to prepare, enqueue or describe |
+//! | `tuning` | the autotuner, which verifies and times the launches for a call and stores the fastest in a table |
+//! | `interop` | support for host memory, the streams of other libraries, and multiple GPUs |
 
 mod caps;
 mod driver;
@@ -52,17 +58,17 @@ use tuning::{Table, Tuned};
 pub(crate) const REMEDY: &str = "its sources were changed, and the modules not renewed: \
     run `cargo xtask device build` in the workspace, and build again";
 
-/// A GPU, and the stream that calls are enqueued on.
+/// The GPU engine: a CUDA device and the stream on which calls are enqueued.
 ///
-/// A call returns when its work is enqueued; results are there once the stream has done it
-/// ([`CudaStream::synchronize`]). [`manual::streams`](crate::manual::streams) says in which order buffers are
-/// used and freed, and how calls get into CUDA graphs.
+/// Calls are asynchronous. They return as soon as the work is enqueued, and the results are ready when the
+/// stream has finished that work (see [`CudaStream::synchronize`]).
+/// [`manual::streams`](crate::manual::streams) explains buffer lifetimes and CUDA graphs.
 ///
-/// A call allocates no buffers and does not wait for the device. Its kernels are loaded on first use, or by
-/// [`Request::prepare`](crate::Request::prepare). Some requests need a workspace, which the caller provides:
-/// [`Request::workspace_bytes`](crate::Request::workspace_bytes) lists them.
+/// A call never allocates buffers or waits for the device. Kernels are loaded on first use, or in advance by
+/// [`Request::prepare`](crate::Request::prepare). Some requests need a workspace, which you provide. See
+/// [`Request::workspace_bytes`](crate::Request::workspace_bytes) for a list.
 ///
-/// Cheap to clone; engines of one context share the loaded modules.
+/// Cloning an engine is cheap, and all engines of one context share the loaded kernels.
 #[derive(Clone, Debug)]
 pub struct Gpu {
     stream: Arc<CudaStream>,
@@ -81,15 +87,17 @@ pub struct Gpu {
 }
 
 impl Gpu {
-    /// Device `ordinal` on its default stream. Allocate buffers on [`stream`](Self::stream). CUDA cannot
-    /// capture the default stream into a graph: for that use [`Gpu::on`] with `CudaContext::new_stream`.
+    /// Creates an engine on the default stream of device `ordinal`.
+    ///
+    /// Allocate your buffers on [`stream`](Self::stream). CUDA cannot capture the default stream, so for CUDA
+    /// graphs use [`Gpu::on`] with a stream from `CudaContext::new_stream`.
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`],
-    /// [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`],
-    /// [`Error::FaultyCompiler`], or [`Error::Driver`] if the driver does not initialise or the context
-    /// cannot be made.
+    /// Returns [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`],
+    /// [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`] or
+    /// [`Error::FaultyCompiler`]. Returns [`Error::Driver`] if the driver cannot be initialised or the
+    /// context cannot be created.
     pub fn new(ordinal: usize) -> Result<Self, Error> {
         let context = Self::primary_context(ordinal)?;
         default_stream::guard_new(&context)?;
@@ -112,13 +120,15 @@ impl Gpu {
         CudaContext::new(ordinal).map_err(driver::failed("cuDevicePrimaryCtxRetain"))
     }
 
-    /// The device and context of `stream`, on that stream. The first engine on the default stream of a
-    /// `CudaContext` object [may wait for it](crate::manual::streams#the-default-stream).
+    /// Creates an engine that runs on `stream`, using the stream's device and context.
+    ///
+    /// Creating the first engine on the default stream of a `CudaContext` object
+    /// [may wait for that stream](crate::manual::streams#the-default-stream).
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`],
-    /// [`Error::Jit`], [`Error::FaultyCompiler`], [`Error::PerThreadStream`], or [`Error::Driver`].
+    /// Returns [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`],
+    /// [`Error::Jit`], [`Error::FaultyCompiler`], [`Error::PerThreadStream`] or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
         if !embedded::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
@@ -148,36 +158,39 @@ impl Gpu {
         })
     }
 
-    /// The same engine, which takes the launches that a [table](tuning) names. It replaces an earlier table;
-    /// later changes of `table` have no effect.
+    /// Makes the engine use the launches in a [tuning table](tuning).
     ///
-    /// Call it before [`workspace_bytes`](crate::Request::workspace_bytes) and
-    /// [`prepare`](crate::Request::prepare), since other launches need other kernels and workspaces.
+    /// The table replaces any earlier one. It is copied, so later changes to `table` do not affect the
+    /// engine.
+    ///
+    /// Call this method before [`workspace_bytes`](crate::Request::workspace_bytes) and
+    /// [`prepare`](crate::Request::prepare), because tuned launches may need different kernels and workspace
+    /// sizes.
     #[must_use]
     pub fn with_tuning(self, table: &Table) -> Self {
         Self { tuned: Tuned::of(table, &self.model), ..self }
     }
 
-    /// The same engine, its cluster backend restricted; caps that it had are replaced.
+    /// Sets limits on the launches of the cluster backend, replacing any earlier limits.
     ///
     /// # Errors
     ///
-    /// [`Error::BadClusterCaps`] if a field is outside its range.
+    /// Returns [`Error::BadClusterCaps`] if a field is outside its valid range.
     pub fn with_cluster_caps(mut self, caps: ClusterCaps) -> Result<Self, Error> {
         self.planner.policy = caps.policy()?;
         Ok(self)
     }
 
-    /// The same engine, planned as if the device had at most `multiprocessors`, so that a kernel beside it
-    /// can keep the others.
+    /// Makes the engine plan as if the device had at most `multiprocessors` SMs.
     ///
-    /// No launch then needs more multiprocessors at once. A launch whose blocks do not wait for each other
-    /// may still have more blocks, which the GPU runs wherever there is room.
-    /// See [`manual::streams`](crate::manual::streams#beside-other-kernels).
+    /// Use this to leave the other SMs to a concurrent kernel. No launch will then require more than this
+    /// many SMs at once. A launch whose blocks do not wait for each other may still have more blocks, which
+    /// the GPU schedules on any free SM. See
+    /// [`manual::streams`](crate::manual::streams#beside-other-kernels).
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] for 0.
+    /// Returns [`Error::OutOfBounds`] if `multiprocessors` is 0.
     pub fn with_max_multiprocessors(mut self, multiprocessors: u32) -> Result<Self, Error> {
         if multiprocessors == 0 {
             let argument = ArgumentName::Multiprocessors;
@@ -188,11 +201,11 @@ impl Gpu {
         Ok(self)
     }
 
-    /// The same engine, whose [cooperative kernels](crate::manual::streams#beside-other-kernels) occupy at most so
-    /// many SMs, which leaves the others to concurrent work. If you set several limits, the least counts, and a
-    /// [plan](crate::Request::plan) shows it. With 0 or 1, no blocks cooperate outside a cluster.
+    /// Limits the number of SMs that [cooperative kernels](crate::manual::streams#beside-other-kernels)
+    /// occupy.
     ///
-    /// Results are the same. The limit is not needed to prevent a deadlock.
+    /// This leaves the other SMs to concurrent work. It does not change any result, and you do not need it to
+    /// prevent deadlocks.
     ///
     /// ```no_run
     /// // Half of an H200.
@@ -200,6 +213,9 @@ impl Gpu {
     /// # let _ = gpu;
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// If you set several limits, the smallest one applies, and a request's [plan](crate::Request::plan)
+    /// shows it. With a limit of 0 or 1, thread blocks only cooperate within a cluster.
     #[must_use]
     pub fn with_max_cooperative_multiprocessors(mut self, multiprocessors: u32) -> Self {
         let limits = &mut self.planner.limits;
@@ -209,19 +225,21 @@ impl Gpu {
         self
     }
 
-    /// The same engine, in which no block waits for one outside its cluster. It is
-    /// the [limit](Self::with_max_cooperative_multiprocessors) 0. Results are the same; few long segments
-    /// take longer, most of all before sm_90, where one block may have to read a whole segment.
+    /// Disables cooperative kernels, so that no thread block waits for a block outside its own cluster.
+    ///
+    /// This is the same as a [limit](Self::with_max_cooperative_multiprocessors) of 0. It does not change any
+    /// result, but calls on a few long segments become slower. The slowdown is largest before sm_90, where
+    /// one block may have to read a whole segment.
     #[must_use]
     pub fn without_cooperative_launches(self) -> Self {
         self.with_max_cooperative_multiprocessors(0)
     }
 
-    /// The same engine with *programmatic dependent launch*: the GPU sets a kernel up while the one before it
-    /// in the stream still runs. The kernel accesses no memory until that one has completed, so the order
-    /// of all work is the same. For short calls that follow one another.
+    /// Enables programmatic dependent launch (PDL), which shortens the gaps between consecutive short calls.
     ///
-    /// No effect before sm_90.
+    /// The GPU then sets up each kernel while the previous kernel on the stream is still running. Our kernels
+    /// do not access memory until the previous kernel has completed, so stream order is preserved. The
+    /// setting has no effect before sm_90.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
         let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));
@@ -254,34 +272,36 @@ impl Gpu {
         Self { modules, ..self }
     }
 
-    /// Loads all kernels for keys of the size of `K`. For a server that warms up before it knows its calls;
-    /// [`Request::prepare`](crate::Request::prepare) loads only those of one call.
+    /// Loads all kernels for keys of the same size as `K`.
     ///
-    /// [`SortedByIndex`](crate::requirement::SortedByIndex) may also use the kernels for `u32`.
+    /// Use this to warm up a server that does not know its calls in advance. To load only the kernels of one
+    /// call, use [`Request::prepare`](crate::Request::prepare). If you use
+    /// [`SortedByIndex`](crate::requirement::SortedByIndex), also load the kernels for `u32`.
     ///
     /// # Errors
     ///
-    /// [`Error::Capturing`], [`Error::Jit`], [`Error::FaultyCompiler`] or [`Error::Driver`].
+    /// Returns [`Error::Capturing`], [`Error::Jit`], [`Error::FaultyCompiler`] or [`Error::Driver`].
     pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
         self.check_capture(Lifetimes::Ordered)?;
         let has_clusters = self.planner.capability.at_least(ComputeCapability::new(9, 0));
         self.modules.load_all(K::TYPE.width(), has_clusters)
     }
 
-    /// Whether the kernels run as the library's machine code, or the driver compiles them. A
-    /// [plan](crate::plan::GpuPlan::code) says the same of one kernel.
+    /// Returns whether the kernels are loaded from precompiled cubins or JIT-compiled by the driver.
+    ///
+    /// A [plan](crate::plan::GpuPlan::code) gives the same information for a single kernel.
     #[must_use]
     pub fn kernel_code(&self) -> KernelCode {
         self.modules.code(embedded::EMPTY.module)
     }
 
-    /// The stream that calls are enqueued on.
+    /// Returns the stream on which calls are enqueued.
     #[must_use]
     pub const fn stream(&self) -> &Arc<CudaStream> {
         &self.stream
     }
 
-    /// The device's compute capability.
+    /// Returns the device's compute capability.
     #[must_use]
     pub const fn compute_capability(&self) -> ComputeCapability {
         self.planner.capability

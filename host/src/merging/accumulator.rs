@@ -13,8 +13,9 @@ use crate::rows::{dimensions, mask_covers};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::{Mask, Stated};
 
-/// Holds the `k` best keys of each query, and their ids, while one chunk of keys after another is added. The
-/// [module](super) has the rules.
+/// A running top-k, which keeps the best `k` keys of each query and their ids as you add chunks of keys.
+///
+/// See the [module documentation](super) for the rules on ties and ids.
 ///
 /// ```
 /// use cluster_topk::merging::Accumulator;
@@ -29,8 +30,9 @@ use crate::table::{Mask, Stated};
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// Run all chunks under the same requirement. Either all have [ids](Adding::ids) or none has, or the call is
-/// [`Error::MixedIds`]; a chunk without keys may be of either kind. A chunk that is refused changes nothing.
+/// Run all chunks under the same contract. Either give every chunk [ids](Adding::ids) or give none, because
+/// mixing the two returns [`Error::MixedIds`]. Empty chunks are exempt from this rule. If a chunk is
+/// rejected, the accumulator is unchanged.
 pub struct Accumulator<'o, K: Key, M: Memory> {
     pub(super) goal: Goal,
     pub(super) best: Best<'o, K, M>,
@@ -42,8 +44,9 @@ pub struct Accumulator<'o, K: Key, M: Memory> {
 }
 
 impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
-    /// An accumulator that keeps its results in two outputs of the shape `[queries, k]`. The first chunk
-    /// overwrites them, also an empty one.
+    /// Creates an accumulator that keeps its results in two buffers of shape `[queries, k]`.
+    ///
+    /// The first chunk overwrites both buffers, even if the chunk is empty.
     #[must_use]
     pub fn new(
         direction: Direction,
@@ -55,7 +58,7 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         Self { goal: Goal::new(direction, [queries, k]), best, has_begun: false, next_id: 0, has_ids: None }
     }
 
-    /// Goes on from the results that the outputs hold already. The next key gets the id `next_id`.
+    /// Continues from the results that are already in the output buffers. The next key gets the id `next_id`.
     #[must_use]
     pub fn resume(self, next_id: u64) -> Self {
         Self { has_begun: true, next_id, ..self }
@@ -69,24 +72,27 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         Self { has_ids, ..self }
     }
 
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does.
+    /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     #[must_use]
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.goal.nans = nans;
         self
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys
-    /// keep their signs.
+    /// Compares keys by absolute value, like [`Request::by_magnitude`](crate::Request::by_magnitude).
+    ///
+    /// The selected keys keep their signs.
     #[must_use]
     pub fn by_magnitude(mut self) -> Self {
         self.goal.by_magnitude = true;
         self
     }
 
-    /// Adds a chunk: a [row](Segments::rows) of keys for each query, all of one length.
+    /// Adds a chunk, which has one [row](Segments::rows) of keys per query. All rows must have the same
+    /// length.
     ///
-    /// Unless it gets [`ids`](Adding::ids), the id of a key is its column in all chunks side by side.
+    /// Unless you provide [`ids`](Adding::ids), the id of a key is its column index in the concatenation of
+    /// all chunks.
     pub fn add<'a, 'i>(
         &'a mut self,
         chunk: impl IntoSegments<'i, Key = K, Memory = M>,
@@ -110,13 +116,14 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
     }
 }
 
-/// A chunk to be added, by `run`. Made by [`Accumulator::add`].
+/// A call that adds a chunk to an accumulator when you `run` it. Returned by [`Accumulator::add`].
 ///
-/// The size of its workspace and its prepared kernels serve any chunk of this length and with the same
-/// options, whether it is the first or not.
+/// Its workspace size and prepared kernels are valid for any chunk with the same length and options, whether
+/// or not that chunk is the first.
 ///
-/// A CUDA graph keeps whether the chunk was the first, and its first id. For a graph that adds another chunk
-/// with each launch, [`resume`](Accumulator::resume) the accumulator, and give [`ids`](Self::ids).
+/// Capturing the call into a CUDA graph fixes the chunk's first id, and whether it is the first chunk. To add
+/// a new chunk with each launch of a graph, call [`resume`](Accumulator::resume) on the accumulator and
+/// provide [`ids`](Self::ids).
 #[must_use = "nothing is added before `run`"]
 pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
     pub(super) accumulator: &'a mut Accumulator<'o, K, M>,
@@ -133,30 +140,31 @@ pub(super) struct Chunk<'i, K: Key, M: Memory> {
 }
 
 impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
-    /// Gives the columns of the chunk their ids: one list for all queries. A column with the id −1 is an
-    /// empty place, whatever its key.
+    /// Assigns an id to each column of the chunk, using the same list for all queries.
     ///
-    /// The GPU engine makes a mask of the ids, in a further launch, and then selects as it does with a
-    /// [`mask`](Self::mask).
+    /// The id −1 marks an empty column, whose key is ignored. To skip such columns, the GPU engine builds a
+    /// mask from the ids in an extra launch, and then selects as it does with a [`mask`](Self::mask).
     pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
         self.id_rows(ids, 0)
     }
 
-    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. Otherwise they
-    /// are as [`ids`](Self::ids).
+    /// Assigns separate ids to each query: the id of column `j` is `ids[query × pitch + j]`.
+    ///
+    /// In all other respects this works like [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
         self.chunk.ids = Some(IdRows { ids: ids.into_view(), pitch });
         self
     }
 
-    /// Adds only the keys whose bit is set. Bits count from the first column of the chunk.
+    /// Adds only the keys whose bit is set in `mask`. The bits refer to the columns of this chunk, not to
+    /// ids.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.chunk.mask = Some(mask);
         self
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
-    /// memory need none.
+    /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
+    /// need none.
     pub fn workspace(self, bytes: impl Output<'a, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

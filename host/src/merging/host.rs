@@ -24,11 +24,12 @@ job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemo
 job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
 
 impl<K: Key> Merging<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of the selection from the joined lists, if all their places hold items.
+    /// Returns the [plan](crate::Job::plan) for selecting from the concatenated lists, assuming no empty
+    /// slots.
     ///
     /// # Errors
     ///
-    /// Those of `run`, except those about ids.
+    /// Returns the same errors as `run`, except for errors about ids.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         self.check()?;
         let (Goal { queries, k, .. }, places) = (self.goal, self.lists.places() as usize);
@@ -39,12 +40,12 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
         )
     }
 
-    /// Merges, and selects on the engine of `env`.
+    /// Merges the lists, using the engine of `env` for the selection.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is
-    /// written then.
+    /// Returns [`Error::OutOfBounds`] for an invalid id, or an error of
+    /// [`Request::run`](crate::Request::run). No output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.check()?;
         join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, (self.lists, false))
@@ -52,11 +53,11 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
 }
 
 impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of the selection from the chunk.
+    /// Returns the [plan](crate::Job::plan) for selecting from the chunk.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let goal = self.accumulator.goal;
         let length = self.checked()?;
@@ -67,12 +68,12 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         })
     }
 
-    /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
+    /// Selects from the chunk on the engine of `env`, and merges the result into the accumulator.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), [`Error::NotRows`], and [`Error::OutOfBounds`] for an
-    /// id or the number of rows. Nothing is written then.
+    /// Returns [`Error::NotRows`], [`Error::OutOfBounds`] for an invalid id or a wrong number of rows, or an
+    /// error of [`Request::run`](crate::Request::run). No output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let length = self.checked()?;
         let Self { accumulator, chunk, .. } = self;

@@ -8,7 +8,7 @@ use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::validate::long_enough;
 
-/// The items that each of several parts has found for each query.
+/// The input of [`merge`]: the top-k results of several parts, with one list per part and query.
 #[derive(Clone, Copy)]
 pub struct Lists<'i, K: Key, M: Memory> {
     pub(super) keys: M::View<'i, K>,
@@ -45,15 +45,16 @@ impl IdMap<'_, HostMemory> {
 }
 
 impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
-    /// Keys and their ids, both of the shape `[parts, queries, length]`: the outputs of one call for each
-    /// part, one behind the other.
+    /// Wraps keys and ids of shape `[parts, queries, length]`.
     ///
-    /// Ids may be of any integer type. One whose bits are all set, such as −1 or `u32::MAX`, marks an empty
-    /// place, whatever its key. That is what a selection fills a short row with.
+    /// This is the layout that you get by concatenating the outputs of one top-k call per part.
     ///
-    /// Lists need not be sorted. For the same ties as one call over all keys, each must have been selected
-    /// with the same tie-break, and hold equal keys by ascending index, as the default contract writes
-    /// them.
+    /// The ids may have any integer type. An id with all bits set, such as −1 or `u32::MAX`, marks an empty
+    /// slot, whose key is ignored. This matches the padding that a selection writes for short rows.
+    ///
+    /// The lists do not have to be sorted. To break ties exactly like a single top-k over all keys, each list
+    /// must have been selected with the same tie-break, and have equal keys in ascending index order. The
+    /// default contract does this.
     #[must_use]
     pub fn new<T: Integer>(
         keys: impl Input<'i, Elem = K, Memory = M>,
@@ -65,8 +66,10 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
         Self { keys: keys.into_view(), ids, no_id, shape, map: IdMap::Offsets(0.lower_offset()) }
     }
 
-    /// Adds a number to the ids of each part, usually a [`DeferredSequence`](crate::args::DeferredSequence)
-    /// of the parts' first ids.
+    /// Adds an offset to the ids of each part, to convert local indices to global ids.
+    ///
+    /// Usually you pass a [`DeferredSequence`](crate::args::DeferredSequence) that holds the first id of each
+    /// part.
     #[must_use]
     pub fn id_offsets(self, offsets: impl OffsetArg<'i, M>) -> Self {
         Self { map: IdMap::Offsets(offsets.lower_offset()), ..self }
@@ -87,8 +90,9 @@ impl<K: Key, M: Memory> core::fmt::Debug for Lists<'_, K, M> {
     }
 }
 
-/// Selects the `k` best items of each query's lists, into outputs of the shape `[queries, k]`. The
-/// [module](super) has the rules and an example.
+/// Merges the lists of each query into its best `k` items. Both outputs have the shape `[queries, k]`.
+///
+/// See the [module documentation](super) for an example and the rules on ties and ids.
 pub fn merge<'i, 'o, K: Key, M: Memory>(
     direction: Direction,
     lists: Lists<'i, K, M>,
@@ -101,7 +105,7 @@ pub fn merge<'i, 'o, K: Key, M: Memory>(
     Merging { goal, lists, best, workspace: None }
 }
 
-/// Lists to be merged, by `run`. Made by [`merge`].
+/// A merge that is ready to `run`. Returned by [`merge`].
 #[must_use = "nothing is merged before `run`"]
 pub struct Merging<'i, 'o, K: Key, M: Memory> {
     pub(super) goal: Goal,
@@ -111,15 +115,16 @@ pub struct Merging<'i, 'o, K: Key, M: Memory> {
 }
 
 impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. Give the one
-    /// that the lists were selected with.
+    /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
+    ///
+    /// Use the same setting with which the lists were selected.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.goal.nans = nans;
         self
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does: for lists
-    /// that were selected so.
+    /// Compares keys by absolute value. Use this for lists that were selected with
+    /// [`Request::by_magnitude`](crate::Request::by_magnitude).
     ///
     /// ```
     /// use cluster_topk::merging::{Lists, merge};
@@ -137,8 +142,8 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
         self
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
-    /// memory need none.
+    /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
+    /// need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

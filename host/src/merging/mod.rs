@@ -1,5 +1,7 @@
-//! A search over keys that come in parts: [`merge`] joins the results of shards, and an [`Accumulator`] takes
-//! one chunk of keys after another.
+//! Top-k over data that comes in parts, such as the shards of an index or the chunks of a stream.
+//!
+//! [`merge`] combines the top-k results of several shards. An [`Accumulator`] keeps a running top-k while you
+//! add one chunk of keys at a time. In this module, a row is called a *query*, as in vector search.
 //!
 //! ```
 //! use cluster_topk::merging::{Lists, merge};
@@ -18,24 +20,36 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! The result is that of one call over all keys, one part behind the other. Of equal keys the earlier is
-//! selected, or the later if the environment
-//! requires [`PreferLargerIndex`](crate::requirement::PreferLargerIndex); ids decide nothing. Results are
-//! stable-sorted, or in the order of the keys under [`SortedByIndex`](crate::requirement::SortedByIndex). The
-//! target architectures and the backend of the environment are ignored.
+//! # Ties and order
 //!
-//! For that, each list must hold its part's `k` best, selected with the same tie-break and with equal keys by
-//! ascending index, as the default contract writes them. Parts that are interleaved, and not consecutive, can
-//! give other ids than one top-k. For `k` = 3, the keys `[0, 0]` with the ids `[0, 2]` and `[0, 7]` with
-//! `[1, 3]` merge to the ids `[3, 0, 2]`. One top-k of `[0, 0, 0, 7]` gives `[3, 0, 1]`.
+//! The result equals that of a single top-k over all parts, concatenated in order. Among equal keys, the one
+//! that comes first in this concatenation is selected, or the one that comes last if the environment requires
+//! [`PreferLargerIndex`](crate::requirement::PreferLargerIndex). Ties are never broken by id.
 //!
-//! Ids are written as `i64`. The id −1 marks an empty place, in lists, in chunks and in results. If a query
-//! has fewer than `k` items, the rest of its row gets that id and the worst number of the key type, such as
-//! +∞ for the smallest floats, or 0 for the largest magnitudes. An item whose id an offset takes to −1 or
-//! beyond an `i64` is an error if the host can tell; otherwise the id keeps its low 64 bits, and an item with
-//! −1 is dropped.
+//! The output is stable-sorted, unless the environment requires
+//! [`SortedByIndex`](crate::requirement::SortedByIndex), which keeps the order of the concatenation. The
+//! environment's target architectures and backend are ignored.
 //!
-//! The GPU engine always needs a workspace.
+//! To get the same result as a single top-k, each list must contain the best `k` items of its part. It must
+//! have been selected with the same tie-break, and have equal keys in ascending index order. The default
+//! contract does this.
+//!
+//! If the parts are interleaved instead of consecutive, ties can resolve to different ids. For example, with
+//! `k` = 3, merging the keys `[0, 0]` (ids `[0, 2]`) with the keys `[0, 7]` (ids `[1, 3]`) gives the ids
+//! `[3, 0, 2]`. A single top-k of `[0, 0, 0, 7]` gives `[3, 0, 1]`.
+//!
+//! # Ids
+//!
+//! Output ids are `i64`. The id −1 marks an empty slot in lists, chunks and results. If a query has fewer
+//! than `k` items, its row is padded with the id −1 and the worst value of the key type, for example +∞ when
+//! selecting the smallest floats, or 0 when selecting the largest magnitudes.
+//!
+//! It is an error if adding an offset turns an id into −1 or overflows an `i64`. If the host cannot detect
+//! this, the id is truncated to its low 64 bits, and an item whose id becomes −1 is dropped.
+//!
+//! # Workspace
+//!
+//! On the GPU engine, merging always needs a workspace.
 
 mod accumulator;
 #[cfg(feature = "gpu")]

@@ -17,20 +17,21 @@ use cluster_topk_abi::params::Eligibility;
 job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Packing<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
 impl<K: Key> Packing<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of one selection from all segments.
+    /// Returns the [plan](crate::Job::plan) that a single selection over all segments would have.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         self.segments().and_then(|_| env.engine.plan(&self.whole, &spec(env.contract)))
     }
 
-    /// Selects on the engine of `env`, and packs on the CPU.
+    /// Selects the items on the engine of `env`, and packs them on the CPU.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), and [`Error::NotRagged`]. Nothing is written then.
+    /// Returns [`Error::NotRagged`], or an error of [`Request::run`](crate::Request::run). No output is
+    /// written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let ((shape, segments, offsets), stride) = (self.segments()?, self.whole.element_stride);
         // A later class may fail, so the outputs are written last.

@@ -1,5 +1,7 @@
-//! The items of ragged segments, one row right behind the other. Unlike rows of one pitch, they take no more
-//! places than there are items.
+//! Top-k of ragged segments with ragged output, in CSR format and without padding.
+//!
+//! An ordinary selection pads every output row to the same pitch. Here the rows are stored back to back, so
+//! the outputs only need room for the items that are actually selected.
 //!
 //! ```
 //! use cluster_topk::{Direction::Largest, prelude::*};
@@ -15,11 +17,17 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So
-//! the rows between the steps have at most eight places for each key and segment. A GPU takes three or more
-//! launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a workspace.
-//! That has what the selections need, and up to 32 bytes for each key and 56 for each segment.
-//! The target architectures and the backend of the environment are ignored.
+//! The environment's target architectures and backend are ignored.
+//!
+//! # Cost
+//!
+//! The segments are grouped into *classes* by length, and each class covers lengths up to eight times those
+//! of the previous class. Each class gets its own selection. This limits the intermediate buffers to eight
+//! slots per key and per segment.
+//!
+//! A GPU needs three or more launches for each class, up to the segments'
+//! [`max_length`](crate::Segments::max_length). It also needs the workspace of the selections, plus up to 32
+//! bytes per key and 56 bytes per segment.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -40,12 +48,13 @@ use crate::validate::{declared_length, long_enough, segment_count};
 use core::ops::RangeInclusive;
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
-    /// Writes the keys and the indices of ragged segments [packed](self): the min(`k`, length) items of
-    /// segment `i` lie from `offsets_out[i]` up to `offsets_out[i + 1]`. What lies behind the last row
-    /// stays as it is.
+    /// Writes the selected keys and indices of ragged segments in [packed](self) form, without padding.
     ///
-    /// Outputs that are too short are an error in host memory. In device memory the rows and their offsets
-    /// end with the shorter output.
+    /// The min(`k`, length) items of segment `i` are stored in the range `offsets_out[i]..offsets_out[i + 1]`
+    /// of both outputs. Elements after the last row are left unchanged.
+    ///
+    /// In host memory, it is an error if an output is too short. In device memory, the rows and their offsets
+    /// are truncated to fit the shorter of the two outputs.
     pub fn packed<'o>(
         self,
         keys_out: impl Output<'o, Elem = K, Memory = M>,
@@ -62,7 +71,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
     }
 }
 
-/// Items to be packed, by `run`. Made by [`Selecting::packed`].
+/// A selection with packed output that is ready to `run`. Returned by [`Selecting::packed`].
 #[must_use = "nothing is written before `run`"]
 pub struct Packing<'i, 'o, K: Key, M: Memory> {
     /// The selection from all segments, without outputs.
@@ -84,8 +93,10 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
-    /// As [`Request::mask`](crate::Request::mask): bits count from the start of each segment. A row has no
-    /// more items than bits are set.
+    /// Restricts the selection to keys whose bit is set, like [`Request::mask`](crate::Request::mask).
+    ///
+    /// The bits are relative to the start of each segment. A segment with fewer than `k` allowed keys gets a
+    /// shorter output row.
     ///
     /// ```
     /// use cluster_topk::{Direction::Largest, Mask, prelude::*};
@@ -103,25 +114,25 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         self
     }
 
-    /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
+    /// Compares keys by absolute value. See [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(mut self) -> Self {
         self.whole.eligible.by_magnitude = true;
         self
     }
 
-    /// As [`Request::nan_order`](crate::Request::nan_order).
+    /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.whole.eligible.nans = nans;
         self
     }
 
-    /// Lets indices count as the segments' offsets do, and not from the start of each segment.
+    /// Writes indices into the whole key buffer, instead of indices relative to each segment.
     pub fn global_indices(self) -> Self {
         Self { are_global: true, ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
-    /// memory need none.
+    /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
+    /// need none.
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         self.whole.workspace = Some(bytes.into_view_mut());
         self

@@ -3,16 +3,16 @@
 use crate::error::Fallback;
 use core::fmt;
 
-/// The code of a kernel that runs.
+/// The form in which a kernel is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum KernelCode {
-    /// Machine code that the library carries.
+    /// Precompiled machine code that is embedded in the library.
     Cubin {
-        /// The architecture that it was made for, such as `sm_90`.
+        /// The architecture for which the cubin was compiled, such as `sm_90`.
         arch: &'static str,
     },
-    /// PTX, which the driver compiles at the kernel's first use.
+    /// PTX, which the driver JIT-compiles when the kernel is first used.
     Ptx(Fallback),
 }
 

@@ -4,7 +4,7 @@ use super::{Backend, Estimates, KernelCode, KernelPath, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
-/// The decisions of the GPU engine.
+/// The GPU-specific part of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -12,48 +12,52 @@ pub struct GpuPlan {
     /// The device's compute capability.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::text"))]
     pub compute_capability: ComputeCapability,
-    /// The backend.
+    /// The chosen backend.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::text"))]
     pub backend: Backend,
-    /// Why this launch: by estimate, by a tuner's measurement, or because the backend is forced. The printed
-    /// plan also has the estimate, and the next best launch with its own. Both times are fitted to an H200,
-    /// and leave out copies through the workspace, and the kernels of a job such as a draw.
+    /// Why this launch was chosen: by the planner's estimate, by a tuner's measurement, or because a backend
+    /// is forced.
+    ///
+    /// The printed plan also shows the estimated times of this launch and of the runner-up. The estimates are
+    /// fitted to an H200. They do not include copies through the workspace, or a job's own kernels, such as
+    /// the sampling kernel.
     pub why: &'static str,
-    /// Who works on a segment.
+    /// The group of threads that works on one segment.
     pub worker: &'static str,
-    /// The entry point.
+    /// The name of the selection kernel.
     pub kernel: &'static str,
-    /// The most keys that a worker holds on chip.
+    /// The maximum number of keys that one worker holds on chip.
     pub keys_per_worker: u64,
-    /// Thread blocks of the launch.
+    /// The number of thread blocks in the launch.
     pub blocks: u32,
-    /// Threads of a block.
+    /// The number of threads per block.
     pub threads_per_block: u32,
-    /// Blocks of a cluster; 1 without clusters.
+    /// The number of blocks per cluster, or 1 if the launch uses no clusters.
     pub cluster_width: u32,
-    /// Dynamic shared memory of a block, in bytes.
+    /// The dynamic shared memory per block, in bytes.
     pub shared_bytes_per_block: u32,
-    /// The decisions of the cluster backend.
+    /// Further details if the cluster backend is used.
     pub cluster: Option<ClusterPlan>,
-    /// The decisions of the grid backend.
+    /// Further details if the grid backend is used.
     pub grid: Option<GridPlan>,
-    /// The second launch, if one sorts what the first selects.
+    /// The separate launch that sorts the selected items, if there is one.
     pub order: Option<OrderPlan>,
-    /// The entry points of further kernels. A request with a mask, for example, has one that collects the
-    /// eligible keys and one that writes the items. Others find and count k-th keys, sort by index, or
-    /// rewrite indices.
+    /// The names of any additional kernels.
+    ///
+    /// For example, a request with a mask may run one kernel to collect the allowed keys and another to write
+    /// the items. Other kernels find and count k-th keys, sort by index, or translate indices.
     pub further_kernels: Vec<&'static str>,
-    /// Bytes of the workspace that these kernels need.
+    /// The workspace that the planned kernels need, in bytes.
     pub workspace_bytes: u64,
-    /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected
-    /// to be faster: [`Request::workspace`](crate::Request::workspace).
+    /// The size in bytes of a larger [workspace](crate::Request::workspace), if one would allow kernels that
+    /// are expected to be faster.
     pub wanted_workspace: Option<u64>,
-    /// Whether [`kernel`](Self::kernel) runs as the library's machine code, or the driver compiles it. A
-    /// serialized plan leaves this out, so that it keeps its form.
+    /// Whether [`kernel`](Self::kernel) is loaded from a precompiled cubin or JIT-compiled by the driver.
+    ///
+    /// This field is not serialized, so that the serialized format stays stable.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub code: KernelCode,
-    /// Whether the call takes the fast path, or which argument rules that out. A serialized plan leaves this
-    /// out, too.
+    /// Whether the call takes the fast path, or which argument prevents it. This field is not serialized.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub path: KernelPath,
     /// Whether the keys are copied to the workspace before the selection.
@@ -70,84 +74,92 @@ pub struct GpuPlan {
     pub(crate) max_cooperative_blocks: Option<u32>,
 }
 
-/// The launch that sorts what the cluster or the grid backend has selected.
+/// The launch that sorts the items after the cluster or grid backend has selected them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct OrderPlan {
-    /// The entry point.
+    /// The name of the sort kernel.
     pub kernel: &'static str,
-    /// Thread blocks of the launch.
+    /// The number of thread blocks in the launch.
     pub blocks: u32,
-    /// Thread blocks that sort a segment together.
+    /// The number of thread blocks that sort one segment together.
     pub blocks_per_segment: u32,
-    /// Threads of a block.
+    /// The number of threads per block.
     pub threads_per_block: u32,
-    /// Dynamic shared memory of a block, in bytes.
+    /// The dynamic shared memory per block, in bytes.
     pub shared_bytes_per_block: u32,
-    /// Whether the items of a segment fit one block's shared memory. If not, they are first distributed
-    /// into runs that do, in the workspace.
+    /// Whether the items of a segment fit in the shared memory of one block. If they do not, they are first
+    /// partitioned in the workspace into runs that fit.
     pub in_shared_memory: bool,
-    /// Bytes of the workspace that it uses.
+    /// The workspace that the sort uses, in bytes.
     pub workspace_bytes: u64,
 }
 
-/// The decisions of the cluster backend beyond those of every GPU launch.
+/// The details of a plan that are specific to the cluster backend.
 ///
-/// If `k` is small, the blocks of a cluster read all keys once, and keep those within a bound from a sample.
-/// `width_reason` says so, and the keys of a block are one chunk.
+/// For small `k`, the blocks of a cluster read all keys once, and keep the keys that pass a threshold
+/// estimated from a sample. `width_reason` reports this case, and all keys of a block count as one chunk.
 ///
-/// Otherwise a block owns at most `chunks_per_block` chunks of any segment. Chunks that stay in its shared
-/// memory are read once. The others are read once if the resident keys give a tight bound of the k-th key,
-/// and twice if the bound needs all keys. If `k` is too large for a bound, the kernel for large `k` reads all
-/// keys twice; if it cannot run, every radix pass reads them. [`Streaming`](crate::gpu::Streaming) says
-/// whether they are streamed through a ring in shared memory or loaded by the threads. Streaming passes
-/// alternate their direction, so that the last chunks of one pass are still in shared memory for the next.
+/// For larger `k`, each block is responsible for up to `chunks_per_block` chunks of a segment. *Resident*
+/// chunks stay in shared memory and are read once. How often the other chunks are read depends on the
+/// threshold:
+///
+/// * They are read once if the resident keys give a tight threshold for the k-th key.
+/// * They are read twice if computing the threshold needs all keys.
+/// * If `k` is too large for a threshold, a dedicated kernel reads all keys twice. If that kernel cannot run,
+///   the chunks are read in every radix pass.
+///
+/// [`Streaming`](crate::gpu::Streaming) controls whether these chunks are streamed through a ring buffer in
+/// shared memory, or loaded directly by the threads. Streaming passes alternate in direction, so that the
+/// last chunks of one pass are still in shared memory for the next pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct ClusterPlan {
-    /// Why this width.
+    /// The reason for the chosen cluster width.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::text"))]
     pub width_reason: WidthReason,
-    /// The waves in which the segments are served; unknown if the driver was not asked: under
-    /// [`ClusterSizing::Portable`](crate::gpu::ClusterSizing::Portable), and if blocks read the keys once
-    /// and filter them.
+    /// The number and size of the waves of clusters that process the segments.
+    ///
+    /// This is `None` if the driver was not queried, which is the case with
+    /// [`ClusterSizing::Portable`](crate::gpu::ClusterSizing::Portable) and when the blocks filter the keys
+    /// in a single read.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::waves"))]
     pub waves: Option<Waves>,
-    /// Bytes of a chunk.
+    /// The size of a chunk, in bytes.
     pub chunk_bytes: u32,
-    /// The most chunks of a block.
+    /// The maximum number of chunks per block.
     pub chunks_per_block: u32,
-    /// The chunks of these that are in shared memory at once.
+    /// The number of a block's chunks that are in shared memory at the same time.
     pub resident_chunks: u32,
-    /// The other chunks.
+    /// The number of a block's chunks that do not fit in shared memory.
     pub reread_chunks: u32,
-    /// Whether the chunks are streamed through shared memory. Otherwise the resident ones stay there.
+    /// Whether the chunks are streamed through shared memory. If not, the resident chunks stay there.
     pub streams: bool,
-    /// The most items of a segment that the selecting kernel sorts itself, in the shared memory of one block
-    /// of the cluster; 0 if the output is unsorted, or a second launch sorts it.
+    /// The maximum number of items per segment that the selection kernel sorts itself, in the shared memory
+    /// of one block. It is 0 if the output is unsorted or a separate launch sorts it.
     pub sorted_items: u32,
 }
 
-/// The decisions of the grid backend beyond those of every GPU launch.
+/// The details of a plan that are specific to the grid backend.
 ///
-/// The blocks of a segment bound its k-th key by a sample, read all keys once, and exchange those within the
-/// bound in the workspace.
+/// The blocks of a segment estimate a threshold for the k-th key from a sample. They then read all keys once,
+/// and exchange the keys that pass the threshold through the workspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct GridPlan {
-    /// Thread blocks that work on a segment together.
+    /// The number of thread blocks that work on one segment together.
     pub blocks_per_segment: u32,
-    /// Segments that are worked on at once.
+    /// The number of segments that are processed at the same time.
     pub segments_at_once: u32,
     /// The word "sample", which belongs to the form of a serialized plan.
     pub(crate) method: &'static str,
-    /// The most items of a segment that the selecting kernel sorts itself; 0 if the output is unsorted, or a
-    /// second launch sorts it.
+    /// The maximum number of items per segment that the selection kernel sorts itself. It is 0 if the output
+    /// is unsorted or a separate launch sorts it.
     pub sorted_items: u32,
-    /// Bytes of the workspace that it uses, with those of the second launch.
+    /// The workspace that the selection and any separate sort launch use, in bytes.
     pub workspace_bytes: u64,
 }
 

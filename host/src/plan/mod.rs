@@ -1,4 +1,4 @@
-//! What would run, and why, as plain data that can be printed.
+//! Execution plans, which show what a call would run and why.
 
 use crate::key::{Direction, KeyType};
 use crate::requirement::Contract;
@@ -19,7 +19,7 @@ pub(crate) use estimates::Estimates;
 pub use gpu::{ClusterPlan, GpuPlan, GridPlan, OrderPlan};
 pub use path::{KernelPath, Obstacle};
 
-/// The decisions made for one request.
+/// A description of how a request would run. Print it for a readable summary.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -34,33 +34,35 @@ pub use path::{KernelPath, Obstacle};
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Plan {
-    /// Which items, in what order.
+    /// The determinism, tie-break and output order.
     #[cfg_attr(feature = "serde", serde(serialize_with = "serialize::text"))]
     pub contract: Contract,
-    /// Largest or smallest.
+    /// Whether the largest or the smallest keys are selected.
     #[cfg_attr(feature = "serde", serde(serialize_with = "serialize::text"))]
     pub direction: Direction,
-    /// The type of the keys.
+    /// The key type.
     #[cfg_attr(feature = "serde", serde(serialize_with = "serialize::text"))]
     pub key_type: KeyType,
-    /// How many segments there are.
+    /// The number of segments.
     pub num_segments: u64,
-    /// The most keys that a segment may hold, as far as the host knows.
+    /// The maximum segment length, as far as the host knows it.
     pub max_segment_size: u64,
-    /// Whether that is the length of the key buffer, because the offsets, or the ends, are in device memory
-    /// and no [`max_length`](crate::Segments::max_length) was given.
+    /// Whether `max_segment_size` was assumed to be the size of the whole key buffer.
+    ///
+    /// This happens if the offsets or ends are in device memory and you set no
+    /// [`max_length`](crate::Segments::max_length).
     pub max_length_assumed: bool,
-    /// The upper bound of `k`. Shorter segments and masks can leave fewer items.
+    /// The upper bound of `k`. Short or masked segments can yield fewer items.
     pub max_k: u64,
-    /// The distance between output rows, in elements.
+    /// The row stride of the outputs, in elements.
     pub output_pitch: u64,
-    /// The engine and its decisions.
+    /// The engine that would run the request, with its part of the plan.
     pub engine: EnginePlan,
-    /// Why this engine.
+    /// The reason why this engine was chosen.
     pub reason: String,
 }
 
-/// The decisions of the engine that would run.
+/// The engine-specific part of a plan.
 #[allow(clippy::large_enum_variant, reason = "a plan is made to be read, and there is one at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
@@ -72,45 +74,51 @@ pub enum EnginePlan {
     Gpu(GpuPlan),
 }
 
-/// The decisions of the CPU engine.
+/// The CPU-specific part of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct CpuPlan {
-    /// Worker threads that share the segments.
+    /// The number of worker threads.
     pub threads: usize,
-    /// Whether one segment is long enough to be shared by several threads.
+    /// Whether a segment is long enough to be split among several threads.
     pub splits_segments: bool,
-    /// How the longest segment is searched.
+    /// The algorithm that is used for the longest segment.
     pub strategy: CpuStrategy,
-    /// The most scratch memory that one worker fills for the segments that it handles at once, in bytes. Not
-    /// included are the spare capacity of its buffers, lists of the selected indices (4 bytes an item),
-    /// a second copy of the candidates if threads share a segment, and for segments along an axis a copy
-    /// of their outputs.
+    /// The maximum scratch memory, in bytes, that one worker uses for the segments that it processes at once.
+    ///
+    /// This does not include spare buffer capacity, the lists of selected indices (4 bytes per item), a
+    /// second copy of the candidates if threads share a segment, or a copy of the outputs for segments along
+    /// an axis.
     pub scratch_bytes_per_worker: u64,
 }
 
-/// How the CPU engine searches a segment, unless a shortcut applies: for many short segments, for few items
-/// of one, or for sorted keys.
+/// The algorithm with which the CPU engine selects from a segment.
+///
+/// The engine may use a shortcut instead if there are many short segments, if `k` is very small, or if the
+/// keys are already sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum CpuStrategy {
-    /// Nothing: there is nothing to write.
+    /// There is nothing to write.
     Nothing,
-    /// The upper bound of `k` covers the longest segment.
+    /// All keys are selected, because the upper bound of `k` is at least the length of the longest segment.
     SelectAll,
-    /// The maxima of groups of keys bound the k-th key from below, and few keys are read twice (Dr. Top-k).
+    /// The best key of each small group gives a threshold for the k-th key, and only the groups that reach
+    /// the threshold are read again. This is the method of Dr. Top-k.
     Delegates {
-        /// Keys per group.
+        /// The number of keys per group.
         group: usize,
     },
-    /// One pass compares all keys with a bound that a sample estimates; up to 64 keys need no bound. This is
-    /// faster than delegates if `k` is more than 1/32 of the segment, or more than about 1/256 of a
+    /// A single pass compares all keys with a threshold that is estimated from a sample. Segments of up to 64
+    /// keys need no threshold.
+    ///
+    /// This is faster than `Delegates` if `k` is more than 1/32 of the segment, or more than about 1/256 of a
     /// segment of at least 64 KiB.
     Direct,
-    /// Histograms of 16 bits at a time find the k-th key of a long row that is made
-    /// [sparse](crate::sparsity). No items are listed.
+    /// Radix histograms of 16 bits per pass find the k-th key of a long row, without listing the items. This
+    /// is used for [sparsification](crate::sparsity).
     Histograms,
 }
 

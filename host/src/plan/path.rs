@@ -2,41 +2,46 @@
 
 use core::fmt;
 
-/// How the GPU engine selects. The *fast path* is that of the kernels for servers: the fast path of the
-/// serving kernel, and the prefill kernel for thousands of rows. If segments that lie side by side are copied
-/// to rows first, it is the path of the selection from these.
+/// Whether a GPU call takes the fast path.
+///
+/// The *fast path* is the code that is specialised for the most common calls of inference servers. It
+/// consists of the fast path of the serving kernel, and the prefill kernel for batches of thousands of rows.
+/// If strided segments are first copied to contiguous rows, this value describes the selection from that
+/// copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KernelPath {
-    /// The fast path of the serving kernel. A row with a NaN may still leave it.
+    /// The call takes the fast path of the serving kernel. A row that contains a NaN may still fall back to
+    /// the general path.
     #[non_exhaustive]
     Serving {
-        /// What rules out the prefill kernel, if that is made for the call's shape.
+        /// The argument that prevents the use of the prefill kernel, if that kernel would suit the call's
+        /// shape.
         no_prefill: Option<Obstacle>,
     },
-    /// The prefill kernel.
+    /// The call uses the prefill kernel.
     Prefill,
-    /// An argument rules out the fast path.
+    /// An argument prevents the use of the fast path.
     RuledOut(Obstacle),
-    /// No argument rules out the fast path, but the planner expects another kernel to be faster for this
-    /// shape, or a tuning table names another.
+    /// The call qualifies for the fast path, but the planner expects another kernel to be faster for this
+    /// shape, or a tuning table selects another kernel.
     Other,
-    /// The job has a kernel of its own, such as the router or the draw from a whole vocabulary.
+    /// The job has its own kernel, as routing and sampling from a whole vocabulary do.
     OfJob,
 }
 
-/// An argument that rules out the fast path.
+/// An argument that prevents a call from taking the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Obstacle {
-    /// The argument, in words that hold for Rust and Python.
+    /// A description of the argument that applies to both Rust and Python.
     pub argument: &'static str,
-    /// What the path needs instead.
+    /// What the fast path requires instead.
     pub needed: &'static str,
 }
 
 impl KernelPath {
-    /// Whether it is the fast path.
+    /// Returns whether the call takes the fast path.
     #[must_use]
     pub const fn is_fast(self) -> bool {
         matches!(self, Self::Serving { .. } | Self::Prefill)

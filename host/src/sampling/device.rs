@@ -140,7 +140,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
-    /// [`Job::plan`](crate::Job::plan).
+    /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let Some(search) = self.chosen_search(gpu, shape)? else {
@@ -155,8 +155,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         Ok(plan_of_search::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
     }
 
-    /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): a logit and 4 bytes for each sorted candidate,
-    /// and what their selection and a mask of the ids need. A call that sorts nothing needs none.
+    /// Returns the size of the workspace in bytes. See [`Job::workspace_bytes`](crate::Job::workspace_bytes).
+    ///
+    /// A call that sorts its candidates uses one logit plus 4 bytes per candidate, the workspace of the
+    /// selection, and room for a mask if it has ids. A call that does not sort uses none.
     pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         match self.preferred_search(gpu, shape)? {
@@ -165,7 +167,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
     }
 
-    /// [`Job::prepare`](crate::Job::prepare).
+    /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         let (gpu, shape) = (&env.engine, self.checked()?);
         let sorts = self.preferred_search(gpu, shape)?.is_none();
@@ -181,18 +183,21 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
     }
 
-    /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It returns the same errors as
-    /// a job in host memory, as far as the host can detect them, and then writes no output.
+    /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
+    ///
+    /// It returns the same errors as on host memory, as far as the host can detect them. No output is written
+    /// in that case.
     pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
         unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
     }
 
+    /// Records the call into the CUDA graph that is being captured. See
     /// [`Job::capture`](crate::Job::capture).
     ///
     /// # Safety
     ///
-    /// That of [`Request::capture`](crate::Request::capture).
+    /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }

@@ -40,25 +40,27 @@ struct DrawMarks {
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
 impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
-    /// not sorted.
+    /// Returns the [plan](crate::Request::plan) for selecting the candidates.
+    ///
+    /// If the call does not sort its candidates, this is the plan for selecting the most likely token.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
         let best = in_default_float_mode(|| self.best(shape, &self.rule.of_rows(shape.rows, shape.max_k)?))?;
         best.plan(&env.engine, self.with_marks(self.marks(shape)?.as_ref())[0])
     }
 
-    /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and
-    /// backend of `env` are ignored.
+    /// Selects the candidates on the engine of `env`, and samples from them on the CPU.
+    ///
+    /// The environment's contract, target architectures and backend are ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for a `k` or an id, and those of
-    /// [`Request::run`](crate::Request::run). Nothing is written then.
+    /// Returns [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for an invalid `k` or id,
+    /// or an error of [`Request::run`](crate::Request::run). No output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         in_default_float_mode(|| self.run_on(&env.engine))
     }

@@ -1,4 +1,6 @@
-//! From the logits of a language model to one token for each row.
+//! Token sampling from the logits of a language model, with temperature, top-k, min-p and top-p.
+//!
+//! [`sample`] picks one token for each row of logits:
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -16,37 +18,55 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! For each row:
+//! Use [`sample_all`] to sample without top-k. [`filter_logits`] applies the same filters but does not
+//! sample, for programs that have their own sampler. [`log_softmax_topk`] returns the most likely tokens with
+//! their log-probabilities.
 //!
-//! 1. Tokens that the [`mask`](Sampling::mask) excludes, and those whose logit is −∞ or a NaN, are left out.
-//!    If none is left, the token is −1.
-//! 2. The `k` largest logits are the candidates, equal ones by smaller token. For [`sample_all`] all tokens
-//!    are.
-//! 3. They get probabilities by a softmax of the logits divided by the
-//!    [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
-//! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely
-//!    always survives. Top-p is a share of what is left, or [of the vocabulary](Sampling::top_p_among).
-//! 5. One survivor is drawn, by its probability. It is a *race*: each token has a random number, which is
-//!    distributed exponentially, and the survivor whose probability divided by that number is largest wins.
-//!    One that is less than 2^−61 times as likely as the first never does. No two tokens of a row get the
-//!    same random word, which raises the share of the light ones by about `length` / 2^33.
+//! Penalties and logit bias are not built in. Apply them to the logits before the call.
 //!
-//! A token's number depends only on the row's [`Draw`] and its index, or [its id](Sampling::ids). So a filter that keeps the winner does
-//! not change the token, and logits that are rounded differently, as those of another batch size are, seldom
-//! do. With equal logits the result is the same on every engine, bit for bit.
-//! Penalties and a logit bias are the caller's: apply them to the logits first.
+//! # How a token is chosen
 //!
-//! [`filter_logits`] stops before the draw, for a program that has its own. [`log_softmax_topk`] gives the
-//! most likely tokens with their log-probabilities.
+//! Each row goes through these steps:
+//!
+//! 1. Tokens that the [`mask`](Sampling::mask) excludes, and tokens whose logit is −∞ or NaN, are removed. If
+//!    no token is left, the result is −1.
+//! 2. Top-k keeps the `k` largest logits, and ties go to the smaller index. These tokens are the
+//!    *candidates*. With [`sample_all`], every remaining token is a candidate.
+//! 3. The logits of the candidates are divided by the [`temperature`](Sampling::temperature), and a softmax
+//!    turns them into probabilities. If any logits are +∞, they share all the probability equally.
+//! 4. [`min_p`](Sampling::min_p) and then [`top_p`](Sampling::top_p) remove the least likely candidates. The
+//!    tokens that remain are the *survivors*, and they always include the most likely token. By default,
+//!    top-p uses the probabilities renormalised after top-k and min-p. You can
+//!    [apply it to the whole vocabulary](Sampling::top_p_among) instead.
+//! 5. One survivor is sampled according to its probability.
+//!
+//! The last step uses Gumbel-max sampling in the form of an exponential race. Each token gets an
+//! exponentially distributed random number, and the survivor with the largest ratio of probability to random
+//! number wins.
+//!
+//! There are two small deviations from the exact distribution. A token that is less than 2^−61 times as
+//! likely as the most likely token is never sampled. And because no two tokens of a row get the same random
+//! bits, the probability mass of the unlikely tokens is raised by about `length` / 2^33.
+//!
+//! # Reproducibility
+//!
+//! Given the same logits, seed and position, every engine returns the same token.
+//!
+//! The random number of a token depends only on the row's [`Draw`] and on the token's index, or on
+//! [its id](Sampling::ids) if you provide ids. Changing a filter therefore does not change the result, unless
+//! the change removes the winning token or lets in one that beats it. Small rounding differences in the
+//! logits, such as those between batch sizes, rarely change the result.
 //!
 //! # Sorting or searching
 //!
-//! An engine either selects and sorts a row's candidates, or searches the whole row in a few passes. Both give
-//! the same token, and the engine takes the faster way: it sorts few candidates, and searches for more than
-//! 4,096, or for a large part of a short row. A call with [`survivors`](Sampling::survivors) always sorts.
+//! The engine has two ways to find the survivors. It can select and sort the candidates, or it can search the
+//! whole row in a few passes without sorting. Both ways give the same token, and the engine chooses the
+//! faster one. It sorts when there are few candidates, and searches when there are more than 4,096 or when
+//! they make up a large part of a short row. A GPU also searches when top-p applies to the whole vocabulary.
 //!
-//! A GPU sorts in the [`workspace`](Sampling::workspace), and searches if that is missing or too small. So only
-//! a call with `survivors` requires one. It also searches if top-p is a share of the vocabulary.
+//! A GPU needs a [`workspace`](Sampling::workspace) to sort, and falls back to searching if the workspace is
+//! missing or too small. The exception is a call with [`survivors`](Sampling::survivors), which always sorts
+//! and so requires a workspace.
 
 mod best;
 #[cfg(feature = "gpu")]
@@ -87,12 +107,17 @@ const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride:
 /// The most candidates that are sorted without need. One block sorts so many.
 const MOST_SORTED: usize = 4096;
 
-/// What the random numbers of a row are computed from, by the generator Philox4x32-10. Each is a `u64`, or
-/// [deferred](IntoParameter).
+/// The seed and position that determine the random numbers of a row.
 ///
-/// With a [`DeferredSequence`](crate::args::DeferredSequence) of seeds each row draws with its own, and so
-/// gets the same token at any place of a batch. One seed for several rows is the batch's. The first row then
-/// draws as it would alone, and the others are independent of it, of each other, and of all other seeds.
+/// Each field is a `u64` for all rows, or is [read from a buffer](IntoParameter). The random number generator
+/// is Philox4x32-10.
+///
+/// If you pass one seed per row as a [`DeferredSequence`](crate::args::DeferredSequence), a row gets the same
+/// token wherever it is in the batch.
+///
+/// A scalar seed is combined with the row index, so that each row gets its own random stream. The first row
+/// gets the same token as it would on its own. The streams of the other rows are independent of each other,
+/// of the first row, and of all other seeds.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -106,44 +131,59 @@ const MOST_SORTED: usize = 4096;
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Draw<S, P> {
-    /// The seed of the batch, or that of each row's sequence.
+    /// One seed for the whole batch, or one seed per row.
     pub seed: S,
-    /// The position of the token in its sequence, or any other number that differs from one draw to the
-    /// next.
+    /// The position of the token in its sequence, or any other counter that changes at each sampling step.
     ///
-    /// Two models that draw with the same sequence of seeds and the same positions mostly agree, so
-    /// speculative decoding can accept a draft if it equals the target's token. One seed for the batch will not
-    /// do, since it also counts the rows. A verification by rejection accepts somewhat more drafts. It assumes
-    /// independent draws, and needs different positions for them.
+    /// Two similar models that sample with the same per-row seeds and the same positions usually pick the
+    /// same token. Speculative decoding can use this, and accept a draft token if it equals the target
+    /// model's token. A scalar seed does not work for this purpose, because it is combined with the row
+    /// index.
+    ///
+    /// Verification by rejection sampling accepts somewhat more drafts. It assumes independent samples, so
+    /// use different positions for the two models in that case.
     pub position: P,
 }
 
-/// The tokens among which a probability counts: that of a [drawn token](Sampling::log_probabilities), or
+/// The set of tokens over which probabilities are normalised.
+///
+/// This applies to the [log-probability of the sampled token](Sampling::log_probabilities) and to
 /// [top-p](Sampling::top_p_among).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Among {
-    /// Those that the filters leave. For top-p these are top-k and min-p. A log-probability is taken from the
-    /// distribution that the token is drawn from, after mask, temperature and all filters, so a greedy row
-    /// gives 0.
+    /// The tokens that remain after filtering.
+    ///
+    /// For top-p, these are the tokens that top-k and min-p keep. For a log-probability, this is the
+    /// distribution that the token was sampled from, after the mask, the temperature and all filters. A
+    /// greedy row therefore has the log-probability 0.
     Survivors,
-    /// All tokens, whatever the filters leave. For top-p mask and temperature still apply. A log-probability
-    /// is taken from the softmax of the row's logits as they are, without these. It is as accurate as that of
-    /// [`log_softmax_topk`], and costs one more pass over the row, or two with a mask or ids.
+    /// All tokens of the row, regardless of the filters. With [`ids`](Sampling::ids), these are only the
+    /// columns that you pass, not the model's whole vocabulary.
+    ///
+    /// For top-p, the mask and the temperature still apply. A log-probability comes from the softmax of the
+    /// raw logits, without mask or temperature. It is as accurate as the result of [`log_softmax_topk`], and
+    /// costs one extra pass over the row, or two with a mask or ids.
     Vocabulary,
 }
 
-/// Draws a token for each row of `logits` from its `k` most likely ones. The [module](self) has the rules and
-/// an example.
+/// Samples one token from the `k` most likely tokens of each row of `logits`.
 ///
-/// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one
-/// of the forms of [`args`](crate::args).
+/// See the [module documentation](self) for an example and the exact rules.
 ///
-/// A `k` that is not from 1 to that length turns top-k off: servers write 0, −1 or the largest integer for
-/// that. In a buffer it does so if its bounds admit 0, as `0..=50` and `..=50` do; their upper end then
-/// counts for nothing. Bounds from 1 on, such as `1..=50`, promise that every row has a top-k, which makes a
-/// GPU faster. A `k` that breaks them is [`Error::OutOfBounds`] in host memory. On a GPU one that is not from
-/// 1 to the upper bound means that bound.
+/// `logits` is either a batch of [rows](Segments::rows) of equal length, with any pitch, or a buffer that
+/// holds a single row. `k` can take any of the forms in [`args`](crate::args).
+///
+/// # Disabling top-k
+///
+/// A `k` outside the range from 1 to the row length disables top-k. This covers the values that inference
+/// servers use for that purpose: 0, −1 and the largest integer. If `k` is read from a buffer, its bounds
+/// decide whether top-k can be disabled:
+///
+/// * If the bounds include 0, as `0..=50` does, any row may disable top-k, and the upper bound is ignored.
+/// * Bounds that start at 1, such as `1..=50`, promise that every row uses top-k, which is faster on a GPU. A
+///   `k` outside the bounds returns [`Error::OutOfBounds`] in host memory. In device memory, a `k` that is
+///   not between 1 and the upper bound is replaced by the upper bound.
 pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -163,7 +203,7 @@ pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     }
 }
 
-/// [`sample`] without top-k: all tokens are candidates.
+/// Samples one token from each row of `logits`, like [`sample`] but without top-k.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -185,16 +225,23 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     sample(logits, 0, draw, tokens_out)
 }
 
-/// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
+/// A sampling call that is ready to `run`. Returned by [`sample`] and [`sample_all`].
 ///
-/// The requirement, target architectures and backend of the environment are ignored. The plan is that of the
-/// selection of the candidates. Where they are not sorted, it is that of the search on a GPU, and of the
-/// selection of the best one in host memory. To get other tokens from each launch of a CUDA graph, keep the
-/// positions in a buffer, and advance them.
+/// Sampling ignores the environment's contract, target architectures and backend. To get new tokens from each
+/// launch of a CUDA graph, keep the positions in a buffer and increment them between launches.
 ///
-/// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a
-/// negative or NaN temperature counts as 0, a NaN for min-p or top-p removes nothing, a min-p above 1 leaves
-/// one survivor, and other values count as the nearest valid one.
+/// If the call sorts its candidates, its plan describes their selection. Otherwise the plan describes the
+/// search kernel on a GPU, or the selection of the most likely token in host memory.
+///
+/// # Invalid parameters
+///
+/// A parameter outside its range returns [`Error::BadParameter`] if the host can read it. Parameters in
+/// device memory cannot be checked, and are handled as follows:
+///
+/// * A negative or NaN temperature is treated as 0.
+/// * A NaN for min-p or top-p disables that filter.
+/// * A min-p above 1 keeps a single token.
+/// * Any other invalid value is clamped to the valid range.
 #[must_use = "nothing is drawn before `run`"]
 pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     candidates: Candidates<'i, K, M>,
@@ -229,23 +276,20 @@ struct Survivors<'o, M: Memory> {
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
-    /// Allows only the tokens whose bit is set.
+    /// Allows only the tokens whose bit is set in `mask`, as in constrained decoding.
+    ///
+    /// The bits refer to the columns of `logits`, even if you provide [`ids`](Self::ids).
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.candidates.mask = Some(mask);
         self
     }
 
-    /// Gives the columns the ids of their tokens: one list for all rows. An id then decides the token's random
-    /// number, and is what the call writes, also among the [survivors](Self::survivors). Equal logits still
-    /// go by their column, and so does a mask.
+    /// Assigns a token id to each column of `logits`, using the same list for all rows.
     ///
-    /// So a draw from the best `k` of a row, as a selection or a [merge](crate::merging) returns them, equals the
-    /// whole row's with that `k`, bit for bit, if NaNs came [last](NanOrder::Last), the requirement was the
-    /// default, and the shards were merged in their order. The exceptions are shares of the [vocabulary](Among::Vocabulary),
-    /// which is now only these columns.
-    ///
-    /// The ids of a row should differ. They are from 0 to 2^31 − 2, and −1 marks an empty place, whatever its
-    /// logit. Any other is [`Error::OutOfBounds`] in host memory, and wraps around in device memory.
+    /// Use this when the logits cover only part of the vocabulary, such as the results of an earlier top-k.
+    /// The id of a token determines its random number, and the call writes ids instead of column indices,
+    /// including for the [survivors](Self::survivors). A mask still refers to columns, not to ids, and ties
+    /// between equal logits still go to the smaller column.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -258,55 +302,82 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// assert_eq!(of_row, of_best);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
+    ///
+    /// The ids of a row should be distinct, and must be between 0 and 2^31 − 2. The id −1 marks an empty
+    /// column, whose logit is ignored. Any other id returns [`Error::OutOfBounds`] in host memory, and wraps
+    /// around in device memory. Passing ids does not force a sort, and does not require a workspace.
+    ///
+    /// # Sampling from top-k results
+    ///
+    /// Sampling from the top `k` of a row, as returned by a selection or a [merge](crate::merging), gives
+    /// exactly the same token as sampling from the whole row with that `k`. For this to hold, select with
+    /// [`NanOrder::Last`] and the default contract, and merge the shards in vocabulary order.
+    ///
+    /// The exception is [`Among::Vocabulary`]. With ids, "vocabulary" means only the columns that you pass,
+    /// so top-p and log-probabilities over the vocabulary differ from those of the whole row.
     pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
         self.id_rows(ids, 0)
     }
 
-    /// Gives each row ids of its own: that of its column `j` is element `row × pitch + j`. Otherwise they are as
-    /// [`ids`](Self::ids).
+    /// Assigns separate token ids to each row: the id of column `j` is `ids[row × pitch + j]`.
+    ///
+    /// In all other respects this works like [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
         self.ids.of_columns = Some(IdRows { ids: ids.into_view(), pitch });
         self
     }
 
-    /// Adds a number to the id of each token, which without [`ids`](Self::ids) is its column. It is for a shard
-    /// of a vocabulary, and takes no time. No id may then exceed 2^31 − 2.
+    /// Adds `offset` to every token id, for logits that are one shard of a vocabulary.
     ///
-    /// Without a filter, a draw among the winners of all shards, with their ids, gives the whole row's token.
-    /// Only two scores that lie within rounding of each other may change places.
+    /// Without [`ids`](Self::ids), the id of a token is its column index. No id may exceed 2^31 − 2 after the
+    /// offset is added. The offset needs no extra buffer or launch, but its cost on a GPU has not been
+    /// measured.
+    ///
+    /// If you use no filters, you can sample from each shard, and then sample among the shards' winners with
+    /// their logits and ids. This gives the same token as sampling from the whole row, unless two tokens are
+    /// so close in the race that rounding decides between them.
     pub fn id_offset(mut self, offset: usize) -> Self {
         self.ids.offset = offset;
         self
     }
 
-    /// Divides the logits by a number from 0 to +∞; by default 1. With 0 the row is greedy: its most likely
-    /// token is the only survivor. With +∞ all candidates are equally likely, unless some have a logit of +∞;
-    /// the filters still take them in the order of their logits.
+    /// Sets the temperature, by which the logits are divided. It ranges from 0 to +∞, and defaults to 1.
+    ///
+    /// A temperature of 0 means greedy decoding: the most likely token is the only survivor. A temperature of
+    /// +∞ makes all candidates equally likely, unless some logits are +∞. Even then, the filters rank the
+    /// candidates by their logits.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// Removes the candidates that are less than `min_p` times as likely as the first. From 0, the default,
-    /// to 1.
+    /// Removes candidates whose probability is less than `min_p` times that of the most likely token.
+    ///
+    /// `min_p` ranges from 0 to 1. The default is 0, which removes nothing.
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have
-    /// left, or [of all](Self::top_p_among). From 0 to 1, the default.
+    /// Keeps the smallest set of most likely candidates whose cumulative probability reaches `top_p`.
     ///
-    /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal
-    /// logits.
+    /// This is also known as nucleus sampling. `top_p` ranges from 0 to 1. The default is 1, which removes
+    /// nothing. The probabilities are renormalised after top-k and min-p, unless you change that with
+    /// [`top_p_among`](Self::top_p_among).
+    ///
+    /// To allow for rounding, the comparison has a relative slack of 2^−21: a cumulative probability that
+    /// falls short of `top_p` by less than `top_p` × 2^−21 counts as reaching it. For example, a `top_p` of
+    /// 0.8 keeps exactly four of five equal logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// What top-p is a share of: by default of the [`Survivors`](Among::Survivors) of top-k and min-p.
+    /// Chooses the distribution to which top-p applies.
     ///
-    /// With [`Vocabulary`](Among::Vocabulary) it is a share of all tokens that the mask allows, at the row's
-    /// temperature, as in SGLang. A token then survives if top-k, min-p and top-p would each keep it on their
-    /// own. That gives the tokens of [`filter_logits`] with top-p alone, and then a draw with the other
-    /// filters.
+    /// The default is [`Survivors`](Among::Survivors), the renormalised distribution after top-k and min-p.
+    ///
+    /// With [`Vocabulary`](Among::Vocabulary), top-p applies to all tokens that the mask allows, at the row's
+    /// temperature, as in SGLang. A token then survives only if top-k, min-p and top-p would each keep it on
+    /// their own. This is equivalent to calling [`filter_logits`] with only top-p, and then sampling with the
+    /// other filters.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -326,11 +397,12 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
     }
 
-    /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
+    /// Also writes the tokens that survive the filters, most likely first, and their final probabilities.
     ///
-    /// A row of each output has as many elements as the upper bound of `k`, or as there are logits if
-    /// top-k [may be off](sample). Those behind the survivors become −1 and 0. For this all candidates are
-    /// sorted, which is slow for a whole vocabulary.
+    /// Each output row has as many elements as the upper bound of `k`, or as the row length if top-k
+    /// [can be disabled](sample). Unused elements are set to −1 and 0.
+    ///
+    /// This option makes the engine sort all candidates, which is slow for a whole vocabulary.
     pub fn survivors(
         self,
         tokens_out: impl Output<'o, Elem = i32, Memory = M>,
@@ -340,13 +412,15 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { survivors: Some(Survivors { tokens, probabilities }), ..self }
     }
 
-    /// Also writes the natural logarithm of each drawn token's probability; −∞ for the token −1.
+    /// Also writes the natural log-probability of each sampled token.
+    ///
+    /// `among` chooses the distribution. A row that returns the token −1 gets −∞.
     pub fn log_probabilities(self, among: Among, out: impl Output<'o, Elem = f32, Memory = M>) -> Self {
         Self { log_probabilities: Some((among, out.into_view_mut())), ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
-    /// memory need none.
+    /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
+    /// need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

@@ -7,7 +7,7 @@ use crate::memory::{HostMemory, Memory};
 use crate::validate::filters::{Range, within};
 use crate::validate::long_enough;
 
-/// A parameter in any of its [forms](IntoParameter), for a program that chooses the form at run time.
+/// A sampling parameter in any of its [forms](IntoParameter). Use it to choose the form at run time.
 #[derive(Clone, Copy)]
 pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) Place<'a, T, M>);
 
@@ -75,10 +75,11 @@ impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T
     }
 }
 
-/// What a parameter of type `T` may be written as: a `T` for all rows, a [`Deferred`] for all rows or a
-/// [`DeferredSequence`] for each, as `k` may.
+/// A type that can be passed as a sampling parameter, such as a temperature or a seed.
 ///
-/// The deferred forms are read when the work runs, so they can change between the launches of a CUDA graph.
+/// Pass a scalar `T` for all rows, a [`Deferred`] to read one value for all rows from a buffer, or a
+/// [`DeferredSequence`] for one value per row. Buffers are read when the work runs, so their values can
+/// change between launches of a CUDA graph.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a parameter of type `{T}`",
     label = "expected `{T}`, `Deferred` or `DeferredSequence`",
@@ -86,7 +87,7 @@ impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T
     note = "a deferred parameter has no bounds, holds `{T}` and lies where the logits do, here in `{M}`"
 )]
 pub trait IntoParameter<'a, T: Copy + 'a, M: Memory> {
-    /// The parameter.
+    /// Converts the value into a [`Parameter`].
     fn into_parameter(self) -> Parameter<'a, T, M>;
 }
 

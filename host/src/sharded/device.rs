@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::gpu::{DeviceMemory, Gpu, Lifetimes};
 use crate::key::Key;
 
-/// A communicator that adds up words in device memory: `Nccl` or [`ThroughHost`].
+/// A communicator that can all-reduce buffers in device memory: `Nccl` or [`ThroughHost`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not connect engines whose buffers are in device memory",
     label = "communicator and buffers do not match",
@@ -46,11 +46,11 @@ impl<C: DeviceCommunicator + ?Sized> DeviceCommunicator for &C {
     }
 }
 
-/// Connects GPUs by a communicator for host memory: candidates are copied to the host, added up there, and
-/// copied back.
+/// Connects GPUs through a communicator for host memory.
 ///
-/// For GPUs without NCCL, and for several ranks on one GPU, which NCCL refuses. Calls wait for the GPU, and
-/// cannot be captured into graphs.
+/// The candidates are copied to the host, reduced there, and copied back. Use this if NCCL is not available,
+/// or to run several ranks on one GPU, which NCCL does not allow. Calls synchronise with the GPU, and cannot
+/// be captured into CUDA graphs.
 ///
 /// ```no_run
 /// use cluster_topk::sharded::{Sharded, Threads, ThroughHost};

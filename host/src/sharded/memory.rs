@@ -81,9 +81,10 @@ impl Drop for Prepared {
     }
 }
 
-/// A kind of memory in which a communicator `C` connects engines `E`: host memory for every [`Communicator`],
-/// device memory for those that can use it. (The memory is what has the trait, and not the communicator, so
-/// that the request says which memory it is.)
+/// A kind of memory on which sharded calls can run with the communicator `C` and the engine `E`.
+///
+/// Host memory works with every [`Communicator`], and device memory with the communicators that support it.
+/// The trait is implemented on the memory type, so that the request determines which implementation is used.
 pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed link between modules")]

@@ -1,9 +1,11 @@
-//! One segment on several devices: each has a part of the keys, and all get the same answer.
+//! Distributed top-k over rows that are sharded across GPUs, processes or threads.
 //!
-//! A vocabulary that tensor parallelism has split, or a vector index in shards, has the keys of one segment
-//! in several memories. A *rank* is a thread or a process with one of these *shards*. The segment is what the
-//! shards make in the order of the ranks; they may have any length, also 0. Each rank makes the request for
-//! its own shard, and gets the `k` best items of the whole segment, with their indices in it.
+//! Use this module for a vocabulary that is split by tensor parallelism, or for a sharded vector index. Each
+//! *rank* is a thread or process that holds one *shard* of every segment. The whole segment is the
+//! concatenation of the shards in rank order. Shards may have any length, including 0.
+//!
+//! Each rank builds a request for its own shard. Every rank then receives the best `k` items of the whole
+//! segment, with global indices.
 //!
 //! ```
 //! use cluster_topk::Error;
@@ -38,53 +40,57 @@
 //!
 //! | ranks | communicator | buffers |
 //! | --- | --- | --- |
-//! | threads of one process | [`Threads`] | in host memory |
-//! | anything with an all-reduce, such as MPI | your own [`Communicator`] | in host memory |
-//! | GPUs with NCCL | `Nccl`, with the feature `nccl` | in device memory |
-//! | GPUs without NCCL | `ThroughHost` of one of the first two, with the feature `gpu` | in device memory |
+//! | threads of one process | [`Threads`] | host memory |
+//! | anything that has an all-reduce, such as MPI | your own implementation of [`Communicator`] | host memory |
+//! | GPUs with NCCL | `Nccl`, with the `nccl` feature | device memory |
+//! | GPUs without NCCL | `ThroughHost` around a host communicator, with the `gpu` feature | device memory |
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! Every rank gets the same items in the same order, bit for bit, under every contract but `SortedByIndex`,
-//! which is refused. If the contract fixes the items and their order, the result is that of one device for
-//! the whole segment. Under other contracts it may differ from that of one device, but not between ranks.
+//! All ranks receive bit-identical results in the same order, under every supported contract. If the contract
+//! fully determines the items and their order, the result also equals that of an unsharded call. Under weaker
+//! contracts it may differ from an unsharded call.
 //!
-//! # What a request may be
+//! # Supported requests
 //!
-//! One segment or rows, with any key type, direction, pitch and stride. Outputs are keys, indices and values;
-//! fills, `nan_order` and an output pitch work, too. Masks, `always_first`, `always_last`,
-//! `skip_negative_infinity`, k-th keys, `item_counts`, index offsets, page tables, `raw_indices`, `starts`,
-//! `fill_to_pitch` and `SortedByIndex` are refused. So is `Segments::axis`, unless the axis is the last one.
+//! The input is a single segment or a batch of rows, with any key type, direction, pitch and stride. The
+//! outputs can be keys, indices and payloads. Padding values, `nan_order` and an output pitch are also
+//! supported.
 //!
-//! `k` and the length are one number each, which the host knows: the other ranks need them. `k` may be above
-//! the length of a shard, and of the segment. A whole segment has at most 2^31 − 1 keys.
+//! The following are rejected: masks, `always_first`, `always_last`, `skip_negative_infinity`, k-th keys,
+//! `item_counts`, index offsets, page tables, `raw_indices`, `starts`, `fill_to_pitch`, `SortedByIndex`, and
+//! `Segments::axis` with any axis but the last.
 //!
-//! All ranks have the same key type, direction, order of NaNs, contract, payload type, number of segments and
-//! `k`. [`Sharded::agree`] checks that before any key is exchanged.
+//! `k` and the shard length must each be a scalar that the host knows, because the other ranks need them. `k`
+//! may exceed the length of a shard, or of the whole segment. The whole segment may have at most 2^31 − 1
+//! keys.
+//!
+//! All ranks must pass the same key type, direction, NaN order, contract, payload type, number of segments
+//! and `k`. [`Sharded::agree`] checks this before any keys are exchanged.
 //!
 //! # How it works
 //!
-//! 1. Each rank selects min(`k`, length) items of its shard, into its own columns of a buffer that is 0
-//!    elsewhere.
-//! 2. An all-reduce adds up the buffers. Now each rank has the candidates of all ranks, a row for each
+//! 1. Each rank selects the best min(`k`, length) items of its shard. It writes them to its own columns of a
+//!    zero-filled buffer.
+//! 2. An all-reduce sums the buffers, after which every rank has the candidates of all ranks, in one row per
 //!    segment.
-//! 3. Each rank selects the `k` best candidates.
+//! 3. Each rank selects the best `k` of these candidates.
 //!
-//! Both selections are ordinary calls of the engine. Since all ranks but one contribute 0, the sum acts as an
-//! all-gather that puts each item where the next selection reads it. It also converts indices in shards to
-//! indices in the segment: the first rank adds the other shards' offsets. It moves up to twice the bytes of
-//! an all-gather.
+//! Both selections are ordinary calls of the engine. Only one rank contributes a nonzero value to each
+//! element, so the all-reduce acts as an all-gather that delivers the items in the layout that step 3 needs.
+//! It also converts local indices to global ones, because the first rank contributes the offsets of the other
+//! shards. In exchange, it transfers up to twice as many bytes as an all-gather.
 //!
-//! Where `k` times the number of ranks is large, most candidates cannot win, and the ranks exchange samples
-//! first:
+//! If `k` times the number of ranks is large, most candidates cannot be in the final result. The ranks then
+//! reduce the traffic by exchanging samples first:
 //!
-//! 1. Each rank selects its items in sorted order, into a buffer of its own.
-//! 2. The ranks exchange every n-th selected key, 32 to 63 each. From these samples every rank finds out how
-//!    many of each rank's first items can be among the best: together `k`, and at most `k` / 32 more for each
-//!    rank.
-//! 3. The ranks exchange these items, and each selects the `k` best of them.
+//! 1. Each rank selects its best items in sorted order, into a private buffer.
+//! 2. The ranks exchange every n-th selected key, which is 32 to 63 keys per rank. From these samples, every
+//!    rank computes how many of each rank's leading items could be in the result. That is `k` items in total,
+//!    plus at most `k` / 32 per rank.
+//! 3. The ranks exchange only those items, and each rank selects the best `k` of them.
 //!
-//! That is done if it saves more bytes than [`Communicator::bandwidth_delay`] says, except under
+//! The second method is used if it saves more bytes than [`Communicator::bandwidth_delay`], and never with
 //! `PreferLargerIndex`.
 
 mod candidates;
@@ -120,44 +126,46 @@ use candidates::Candidates;
 use memory::{Prepared, Specs};
 use terms::Terms;
 
-/// Which of the ranks this is.
+/// The position of a rank in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Place {
-    /// The number of this rank, from 0 on.
+    /// The index of this rank, starting at 0.
     pub rank: usize,
-    /// How many ranks there are.
+    /// The total number of ranks (the world size).
     pub ranks: usize,
 }
 
-/// What connects the ranks.
+/// A connection between ranks that provides an all-reduce.
 ///
-/// Implement it for whatever connects yours; with MPI, `all_reduce_sum` is an `MPI_Allreduce` with `MPI_SUM`
-/// over `MPI_UINT32_T`. Return [`ShardError::Communicator`] if that fails.
+/// Implement this trait to use your own transport. With MPI, for example, `all_reduce_sum` is an
+/// `MPI_Allreduce` with `MPI_SUM` over `MPI_UINT32_T`. Report failures as [`ShardError::Communicator`].
 pub trait Communicator {
-    /// Which rank this is.
+    /// Returns the index of this rank and the number of ranks.
     fn place(&self) -> Place;
 
-    /// Replaces each word by the sum of that word over all ranks, modulo 2^32. Returns when the sums are
-    /// there.
+    /// Replaces each element of `words` with its sum over all ranks, modulo 2^32.
     ///
-    /// All ranks call it with the same number of words, and in the same order.
+    /// The method blocks until the sums are available. All ranks make the same sequence of calls, with the
+    /// same number of words.
     ///
     /// # Errors
     ///
-    /// Any failure of the communication.
+    /// Returns an error if the communication fails.
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error>;
 
-    /// The bandwidth-delay product in bytes: how much the ranks can add up in the time that one more call of
-    /// [`all_reduce_sum`](Self::all_reduce_sum) costs. The value of the first rank counts.
+    /// Returns the bandwidth-delay product in bytes. The default is 1 MiB.
     ///
-    /// Calls exchange [samples](self#how-it-works) first if that saves more bytes than this. The default is 1
-    /// MiB.
+    /// This is the amount of data that could be reduced in the time that one extra call of
+    /// [`all_reduce_sum`](Self::all_reduce_sum) takes. A sharded call exchanges [samples](self#how-it-works)
+    /// first if that saves more than this many bytes. Only the value of the first rank is used.
     fn bandwidth_delay(&self) -> usize {
         1 << 20
     }
 
-    /// Called when a call has failed on this rank after it had begun to exchange data. The rank takes part in
-    /// no further sum: refuse them, and tell the other ranks if you can. By default nothing happens.
+    /// Notifies the communicator that a call has failed on this rank after it began to exchange data.
+    ///
+    /// The rank will not take part in any further all-reduce. An implementation should reject further calls,
+    /// and notify the other ranks if it can. The default implementation does nothing.
     fn leave(&self) {}
 }
 
@@ -176,7 +184,9 @@ impl<C: Communicator + ?Sized> Communicator for &C {
     }
 }
 
-/// A request that all ranks make, each for its shard. The [module](self) has an example.
+/// A sharded top-k call that all ranks have agreed on, and that they can run repeatedly.
+///
+/// See the [module documentation](self) for an example.
 #[derive(Debug)]
 pub struct Sharded<C> {
     communicator: C,
@@ -187,25 +197,25 @@ pub struct Sharded<C> {
 }
 
 impl<C: Communicator> Sharded<C> {
-    /// Agrees with the other ranks on a request, and learns the lengths of their shards. Every rank calls
-    /// this; it waits for the others.
+    /// Checks that all ranks make the same request, and exchanges the lengths of their shards.
     ///
-    /// Nothing is selected, and no key is exchanged. The request is the one that [`run`](Self::run) will get,
-    /// as far as types and numbers go. A communicator that is needed for other requests, too, can be
-    /// lent: `Sharded::agree(&communicator, …)`.
+    /// This is a collective call: every rank must make it, and it blocks until all ranks have. It selects
+    /// nothing and exchanges no keys.
+    ///
+    /// `request` must have the same types and sizes as the requests that you will pass to [`run`](Self::run).
+    /// To use one communicator for several different requests, pass it by reference:
+    /// `Sharded::agree(&communicator, …)`.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`] and, each as an [`Error::Shard`]:
+    /// Returns the errors of [`Request::run`], and [`Error::OutOfBounds`] if the shards have more than 2^31 −
+    /// 1 keys in total. It can also return an [`Error::Shard`] that contains:
     ///
-    /// * [`ShardError::Disagreement`] if another rank asks for something else;
-    /// * [`ShardError::Refused`] if another rank has an error of its own;
-    /// * [`ShardError::NotOneNumber`] for a `k` or a length that the host does not know, or of which there
-    ///   are several;
-    /// * [`ShardError::Unsupported`] for a part of the request that sharded calls do not support;
-    /// * those of the communicator.
-    ///
-    /// [`Error::OutOfBounds`] says that the shards together are longer than 2^31 − 1 keys.
+    /// * [`ShardError::Disagreement`] if another rank makes a different request.
+    /// * [`ShardError::Refused`] if the request of another rank is invalid.
+    /// * [`ShardError::NotOneNumber`] if `k` or the length is not a scalar that the host knows.
+    /// * [`ShardError::Unsupported`] if the request uses an option that sharded calls do not support.
+    /// * An error of the communicator.
     pub fn agree<'i, K, M, S, O, E, R, A, D, B>(
         communicator: C,
         request: &Request<'i, '_, K, M, S, O>,
@@ -238,24 +248,27 @@ impl<C: Communicator> Sharded<C> {
         Ok(Self { terms: all[rank], communicator, candidates, prepared })
     }
 
-    /// Selects the `k` best items of the whole segments, on every rank. Every rank calls this.
+    /// Selects the best `k` items of each whole segment, and writes them on every rank.
     ///
-    /// The request is the one that was agreed on; its buffers may be others. Indices count from the start of
-    /// the whole segment, which this rank's part begins at [`first_index`](Self::first_index).
+    /// Every rank must call this method. The request must match the one that was agreed on, but may use
+    /// different buffers. Output indices are relative to the whole segment, in which this rank's shard starts
+    /// at [`first_index`](Self::first_index).
     ///
-    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its
-    /// stream.
+    /// The CPU engine returns after the results have been written. The GPU engine returns as soon as the work
+    /// is enqueued on its stream.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`], [`ShardError::NotAgreed`], and those of the communicator. **Other ranks may
-    /// wait for one that has an error.** With [`Threads`] they stop waiting when it drops its
-    /// communicator, with `Nccl` at their time limit.
+    /// Returns [`ShardError::NotAgreed`], an error of [`Request::run`], or an error of the communicator.
     ///
-    /// Arguments and buffers are checked before anything is exchanged. After such an error repeat the call
-    /// with right ones, or drop the communicator on every rank. If the communicator or the driver fails
-    /// once the exchange has begun, all further calls return [`ShardError::OutOfStep`]: they
-    /// would be combined with other calls of the other ranks.
+    /// **If one rank fails, the other ranks may keep waiting for it.** With [`Threads`], they stop waiting
+    /// when the failed rank drops its communicator. With `Nccl`, they stop at their time limit.
+    ///
+    /// Arguments and buffers are checked before any data is exchanged. After a failed check, either repeat
+    /// the call with valid arguments, or drop the communicator on every rank.
+    ///
+    /// If the communicator or the driver fails after the exchange has begun, all later calls return
+    /// [`ShardError::OutOfStep`]. Otherwise they could be matched with the wrong calls on the other ranks.
     pub fn run<'i, K, M, S, O, E, R, A, D, B>(
         &self,
         request: Request<'i, '_, K, M, S, O>,
@@ -280,16 +293,16 @@ impl<C: Communicator> Sharded<C> {
             .in_step(communicator, || M::run(communicator, &env.engine, call, candidates, prepared, &specs))
     }
 
-    /// The size of the workspace that [`run`](Self::run) needs, in bytes: 0 except on the GPU engine. Pass it
-    /// by [`Request::workspace`].
+    /// Returns the size in bytes of the workspace that [`run`](Self::run) needs.
     ///
-    /// It holds the candidates of all ranks, at most the items that all ranks select together, and the
-    /// workspace of the selections.
+    /// Only the GPU engine needs one. Pass it with [`Request::workspace`]. It holds the scratch memory of the
+    /// selections and the candidates, which are at most all the items that the ranks select from their
+    /// shards.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses, the driver
-    /// or the communicator.
+    /// Returns the same errors as [`run`](Self::run), except for errors about the workspace, buffer
+    /// addresses, the driver or the communicator.
     pub fn workspace_bytes<'i, K, M, S, O, E, R, A, D, B>(
         &self,
         request: &Request<'i, '_, K, M, S, O>,
@@ -316,19 +329,19 @@ impl<C: Communicator> Sharded<C> {
         self.candidates.fit_outputs(call)
     }
 
-    /// The communicator.
+    /// Returns the communicator.
     #[must_use]
     pub const fn communicator(&self) -> &C {
         &self.communicator
     }
 
-    /// The index in the whole segment of the first key of this rank's shard.
+    /// Returns the global index of the first key in this rank's shard.
     #[must_use]
     pub fn first_index(&self) -> usize {
         self.candidates.first()
     }
 
-    /// The keys of a whole segment.
+    /// Returns the length of a whole segment, which is the sum of the shard lengths.
     #[must_use]
     pub fn segment_length(&self) -> usize {
         self.candidates.length()

@@ -7,11 +7,7 @@ use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// A rank among the threads of this process.
-///
-/// Ranks wait for each other, so each needs a thread of its own: on a pool of fewer threads than ranks they
-/// would wait forever. A rank can move to another thread, but threads cannot share one. When one is dropped,
-/// the others get [`ShardError::Left`] instead of waiting for it.
+/// A communicator for ranks that are threads of one process. Each value represents one rank.
 ///
 /// ```
 /// use cluster_topk::sharded::{Communicator, Threads};
@@ -28,6 +24,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 /// assert_eq!(sums, [0b111; 3]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// The ranks wait for each other, so each needs its own thread. They would deadlock on a pool with fewer
+/// threads than ranks. You can move a rank to another thread, but you cannot share it between threads. If a
+/// rank is dropped, the other ranks get [`ShardError::Left`] instead of waiting for it.
 #[derive(Debug)]
 pub struct Threads {
     place: Place,
@@ -60,7 +60,7 @@ struct State {
 }
 
 impl Threads {
-    /// `ranks` ranks, one for each thread, in their order.
+    /// Creates a group of `ranks` connected ranks, in rank order. Give one to each thread.
     #[must_use]
     pub fn group(ranks: usize) -> Vec<Self> {
         let meeting = Arc::<Meeting>::default();
@@ -134,12 +134,12 @@ impl Communicator for Threads {
         }
     }
 
-    /// 256 KiB: exchanging samples first pays off if it saves more than that.
+    /// Returns 256 KiB. Exchanging samples first pays off if it saves more than that.
     fn bandwidth_delay(&self) -> usize {
         256 << 10
     }
 
-    /// The others get [`ShardError::Left`] instead of waiting.
+    /// Makes the other ranks return [`ShardError::Left`] instead of waiting for this rank.
     fn leave(&self) {
         self.meeting.lock().left = true;
         self.meeting.changed.notify_all();

@@ -20,11 +20,11 @@ type Items<K> = (Vec<K>, Vec<u32>);
 const NO_INDEX: u32 = u32::MAX;
 
 impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Job::plan) of the selection.
+    /// Returns the [plan](crate::Job::plan) for selecting the keys to keep.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
         if shape.has_thresholds() {
@@ -33,11 +33,12 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         Ok(self.with_items(shape, |call| env.engine.plan(&call, &spec(env.contract)))?.0)
     }
 
-    /// Selects on the engine of `env`, and writes the rows on the CPU.
+    /// Selects the keys on the engine of `env`, and writes the output rows on the CPU.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), and [`Error::NotRows`]. Nothing is written then.
+    /// Returns [`Error::NotRows`], or an error of [`Request::run`](crate::Request::run). No output is written
+    /// in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape = self.checked()?;
         if shape.has_thresholds() {

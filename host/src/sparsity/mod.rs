@@ -1,5 +1,6 @@
-//! Rows in which all but the `k` best keys are zero: the activation of a top-k autoencoder, and the step of
-//! gradient compression and pruning.
+//! Top-k sparsification, which keeps the best `k` keys of each row and sets the rest to zero.
+//!
+//! Typical uses are the activation of a top-k sparse autoencoder, gradient compression and pruning.
 //!
 //! ```
 //! use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
@@ -14,14 +15,15 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! A row keeps exactly min(`k`, length) keys, or as many as a mask allows, bit for bit: those that a
-//! selection under the same determinism and tie-break gives. The order, the target architectures and the
-//! backend of the environment are ignored.
+//! Each row keeps exactly min(`k`, length) keys, or fewer if a mask allows fewer. They are the keys that a
+//! top-k selection with the same determinism and tie-break would return, and they are copied bit for bit. The
+//! environment's output ordering, target architectures and backend are ignored.
 //!
-//! The GPU engine needs a workspace: that of the selection, and a key and 4 bytes for each item.
+//! The GPU engine needs the workspace of the selection, plus one key and 4 bytes per kept item.
 //!
-//! In host memory a large call that may keep a sixteenth or more of rows of at least 256 keys lists no items,
-//! and for long rows a sixty-fourth suffices: it compares each key with the k-th of its row.
+//! In host memory, a large call that keeps many keys does not build a list of them. It finds the k-th key of
+//! each row and uses it as a threshold. This applies if the rows have at least 256 keys and `k` can be 1/16
+//! of a row or more, or 1/64 for long rows.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -42,8 +44,9 @@ use crate::segments::IntoSegments;
 use crate::table::{Mask, Stated};
 use crate::validate::{long_enough, pitched_rows};
 
-/// Copies `rows` of one length to `sparse_out`, with zeros for all but the `k` best keys of each. A plain
-/// buffer is one row.
+/// Copies `rows` to `sparse_out`, keeping the best `k` keys of each row and setting the rest to zero.
+///
+/// All rows must have the same length. A plain buffer is treated as a single row.
 pub fn sparsify<'i, 'o, G: IntoSegments<'i>>(
     direction: Direction,
     rows: G,
@@ -54,7 +57,7 @@ pub fn sparsify<'i, 'o, G: IntoSegments<'i>>(
     Sparsifying::new(direction, rows, k.lower(), Out::Keys(sparse_out.into_view_mut()))
 }
 
-/// [`sparsify`] for an array of the `shape` `[rows, length]` that is its own output.
+/// Sparsifies like [`sparsify`], but overwrites the input. `shape` is `[rows, length]`.
 pub fn sparsify_in_place<'i, 'o, K: Key, M: Memory>(
     direction: Direction,
     keys: impl Output<'o, Elem = K, Memory = M>,
@@ -64,7 +67,7 @@ pub fn sparsify_in_place<'i, 'o, K: Key, M: Memory>(
     Sparsifying::new(direction, Rows::InPlace(shape), k.lower(), Out::Keys(keys.into_view_mut()))
 }
 
-/// Writes 1 for each key that [`sparsify`] would keep, and 0 for the others.
+/// Writes a dense mask with 1 for each key that [`sparsify`] would keep, and 0 for all other keys.
 pub fn flag_best<'i, 'o, G: IntoSegments<'i>>(
     direction: Direction,
     rows: G,
@@ -75,7 +78,8 @@ pub fn flag_best<'i, 'o, G: IntoSegments<'i>>(
     Sparsifying::new(direction, rows, k.lower(), Out::Flags(flags_out.into_view_mut()))
 }
 
-/// Rows to be made sparse, by `run`. Made by [`sparsify`], [`sparsify_in_place`] or [`flag_best`].
+/// A sparsification that is ready to `run`. Returned by [`sparsify`], [`sparsify_in_place`] and
+/// [`flag_best`].
 #[must_use = "nothing is written before `run`"]
 pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
     goal: Goal,
@@ -119,8 +123,9 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { goal, keys, k, mask: None, out, pitch: None, workspace: None }
     }
 
-    /// Keeps only keys whose bit is set, as [`Request::mask`](crate::Request::mask) selects them. The others
-    /// become zeros.
+    /// Restricts the selection to keys whose bit is set, like [`Request::mask`](crate::Request::mask).
+    ///
+    /// Masked keys are set to zero.
     ///
     /// ```
     /// use cluster_topk::{Direction::Largest, Mask, prelude::*, sparsity::sparsify_in_place};
@@ -134,24 +139,25 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { mask: Some(mask), ..self }
     }
 
-    /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
+    /// Compares keys by absolute value. See [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(self) -> Self {
         Self { goal: Goal { by_magnitude: true, ..self.goal }, ..self }
     }
 
-    /// As [`Request::nan_order`](crate::Request::nan_order).
+    /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub fn nan_order(self, nans: NanOrder) -> Self {
         Self { goal: Goal { nans, ..self.goal }, ..self }
     }
 
-    /// The distance between the rows of the output, in elements: at least their length, the default. What
-    /// lies between them stays as it is.
+    /// Sets the row stride of the output, in elements.
+    ///
+    /// The default and the minimum is the row length. Elements between the rows are left unchanged.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
-    /// memory need none.
+    /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
+    /// need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

@@ -10,16 +10,23 @@ use std::sync::Arc;
 
 const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
 
-/// 8 KiB of device memory that is zeroed once, and that every call leaves ready for the next, even one whose
-/// lengths change while it runs.
+/// Persistent counters that save a memset before each divided launch.
 ///
-/// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in
-/// front of it. An engine [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
+/// A *divided* launch assigns thread blocks to rows according to the row lengths. It normally keeps its
+/// counters in the workspace, and has to clear them with a memset before every call. An engine
+/// [with these counters](Gpu::with_counters) skips that memset.
 ///
-/// They may be made and dropped while any thread captures a graph, and the capture stays valid. The drop of
-/// the last clone waits for the streams of the engines that have had them. If a capture of such a stream
-/// prevents that, the memory is never freed. A graph does not keep them alive: keep the engine that it was
-/// captured with, which holds a clone, until its last launch has completed.
+/// The counters take 8 KiB of device memory, which clones share. They are zeroed once, and every call leaves
+/// them ready for the next call, even if the lengths change while it runs.
+///
+/// # Lifetime
+///
+/// You may create and drop counters while any thread is capturing a CUDA graph, without invalidating the
+/// capture. Dropping the last clone waits for the streams of all engines that have used the counters. If a
+/// capture on one of those streams prevents that wait, the memory is leaked.
+///
+/// A graph does not keep the counters alive. Keep the engine with which it was captured, which holds a clone,
+/// until the last launch of the graph has completed.
 #[derive(Clone, Debug)]
 pub struct Counters(Arc<Allocation>);
 
@@ -34,11 +41,12 @@ impl Counters {
     /// The most rows that a launch splits.
     pub(in crate::gpu) const SLABS: u64 = ServingPlan::MAX_BLOCKS as u64 / 2;
 
-    /// New ones, for the engines in the context of `gpu`. It does not wait for the engine's stream.
+    /// Allocates counters for engines in the same context as `gpu`. This does not wait for the engine's
+    /// stream.
     ///
     /// # Errors
     ///
-    /// [`Error::Driver`].
+    /// Returns [`Error::Driver`] if the memory cannot be allocated or cleared.
     pub fn new(gpu: &Gpu) -> Result<Self, Error> {
         gpu.make_current()?;
         // In another mode the allocation and the wait would fail, and invalidate the captures that are under
@@ -77,16 +85,16 @@ impl Counters {
 }
 
 impl Gpu {
-    /// The same engine, whose divided launches use these [`Counters`] in place of a fill.
+    /// Makes the engine's divided launches use these [`Counters`], which saves a memset per call.
     ///
     /// # Safety
     ///
-    /// No two calls with the same counters run at once. That holds for the calls of one stream, but not for
-    /// graphs that are launched side by side.
+    /// Two calls that use the same counters must never run at the same time. Calls on a single stream meet
+    /// this condition, but graphs that are launched concurrently do not.
     ///
     /// # Errors
     ///
-    /// [`Error::WrongDevice`] if they were made in another context.
+    /// Returns [`Error::WrongDevice`] if the counters were created in a different context.
     pub unsafe fn with_counters(self, counters: &Counters) -> Result<Self, Error> {
         if counters.0.context.cu_ctx() != self.stream.context().cu_ctx() {
             return Err(Error::WrongDevice { buffer: BufferName::Workspace });

@@ -6,21 +6,22 @@ use crate::memory::{Input, Memory, Output};
 use core::marker::PhantomData;
 use cudarc::driver::{CudaSlice, CudaView, CudaViewMut, DevicePtr, DevicePtrMut, DeviceSlice};
 
-/// The memory of a CUDA device: cudarc's slices and views, and [raw pointers](DeviceView::from_raw).
+/// The memory of a CUDA device, which holds cudarc's slices and views, and
+/// [raw pointers](DeviceView::from_raw).
 ///
-/// A GPU call returns before its work is done. What that means for the buffers, in each case, is on one page:
-/// [`manual::streams`](crate::manual::streams).
+/// GPU calls return before their work has finished. See [`manual::streams`](crate::manual::streams) for what
+/// this means for each kind of buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviceMemory;
 
-/// A shared borrow of `len` elements in device memory.
+/// A read-only view of elements in device memory.
 pub struct DeviceView<'a, T> {
     pub(in crate::gpu) source: Source<'a>,
     pub(in crate::gpu) len: usize,
     pub(in crate::gpu) elements: PhantomData<&'a [T]>,
 }
 
-/// An exclusive borrow of `len` elements in device memory.
+/// A mutable view of elements in device memory.
 pub struct DeviceViewMut<'a, T> {
     pub(in crate::gpu) source: SourceMut<'a>,
     pub(in crate::gpu) len: usize,
@@ -77,13 +78,12 @@ impl SourceMut<'_> {
 }
 
 impl<T> DeviceView<'_, T> {
-    /// The `len` elements at the device address `address`.
+    /// Creates a view of `len` elements at the device pointer `address`.
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of the device that the engine runs on, initialised, aligned to `T`, and
-    /// nobody frees or writes them until the work of every call that the view was given to has completed
-    /// on the engine's stream.
+    /// The elements must be in the memory of the engine's device, initialised, and aligned for `T`. They must
+    /// not be freed or written until every call that uses the view has completed on the engine's stream.
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
@@ -92,12 +92,12 @@ impl<T> DeviceView<'_, T> {
 }
 
 impl<T> DeviceViewMut<'_, T> {
-    /// The `len` elements at the device address `address`.
+    /// Creates a mutable view of `len` elements at the device pointer `address`.
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of the device that the engine runs on, aligned to `T`, and nobody else
-    /// frees, reads or writes them until the call's work on the engine's stream has completed.
+    /// The elements must be in the memory of the engine's device, and aligned for `T`. Nothing else may free,
+    /// read or write them until the call that uses the view has completed on the engine's stream.
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {

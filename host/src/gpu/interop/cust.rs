@@ -1,4 +1,4 @@
-//! Calls on [cust]'s streams and buffers (feature `cust`).
+//! Support for the streams and buffers of the [cust] crate. Requires the `cust` feature.
 //!
 //! ```no_run
 //! use cluster_topk::{Gpu, prelude::*};
@@ -20,25 +20,28 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # One context for both
+//! # Sharing the context
 //!
-//! cust's `Context` and cudarc's `CudaContext` are the device's primary context, which the driver counts
-//! references to; so what one of them makes, the other may use. The engine holds a reference of its own. A
-//! stream in a context of [`cust::context::legacy`] is refused: [`Error::NotPrimaryContext`]. A call leaves
-//! the engine's context current on the calling thread; with several GPUs on one thread, cust's
-//! `CurrentContext::set_current` brings another back.
+//! cust's `Context` and cudarc's `CudaContext` both refer to the device's primary context, so each library
+//! can use the streams and buffers of the other. The driver counts references to that context, and the engine
+//! holds its own reference. A stream from a [`cust::context::legacy`] context is rejected with
+//! [`Error::NotPrimaryContext`].
 //!
-//! # What keeps a buffer alive
+//! After a call, the engine's context is current on the calling thread. If the thread uses several GPUs,
+//! switch back with cust's `CurrentContext::set_current`.
 //!
-//! A call returns before its work is done, and a `DeviceBuffer` neither knows the streams that work on it nor
-//! waits for them when it is freed: its borrow for the call does not suffice. There are two ways:
+//! # Keeping buffers alive
 //!
-//! * [`Gpu::cust_scope`]: buffers are borrowed until the scope ends, and it ends when the stream has done the
-//!   work. Safe.
-//! * [`DeviceView::from_cust`], [`DeviceViewMut::from_cust`]: nothing is waited for, and the caller answers
-//!   for the buffers until the call's work on the stream has completed. Unsafe, as launches are in cust.
+//! A call returns before its work has finished. A `DeviceBuffer` does not track the streams that use it, and
+//! does not wait for them when it is freed, so borrowing it for the duration of the call is not enough. You
+//! have two options:
 //!
-//! Key types that cust cannot copy, such as [`half::f16`], lie in buffers of integers: see [`View::cast`].
+//! * [`Gpu::cust_scope`] is safe. It borrows the buffers until the end of a scope, and waits for the work to
+//!   finish before the scope ends.
+//! * [`DeviceView::from_cust`] and [`DeviceViewMut::from_cust`] are unsafe, like cust's own kernel launches.
+//!   They never wait, and you must keep the buffers valid until the call has completed on the stream.
+//!
+//! For key types that cust cannot copy, such as [`half::f16`], use a buffer of integers and [`View::cast`].
 #![allow(unsafe_code, reason = "handles pass from one binding of the driver to another")]
 
 use crate::error::{BufferName, Error};
@@ -58,26 +61,28 @@ use cudarc::driver::{CudaContext, CudaEvent, CudaStream, result, sys};
 use std::sync::Arc;
 
 impl Gpu {
-    /// The device of `stream`, on that stream, which is never destroyed (a static, or [leaked](Box::leak)).
+    /// Creates an engine that runs on a cust stream.
+    ///
+    /// The stream must live forever, so it has to be a static or be [leaked](Box::leak).
     ///
     /// # Errors
     ///
-    /// [`Error::NotPrimaryContext`], and those of [`Gpu::on`].
+    /// Returns [`Error::NotPrimaryContext`], or an error of [`Gpu::on`].
     pub fn on_cust(stream: &'static Stream) -> Result<Self, Error> {
         // SAFETY: a static reference outlives everything.
         unsafe { Self::on_cust_unchecked(stream) }
     }
 
-    /// The device of `stream`, on that stream.
+    /// Creates an engine that runs on a cust stream with any lifetime.
     ///
     /// # Errors
     ///
-    /// As [`Gpu::on_cust`].
+    /// Returns the same errors as [`Gpu::on_cust`].
     ///
     /// # Safety
     ///
-    /// The stream, and the context it was made in, outlive the engine, its clones, and everything that holds
-    /// its [stream](Gpu::stream): cudarc's buffers and graphs do.
+    /// The stream and its context must outlive the engine, all clones of the engine, and everything that
+    /// holds the engine's [stream](Gpu::stream), such as cudarc buffers and graphs.
     pub unsafe fn on_cust_unchecked(stream: &Stream) -> Result<Self, Error> {
         if !driver::present() {
             return Err(Error::NoDriver);
@@ -97,13 +102,15 @@ impl Gpu {
         gpu
     }
 
-    /// Runs `work`, then waits until the calls on buffers that the scope borrowed are done. Only then can the
-    /// buffers be freed. It also waits if `work` fails or panics. It does not wait for work that is
-    /// enqueued after them.
+    /// Runs `work` in a scope that can borrow cust buffers, and waits for the calls on those buffers to
+    /// finish.
+    ///
+    /// The buffers cannot be freed before this method returns. It also waits if `work` fails or panics. It
+    /// does not wait for other work that was enqueued after those calls.
     ///
     /// # Errors
     ///
-    /// Those of `work`, or [`Error::Driver`] if the work it enqueued fails.
+    /// Returns the error of `work`, or [`Error::Driver`] if the enqueued GPU work fails.
     pub fn cust_scope<'env, R>(
         &self,
         work: impl for<'scope> FnOnce(&'scope Scope<'scope, 'env>) -> Result<R, Error>,
@@ -136,13 +143,13 @@ fn device_of(context: sys::CUcontext) -> Result<usize, Error> {
     Ok(found.unsigned_abs() as usize)
 }
 
-/// Borrows buffers until the work on them is done: see [`Gpu::cust_scope`].
+/// A scope that borrows cust buffers until the GPU work on them has finished. See [`Gpu::cust_scope`].
 ///
-/// What it borrows is for [`Request::run`](crate::Request::run) on the engine's stream: another stream is
-/// [`Error::WrongStream`], and a CUDA graph, for whose launches the scope does not wait,
-/// [`Error::Unsupported`].
+/// Use the borrowed buffers with [`Request::run`](crate::Request::run) on the engine's stream. Using them on
+/// another stream returns [`Error::WrongStream`]. Capturing them into a CUDA graph returns
+/// [`Error::Unsupported`], because the scope cannot wait for launches of the graph.
 ///
-/// Neither can a borrow outlive its scope nor a scope the buffers:
+/// The compiler ensures that a borrowed view cannot outlive its scope:
 ///
 /// ```compile_fail,E0521
 /// # fn escapes(gpu: &cluster_topk::Gpu, keys: &cust::memory::DeviceBuffer<f32>) {
@@ -153,6 +160,8 @@ fn device_of(context: sys::CUcontext) -> Result<usize, Error> {
 /// });
 /// # }
 /// ```
+///
+/// It also ensures that the buffers outlive the scope:
 ///
 /// ```compile_fail,E0597
 /// # fn too_short(gpu: &cluster_topk::Gpu, keys: cust::memory::DeviceBuffer<f32>) {
@@ -174,12 +183,12 @@ pub struct Scope<'scope, 'env: 'scope> {
 }
 
 impl<'scope, 'env> Scope<'scope, 'env> {
-    /// Borrows a buffer to be read.
+    /// Borrows a buffer as an input.
     pub fn read<T: DeviceCopy>(&'scope self, buffer: &'env DeviceBuffer<T>) -> View<'scope, T> {
         View { borrowed: self.borrow(buffer), elements: PhantomData }
     }
 
-    /// Borrows a buffer to be written, and read by later calls.
+    /// Borrows a buffer as an output. Later calls in the scope may also read it.
     pub fn write<T: DeviceCopy>(&'scope self, buffer: &'env mut DeviceBuffer<T>) -> ViewMut<'scope, T> {
         ViewMut { borrowed: self.borrow(buffer), elements: PhantomData }
     }
@@ -241,14 +250,14 @@ impl Borrowed<'_> {
     }
 }
 
-/// A buffer of cust's, borrowed by a [`Scope`] to be read.
+/// A cust buffer that a [`Scope`] has borrowed as an input.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'scope, T> {
     borrowed: Borrowed<'scope>,
     elements: PhantomData<&'scope [T]>,
 }
 
-/// A buffer of cust's, borrowed by a [`Scope`] to be written.
+/// A cust buffer that a [`Scope`] has borrowed as an output.
 #[derive(Debug)]
 pub struct ViewMut<'scope, T> {
     borrowed: Borrowed<'scope>,
@@ -261,7 +270,7 @@ const fn same_layout<T, U>() {
 }
 
 impl<'scope, T: Pod> View<'scope, T> {
-    /// The same bits as another type of the same size and alignment, such as `u16` as [`half::f16`].
+    /// Reinterprets the elements as a type of the same size and alignment, such as `u16` as [`half::f16`].
     #[must_use]
     pub fn cast<U: Pod>(self) -> View<'scope, U> {
         const { same_layout::<T, U>() }
@@ -270,7 +279,7 @@ impl<'scope, T: Pod> View<'scope, T> {
 }
 
 impl<'scope, T: Pod> ViewMut<'scope, T> {
-    /// As [`View::cast`].
+    /// Reinterprets the elements as a type of the same size and alignment. See [`View::cast`].
     #[must_use]
     pub fn cast<U: Pod>(self) -> ViewMut<'scope, U> {
         const { same_layout::<T, U>() }
@@ -311,13 +320,13 @@ impl<'a, T: Copy + 'a> Output<'a> for &'a mut ViewMut<'_, T> {
 }
 
 impl<'a, T: DeviceCopy> DeviceView<'a, T> {
-    /// A buffer of cust's, or a slice of one.
+    /// Creates a view of a cust buffer or slice.
     ///
     /// # Safety
     ///
-    /// As [`from_raw`](DeviceView::from_raw): the slice lies in memory of the device that the engine runs on,
-    /// and nobody frees or writes it until the work of every call that the view was given to has
-    /// completed on the engine's stream. The borrow does not ensure that.
+    /// The conditions of [`from_raw`](DeviceView::from_raw) apply. The slice must be in the memory of the
+    /// engine's device, and must not be freed or written until every call that uses the view has completed on
+    /// the engine's stream. The borrow alone does not guarantee this.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a DeviceSlice<T>) -> Self {
         // SAFETY: the slice's elements are initialised and aligned, by cust's own contract; the rest the
@@ -327,13 +336,13 @@ impl<'a, T: DeviceCopy> DeviceView<'a, T> {
 }
 
 impl<'a, T: DeviceCopy> DeviceViewMut<'a, T> {
-    /// A buffer of cust's, or a slice of one.
+    /// Creates a mutable view of a cust buffer or slice.
     ///
     /// # Safety
     ///
-    /// As [`from_raw`](DeviceViewMut::from_raw): the slice lies in memory of the device that the engine runs
-    /// on, and nobody else frees, reads or writes it until the call's work on the engine's stream has
-    /// completed. The borrow does not ensure that.
+    /// The conditions of [`from_raw`](DeviceViewMut::from_raw) apply. The slice must be in the memory of the
+    /// engine's device, and nothing else may free, read or write it until the call has completed on the
+    /// engine's stream. The borrow alone does not guarantee this.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a mut DeviceSlice<T>) -> Self {
         // SAFETY: as for a shared view.

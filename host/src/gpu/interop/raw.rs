@@ -7,26 +7,27 @@ use core::ffi::c_void;
 use cudarc::driver::sys::CUstream;
 
 impl Gpu {
-    /// Device `ordinal`, on a stream that was made elsewhere: a `CUstream` of the driver, which is also a
-    /// `cudaStream_t` of the runtime.
+    /// Creates an engine on device `ordinal` that runs on a raw `CUstream` or `cudaStream_t` from another
+    /// library.
     ///
-    /// Null is the device's default stream, which PyTorch uses unless told otherwise. The engine never
-    /// destroys the stream. Make the engine once and keep it: it holds the loaded kernels.
-    /// [`manual::interop`](crate::manual::interop) has an example.
+    /// A null pointer means the device's default stream, which is also PyTorch's default. The engine never
+    /// destroys the stream. Create the engine once and reuse it, because it holds the loaded kernels. See
+    /// [`manual::interop`](crate::manual::interop) for an example.
     ///
-    /// The device's primary context is current on the calling thread afterwards, as after `cudaSetDevice`,
-    /// and after each call.
+    /// Like `cudaSetDevice`, this function makes the device's primary context current on the calling thread.
+    /// So does every call that runs on the engine.
     ///
     /// # Errors
     ///
-    /// [`Error::NotPrimaryContext`] if the stream belongs to another device, or to another context than the
-    /// device's primary one; [`Error::PerThreadStream`] for `cudaStreamPerThread`; and those of
-    /// [`Gpu::new`].
+    /// Returns [`Error::NotPrimaryContext`] if the stream belongs to a different device, or to a context
+    /// other than the primary one. Returns [`Error::PerThreadStream`] for `cudaStreamPerThread`. It can also
+    /// return the errors of [`Gpu::new`].
     ///
     /// # Safety
     ///
-    /// `stream` is null or the handle of a stream that is not destroyed before the engine, its clones, and
-    /// everything that holds its [stream](Gpu::stream) are dropped: cudarc's buffers and graphs do.
+    /// `stream` must be null or a valid stream handle. The stream must outlive the engine, all clones of the
+    /// engine, and everything that holds the engine's [stream](Gpu::stream), such as cudarc buffers and
+    /// graphs.
     pub unsafe fn on_raw(ordinal: usize, stream: *mut c_void) -> Result<Self, Error> {
         let stream: CUstream = stream.cast();
         // Also what the driver takes the default stream of.

@@ -6,44 +6,44 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Why a table was not loaded or saved. The file is as it was.
+/// An error from loading or saving a tuning table. The file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TableError {
-    /// The system refused.
+    /// The file could not be read or written.
     #[error("the tuning table {} cannot be read or written: {source}", path.display())]
     Io {
-        /// The file.
+        /// The path of the table.
         path: PathBuf,
-        /// The system's answer.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file is no table.
+    /// The file is not a valid tuning table.
     #[error("the tuning table {} is damaged: {reason}; delete it and tune again", path.display())]
     Damaged {
-        /// The file.
+        /// The path of the table.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         reason: String,
     },
-    /// A later library has written it.
+    /// The file was written by a newer version of this library.
     #[error("the tuning table {} has version {found}, and this library reads versions up to {supported}", path.display())]
     NewerVersion {
-        /// The file.
+        /// The path of the table.
         path: PathBuf,
-        /// Its version.
+        /// The format version of the file.
         found: u64,
-        /// The newest that this library reads.
+        /// The newest format version that this library can read.
         supported: u64,
     },
 }
 
 impl Table {
-    /// Reads a file that [`save`](Self::save) has written. An empty file is an empty table.
+    /// Loads a table that was written by [`save`](Self::save). An empty file gives an empty table.
     ///
     /// # Errors
     ///
-    /// [`TableError`]; a missing file is [`TableError::Io`].
+    /// Returns a [`TableError`]. A missing file is reported as [`TableError::Io`].
     pub fn load(path: impl AsRef<Path>) -> Result<Self, TableError> {
         let path = path.as_ref().to_owned();
         let bytes = match fs::read(&path) {
@@ -56,16 +56,18 @@ impl Table {
         })
     }
 
-    /// Adds the entries to those of a file, which is made if it is missing. Of two for the same class, GPU
-    /// and device code, this table's stays. If the file has them all, nothing is written.
+    /// Merges this table into the file at `path`, and creates the file if it does not exist.
     ///
-    /// Several processes may save to one file, and read it meanwhile: writers take turns by a lock on
-    /// `PATH.lock`, and replace the file in one step by `PATH.next`. It keeps its permissions.
+    /// If the file already has an entry for the same class, GPU and kernel build, this table's entry replaces
+    /// it. If the file already contains all entries, nothing is written.
+    ///
+    /// Several processes may save and load the same file concurrently. Each writer locks `PATH.lock`, writes
+    /// `PATH.next`, and then atomically renames that file to `PATH`. The file keeps its permissions.
     ///
     /// # Errors
     ///
-    /// [`TableError`], which also names one of those two files if it is in the way. A file that cannot be
-    /// loaded is not replaced.
+    /// Returns a [`TableError`], which names the lock file or the temporary file if the problem is with one
+    /// of those. An existing file that cannot be loaded is never overwritten.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), TableError> {
         // A link is followed, and not replaced.
         let path = &fs::canonicalize(&path).unwrap_or_else(|_| path.as_ref().to_owned());

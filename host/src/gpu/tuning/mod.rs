@@ -1,8 +1,9 @@
-//! Choosing the launch by measuring it on the GPU at hand, in place of the planner's estimates.
+//! Autotuning, which chooses launches by timing them on your GPU instead of relying on the planner's
+//! estimates.
 //!
-//! [`Request::tune`](crate::Request::tune) times the launches that can serve a request, and returns a
-//! [`Report`]. A [`Table`] keeps the winners of such reports, each for a *class* of calls. An engine that
-//! [has the table](crate::Gpu::with_tuning) takes the winner for every call of that class.
+//! [`Request::tune`](crate::Request::tune) times the launches that support a request, and returns a
+//! [`Report`]. A [`Table`] stores the winner of each report for a whole *class* of similar calls. An engine
+//! that [has the table](crate::Gpu::with_tuning) then uses the winner for every call in that class.
 //!
 //! ```no_run
 //! use cluster_topk::{Gpu, prelude::*, tuning::Table};
@@ -22,21 +23,28 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A class has one width of keys, order of the output, kind of options and path through the serving kernel;
-//! and ranges of the rows, their length and `k`, each from one power of two to the next. A winner has been
-//! no slower than the planner's choice at the ends of these ranges. Where nothing has won, the planner goes
-//! on deciding. [`SortedByIndex`](crate::requirement::SortedByIndex) is an order of its own: tune with the
-//! environment that will make the calls.
+//! Every launch satisfies the contract, so tuning never changes a result that the contract determines.
 //!
-//! A winner binds its class whatever the lengths on the device are. A graph for long contexts mostly gets
-//! short rows, so tune such a call with long and with short rows, and insert [both reports](Report::and) as
-//! one.
+//! # Classes
 //!
-//! An entry counts only on the same model of GPU with the same device code. Otherwise, or if its launch
-//! cannot serve a call, lacks its workspace or is subject to a
-//! [limit on cooperative kernels](crate::Gpu::with_max_cooperative_multiprocessors), the planner chooses,
-//! and [`Plan::reason`](crate::Plan::reason) says so. Every launch keeps the contract, so a table changes no
-//! result that the contract pins.
+//! Two calls are in the same class if they have the same key size, output order, kinds of options, and path
+//! through the serving kernel. Their number of rows, row length and `k` must also fall between the same
+//! consecutive powers of two. [`SortedByIndex`](crate::requirement::SortedByIndex) counts as a separate
+//! output order, so tune with the same environment that will make the real calls.
+//!
+//! A launch can only win if it is also no slower than the planner's choice at the ends of the class's ranges.
+//! If no launch wins, the planner keeps choosing for that class.
+//!
+//! The winner is used for the whole class, whatever the actual lengths in device memory are. For example, a
+//! CUDA graph that was captured for long contexts mostly gets short rows. Tune such a call once with long
+//! rows and once with short rows, [combine the two reports](Report::and), and insert the result.
+//!
+//! # When an entry is ignored
+//!
+//! An entry only applies to the GPU model and the build of the kernels with which it was measured. It is also
+//! ignored if its launch does not support the call, needs a larger workspace, or is affected by a
+//! [limit on cooperative kernels](crate::Gpu::with_max_cooperative_multiprocessors). In these cases the
+//! planner chooses the launch, and [`Plan::reason`](crate::Plan::reason) says why.
 
 // `request.rs` has the entry points. They have `measure` check and time the variants, which gives a `report`.
 // A `table` keeps the winner of each `class`, `file` and `json` store it, and `tuned` answers an engine's

@@ -8,7 +8,7 @@ const MARGIN: f64 = 0.97;
 /// Up to this multiple of the planner's time a launch counts as no slower.
 const NOISE: f64 = 1.01;
 
-/// The launches that can serve a request, and what became of each. It is printed as a table.
+/// The result of tuning a request, with one trial for each candidate launch. It prints as a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// None if the winner is not one for the whole class.
@@ -19,37 +19,39 @@ pub struct Report {
     pub(super) has_untimed_end: bool,
 }
 
-/// One launch of a [`Report`].
+/// The result for one candidate launch in a [`Report`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Trial {
-    /// Its name, such as `serving-cluster-t512-w4`.
+    /// The name of the launch, such as `serving-cluster-t512-w4`.
     pub name: String,
-    /// What the planner expects, in microseconds.
+    /// The planner's estimate of the time, in microseconds.
     pub estimate: f64,
-    /// What was found.
+    /// The measured times, or the reason why there are none.
     pub outcome: Outcome,
-    /// Why it cannot win in spite of its time: most often it is slower than the planner's choice at an end
-    /// of the class.
+    /// The reason why this launch cannot win regardless of its time, if there is one. Usually it was slower
+    /// than the planner's choice at one end of the class's ranges.
     pub objection: Option<String>,
 }
 
-/// What became of a [`Trial`].
+/// The outcome of a [`Trial`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Its result is right. These are the microseconds of a call, in two rounds.
+    /// The launch gave a correct result. The values are the time per call in each of two rounds, in
+    /// microseconds.
     Timed([f64; 2]),
-    /// Its result is no valid top-k. The kernel has a fault, unless the inputs changed meanwhile.
+    /// The launch did not return a valid top-k. This is a bug in the kernel, unless the inputs changed during
+    /// tuning.
     Wrong,
-    /// The driver could not compile it, or had no memory for its workspace.
+    /// The driver could not compile the kernel, or could not allocate its workspace.
     Failed(String),
-    /// The time limit came first.
+    /// The time limit expired before the launch was tried.
     NotReached,
 }
 
 impl Trial {
-    /// The mean of its two times, if it has them.
+    /// Returns the mean time of the two rounds, or `None` if the launch was not timed.
     #[must_use]
     pub fn microseconds(&self) -> Option<f64> {
         self.rounds().map(|[first, second]| first.midpoint(second))
@@ -67,22 +69,25 @@ impl Trial {
 }
 
 impl Report {
-    /// The planner's choice first, then the others in the order of their estimates. None for a request
-    /// without items.
+    /// Returns all trials, starting with the planner's choice and then in order of estimated time.
+    ///
+    /// The list is empty if the request selects no items.
     #[must_use]
     pub fn trials(&self) -> &[Trial] {
         &self.trials
     }
 
-    /// The planner's choice.
+    /// Returns the trial of the launch that the planner would choose.
     #[must_use]
     pub fn planned(&self) -> Option<&Trial> {
         self.trials.first()
     }
 
-    /// The fastest of the launches that took 3 % less time than the planner's choice in both rounds, and have
-    /// no [objection](Trial::objection). If there is none, the planner's choice. If the result of that is
-    /// wrong, the fastest whose result is right.
+    /// Returns the launch that should be used.
+    ///
+    /// This is the fastest launch that beat the planner's choice by at least 3% in both rounds and has no
+    /// [objection](Trial::objection). If there is no such launch, it is the planner's choice. If the
+    /// planner's choice gave a wrong result, it is the fastest launch with a correct result.
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
@@ -115,10 +120,13 @@ impl Report {
         }
     }
 
-    /// One report for two inputs of the same request, such as full rows and mixed lengths. Its times are the
-    /// geometric means of theirs, and a launch has one only if it has both. A launch that is slower than the
-    /// planner's choice on either, is wrong or fails has lost, even if the other did not reach it. None if
-    /// the requests differ in their class or in the planner's choice.
+    /// Combines the reports for two inputs to the same request, such as full rows and rows of mixed lengths.
+    ///
+    /// The combined times are geometric means, and a launch only has a time if it was timed on both inputs. A
+    /// launch cannot win if it was slower than the planner's choice, gave a wrong result, or failed on either
+    /// input, even if it was not tried on the other input.
+    ///
+    /// Returns `None` if the two requests differ in their class or in the planner's choice.
     #[must_use]
     pub fn and(&self, other: &Self) -> Option<Self> {
         if self.scope != other.scope || self.planned()?.name != other.planned()?.name {

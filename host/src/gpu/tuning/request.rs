@@ -12,11 +12,13 @@ use cluster_topk_abi::plan::Variant;
 use std::time::Duration;
 
 impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemory, S, O> {
-    /// [`tune_within`](Self::tune_within) 30 seconds. [`tuning`](crate::tuning) has an example.
+    /// Tunes the request with a time limit of 30 seconds.
+    ///
+    /// See [`tune_within`](Self::tune_within) for details, and [`tuning`](crate::tuning) for an example.
     ///
     /// # Errors
     ///
-    /// The same.
+    /// Returns the same errors as `tune_within`.
     pub fn tune<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<Report, Error>
     where
         R: Requirements,
@@ -27,27 +29,36 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         self.tune_within(env, Duration::from_secs(30))
     }
 
-    /// Times the launches that can serve this request, on its own keys and lengths, as a CUDA graph replays
-    /// them. Then it runs the winner, so the outputs hold the result. It waits for the GPU, which should
-    /// have no other work, and the keys must not change meanwhile.
+    /// Times every launch that supports this request, and reports which one is fastest.
     ///
-    /// The planner's choice comes first, and the others in the order of their estimates. None is begun after
-    /// `limit`. If the engine's table has an entry for which
-    /// the time ran out, only its winner and the launches that were not reached compete.
+    /// The launches are timed as CUDA graph replays, on the request's own keys and lengths. The winner then
+    /// runs once more, so the outputs hold the result. This method blocks until it is done. The GPU should be
+    /// otherwise idle, and the keys must not change during the call.
     ///
-    /// The host checks that each launch writes a valid top-k, and one that does not is reported and dropped.
-    /// Of a request with more than 2^24 keys or 2^18 items it checks evenly spaced segments. The launches
-    /// that are no slower than the planner's choice are then timed at the ends of the request's class,
-    /// whatever the limit.
+    /// Tuning does not change the engine. To use the result, insert the report into a
+    /// [`Table`](crate::tuning::Table), and pass the table to [`Gpu::with_tuning`].
     ///
-    /// The tuner allocates a workspace, a copy of the outputs, up to 4 GiB for copies of the keys, and calls
-    /// of up to four times the size for the ends. If the request has a [workspace](Self::workspace), only
-    /// launches that need no more compete. The engine stays as it is: give the report to a
-    /// [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
+    /// # Procedure
+    ///
+    /// The planner's choice is timed first, followed by the other launches in order of estimated time. No new
+    /// launch is started after `limit` has expired. If the engine's table has an entry whose tuning ran out
+    /// of time, tuning resumes with that entry's winner and the launches that were not tried.
+    ///
+    /// The host verifies that each launch returns a valid top-k, and reports and drops any launch that does
+    /// not. For requests with more than 2^24 keys or 2^18 items, it only verifies evenly spaced segments. The
+    /// launches that are no slower than the planner's choice are then also timed at the ends of the class's
+    /// ranges, even if the limit has expired.
+    ///
+    /// # Memory
+    ///
+    /// The tuner allocates a workspace, a copy of the outputs, and up to 4 GiB for copies of the keys. To
+    /// time the ends of the ranges, it also allocates buffers for calls of up to four times the size. If the
+    /// request has a [workspace](Self::workspace), only launches that fit in it are considered.
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run), except those about the workspace; [`Error::Capturing`] during a capture.
+    /// Returns the errors of [`run`](Self::run), except for errors about the workspace. Returns
+    /// [`Error::Capturing`] if the stream is being captured.
     pub fn tune_within<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>, limit: Duration) -> Result<Report, Error>
     where
         R: Requirements,
@@ -77,12 +88,15 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().tune(self.call, &Self::spec(env), limit, rivals)
     }
 
-    /// Whether the engine's [table](crate::tuning) has an entry for the class of this request, from this GPU
-    /// and device code, for which the time did not run out.
+    /// Returns whether the engine's [table](crate::tuning) has a complete entry for the class of this
+    /// request.
+    ///
+    /// The entry must come from the same GPU model and kernel build, and its tuning must not have run out of
+    /// time.
     ///
     /// # Errors
     ///
-    /// Those of [`plan`](Self::plan).
+    /// Returns the same errors as [`plan`](Self::plan).
     pub fn is_tuned<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<bool, Error>
     where
         R: Requirements,

@@ -2,8 +2,9 @@
 
 use super::{Class, Report};
 
-/// The launch that was the fastest for each class of calls, on any number of GPU models. [The module](super)
-/// has an example.
+/// A tuning table, which stores the fastest launch for each class of calls.
+///
+/// One table can hold entries for several GPU models. See the [module documentation](super) for an example.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     pub(super) entries: Vec<Entry>,
@@ -32,17 +33,19 @@ pub(super) struct Entry {
 }
 
 impl Table {
-    /// An empty table.
+    /// Creates an empty table.
     #[must_use]
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
 
-    /// Keeps the [winner](Report::winner) of a report, in place of an earlier one for the same class, GPU and
-    /// device code. If that is the planner's choice, the entry leaves the calls of its class to the planner,
-    /// unless the time ran out before the earlier winner was tried.
+    /// Stores the [winner](Report::winner) of a report, replacing any entry for the same class, GPU and
+    /// kernel build.
     ///
-    /// A report without a winner, or of an environment with a forced backend, changes nothing.
+    /// If the winner is the planner's own choice, the entry lets the planner decide for each call in the
+    /// class. However, an earlier winner is kept if the time ran out before it could be tried again.
+    ///
+    /// A report is ignored if it has no winner, or if it was made with a forced backend.
     pub fn insert(&mut self, report: &Report) {
         let (Some(scope), Some(winner)) = (&report.scope, report.winner()) else { return };
         let beats_planner = Some(winner) != report.planned();
@@ -64,13 +67,13 @@ impl Table {
         *earlier = new;
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the table has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()

@@ -27,7 +27,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         gpu.search(kernels, [rows, length], self.rule.bisects::<K>(length, max_k))
     }
 
-    /// [`Job::plan`](crate::Job::plan).
+    /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
         let shape @ Shape { rows, length, max_k, pitch, .. } = self.checked()?;
         let of_gpu = self.search(&env.engine, shape).describe(&env.engine);
@@ -35,23 +35,27 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         Ok(plan_of_search::<K>(of_gpu, [rows, length, max_k, pitch], reason))
     }
 
-    /// [`Job::prepare`](crate::Job::prepare). It prepares all calls with logits of this size.
+    /// Loads the kernels for all filtering calls on logits of this size. See
+    /// [`Job::prepare`](crate::Job::prepare).
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         self.search(&env.engine, self.checked()?).prepare(&env.engine)
     }
 
-    /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in
-    /// host memory that the host can tell, and writes no output then.
+    /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
+    ///
+    /// It returns the same errors as on host memory, as far as the host can detect them. No output is written
+    /// in that case.
     pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
         unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
     }
 
+    /// Records the call into the CUDA graph that is being captured. See
     /// [`Job::capture`](crate::Job::capture).
     ///
     /// # Safety
     ///
-    /// That of [`Request::capture`](crate::Request::capture).
+    /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }

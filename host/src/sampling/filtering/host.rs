@@ -41,12 +41,13 @@ macro_rules! with_candidates {
 }
 
 impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
-    /// not sorted.
+    /// Returns the [plan](crate::Request::plan) for selecting the candidates.
+    ///
+    /// If the call does not sort its candidates, this is the plan for selecting the most likely token.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
         let best = in_default_float_mode(|| {
@@ -55,12 +56,12 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         with_candidates!(self, shape, all => best.plan(&env.engine, all))
     }
 
-    /// Selects on the engine of `env`, and filters on the CPU.
+    /// Selects the candidates on the engine of `env`, and filters the logits on the CPU.
     ///
     /// # Errors
     ///
-    /// Those of [`Sampling::run`](crate::sampling::Sampling::run), and [`Error::PitchTooSmall`]. Nothing is
-    /// written then.
+    /// Returns [`Error::PitchTooSmall`], or an error of [`Sampling::run`](crate::sampling::Sampling::run). No
+    /// output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         in_default_float_mode(|| self.run_on(&env.engine))
     }

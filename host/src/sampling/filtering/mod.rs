@@ -14,12 +14,11 @@ use crate::segments::IntoSegments;
 use crate::table::{Mask, Stated};
 use crate::validate::{long_enough, pitched_rows};
 
-/// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in
-/// [`sample`](super::sample).
+/// Applies top-k, min-p and top-p to each row of `logits`, and sets the logits of removed tokens to −∞.
 ///
-/// `logits` and `k` are as there, so a `k` of 0 turns top-k off. Survivors keep their bits: the
-/// temperature counts for min-p and top-p only. NaNs become −∞. No vocabulary is sorted. A GPU takes one
-/// launch, and no workspace.
+/// The result is written to `filtered_out`. It keeps exactly the tokens that would [survive](super) in
+/// [`sample`](super::sample). `logits` and `k` have the same meaning as in `sample`, so a `k` of 0 disables
+/// top-k.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -32,6 +31,11 @@ use crate::validate::{long_enough, pitched_rows};
 /// assert_eq!(filtered, [gone, 4.0, 3.0, 3.0]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
+///
+/// Surviving logits are copied bit for bit. The temperature only affects which tokens min-p and top-p keep,
+/// and is not applied to the output. NaNs become −∞.
+///
+/// The call never sorts the whole vocabulary. On a GPU it takes one launch and needs no workspace.
 pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -41,7 +45,7 @@ pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     Filtering { logits, mask: None, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
 }
 
-/// [`filter_logits`] for an array of the `shape` `[rows, length]` that is its own output.
+/// Filters logits like [`filter_logits`], but overwrites the input. `shape` is `[rows, length]`.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -68,9 +72,9 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
     }
 }
 
-/// Logits to be filtered, by `run`. Made by [`filter_logits`] or [`filter_logits_in_place`].
+/// A filtering call that is ready to `run`. Returned by [`filter_logits`] and [`filter_logits_in_place`].
 ///
-/// The environment, and parameters outside their ranges, count as they do for [`Sampling`](super::Sampling).
+/// It treats the environment and invalid parameters in the same way as [`Sampling`](super::Sampling).
 #[must_use = "nothing is filtered before `run`"]
 pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
     logits: Rows<'i, K, M>,
@@ -93,7 +97,7 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
-    /// Lets only the tokens whose bit is set survive. It applies before all filters.
+    /// Removes the tokens whose bit is not set in `mask`, before any other filter is applied.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*, sampling::filter_logits};
@@ -107,40 +111,46 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
         Self { mask: Some(mask), ..self }
     }
 
-    /// As [`Sampling::temperature`](super::Sampling::temperature). A greedy row keeps one token, whatever
-    /// ties with it.
+    /// Sets the temperature that min-p and top-p use. See
+    /// [`Sampling::temperature`](super::Sampling::temperature).
+    ///
+    /// A temperature of 0 keeps exactly one token, even if other tokens tie with it.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// As [`Sampling::min_p`](super::Sampling::min_p).
+    /// Sets the min-p threshold. See [`Sampling::min_p`](super::Sampling::min_p).
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// As [`Sampling::top_p`](super::Sampling::top_p).
+    /// Sets the top-p threshold. See [`Sampling::top_p`](super::Sampling::top_p).
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// As [`Sampling::top_p_among`](super::Sampling::top_p_among).
+    /// Chooses the distribution to which top-p applies. See
+    /// [`Sampling::top_p_among`](super::Sampling::top_p_among).
     pub fn top_p_among(self, among: Among) -> Self {
         Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
     }
 
-    /// Lets top-k keep every token whose logit equals the k-th. Top-p may still end among equal ones, and
-    /// then keeps the smaller tokens.
+    /// Makes top-k keep every token whose logit equals the k-th largest logit.
+    ///
+    /// Top-p can still cut through a group of equal logits. It then keeps the tokens with the smaller
+    /// indices.
     pub fn keep_ties(self) -> Self {
         Self { keeps_ties: true, ..self }
     }
 
-    /// The distance between the rows of the output, in elements: at least their length, the default. What
-    /// lies between them stays as it is.
+    /// Sets the row stride of the output, in elements.
+    ///
+    /// The default and the minimum is the row length. Elements between the rows are left unchanged.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }
 
-    /// Ignores a [workspace](crate::Job::workspace): a filter needs none.
+    /// Accepts a [workspace](crate::Job::workspace) and ignores it, because filtering needs none.
     pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         self
     }

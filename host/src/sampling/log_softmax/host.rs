@@ -20,11 +20,11 @@ job!(
 );
 
 impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection.
+    /// Returns the [plan](crate::Request::plan) for selecting the top `k` tokens.
     ///
     /// # Errors
     ///
-    /// Those of `run`.
+    /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let [rows, _] = self.checked()?;
         in_default_float_mode(|| self.temperature.check_each(TEMPERATURES, rows))?;
@@ -32,12 +32,12 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
         env.engine.plan(&self.candidates.shortened().tokens(self.k, &mut tokens[..]), &SPEC)
     }
 
-    /// Selects on the engine of `env`, and adds up the rows on the CPU.
+    /// Selects the top `k` tokens on the engine of `env`, and computes their log-probabilities on the CPU.
     ///
     /// # Errors
     ///
-    /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). Nothing is
-    /// written then.
+    /// Returns [`Error::NotRows`], [`Error::BadParameter`], or an error of
+    /// [`Request::run`](crate::Request::run). No output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         in_default_float_mode(|| self.run_on(&env.engine))
     }

@@ -22,10 +22,11 @@ use crate::table::{Mask, Stated};
 use crate::validate::filters::TEMPERATURES;
 use crate::validate::{known_k, long_enough};
 
-/// Writes the `k` largest log-probabilities of each row of `logits`, the largest first, and their indices.
+/// Computes the `k` largest log-probabilities of each row of `logits`, and their indices.
 ///
-/// It gives what a log-softmax followed by a selection would, but writes no log-probability that is not asked
-/// for. `logits` are as for [`sample`](super::sample). A row of each output has `k` elements.
+/// This is equivalent to a log-softmax followed by a top-k, but it never writes the full log-softmax to
+/// memory. `logits` has the same form as in [`sample`](super::sample). Each output row has `k` elements, with
+/// the most likely token first.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -42,19 +43,20 @@ use crate::validate::{known_k, long_enough};
 ///
 /// # Special values
 ///
-/// The rules are those of [a draw](super). Equal logits go by the smaller index.
+/// Special values are treated as in [sampling](super), and ties go to the smaller index.
 ///
-/// | a row with | gives |
+/// | case | result |
 /// | --- | --- |
-/// | −∞ or NaN | these tokens have the probability 0, and are not returned |
-/// | fewer than `k` other tokens | −∞ and the index −1, which has all bits set, in the remaining places |
-/// | no other token | also the log-sum-exp −∞ |
-/// | +∞ | these tokens share all probability. The others have −∞, and the log-sum-exp is +∞ |
+/// | a logit is −∞ or NaN | the token has probability 0, and is not returned |
+/// | fewer than `k` tokens remain | the row is padded with −∞ and the index −1 (all bits set) |
+/// | no token remains | the whole row is padding, and the log-sum-exp is −∞ |
+/// | some logits are +∞ | those tokens share all the probability. The other tokens get −∞, and the log-sum-exp is +∞ |
 ///
 /// # Accuracy
 ///
-/// For rows of up to 2^26 logits, each result is within 2e-6 of the exact value, plus its own rounding to `f32`.
-/// It does not depend on the batch, the launch or the number of threads. The last bit may differ between engines.
+/// For rows of up to 2^26 logits, each result is within 2e-6 of the exact value, plus the error of rounding
+/// the result to `f32`. Results do not depend on the batch, the launch configuration or the number of
+/// threads. The last bit may differ between the CPU and a GPU.
 pub fn log_softmax_topk<'i, 'o, G: IntoSegments<'i, Key: Logit>, I: Index>(
     logits: G,
     k: usize,
@@ -72,10 +74,10 @@ pub fn log_softmax_topk<'i, 'o, G: IntoSegments<'i, Key: Logit>, I: Index>(
     }
 }
 
-/// Log-probabilities to be computed, by `run`. Made by [`log_softmax_topk`].
+/// A [`log_softmax_topk`] call that is ready to `run`.
 ///
-/// The environment, and a temperature outside its range, count as they do for [`Sampling`](super::Sampling). The
-/// plan is that of the selection.
+/// It treats the environment and an invalid temperature in the same way as [`Sampling`](super::Sampling). Its
+/// plan describes the selection of the top `k` tokens.
 #[must_use = "nothing is computed before `run`"]
 pub struct LogSoftmaxTopK<'i, 'o, K: Logit, I: Index, M: Memory> {
     candidates: Candidates<'i, K, M>,
@@ -88,27 +90,30 @@ pub struct LogSoftmaxTopK<'i, 'o, K: Logit, I: Index, M: Memory> {
 }
 
 impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
-    /// Allows only the tokens whose bit is set. The others have the probability 0.
+    /// Allows only the tokens whose bit is set in `mask`. All other tokens get probability 0.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.candidates.mask = Some(mask);
         self
     }
 
-    /// Divides the logits by a number from 0 to +∞; by default 1. Both ends give the limit: at 0 the tokens with
-    /// the largest logit share all probability, and at +∞ all tokens are equally likely. The tokens are in the
-    /// order of their logits at any temperature.
+    /// Sets the temperature, by which the logits are divided. It ranges from 0 to +∞, and defaults to 1.
+    ///
+    /// At 0, the tokens with the largest logit share all the probability. At +∞, all tokens are equally
+    /// likely. At any temperature, the returned tokens are ordered by their logits.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { temperature: temperature.into_parameter(), ..self }
     }
 
-    /// Also writes the log-sum-exp of each row, after mask and temperature. The log-probability of any token is
-    /// its logit divided by the temperature, minus this number.
+    /// Also writes the log-sum-exp of each row, after the mask and the temperature have been applied.
+    ///
+    /// With it you can compute the log-probability of any allowed token, as
+    /// `logit / temperature - log_sum_exp`.
     pub fn log_sum_exps(self, out: impl Output<'o, Elem = f32, Memory = M>) -> Self {
         Self { log_sum_exps: Some(out.into_view_mut()), ..self }
     }
 
-    /// Provides the workspace of the selection, as [`Request::workspace`](crate::Request::workspace) does. Buffers
-    /// in host memory need none.
+    /// Provides scratch memory for the selection, like [`Request::workspace`](crate::Request::workspace).
+    /// Calls on host memory need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

@@ -28,18 +28,19 @@ use std::time::{Duration, Instant};
 /// abort spoils the calls under way.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// What ranks that shall be connected have in common. One rank makes it, and sends it to the others: it is
-/// plain data.
+/// An NCCL unique id, which identifies a group of ranks.
+///
+/// One rank creates the id and sends it to the other ranks. It is plain data, so you can send it as bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub struct NcclId([u8; 128]);
 
 impl NcclId {
-    /// A new one.
+    /// Creates a new unique id.
     ///
     /// # Errors
     ///
-    /// [`ShardError::NoNccl`], [`ShardError::NcclTooOld`] or [`ShardError::Nccl`].
+    /// Returns [`ShardError::NoNccl`], [`ShardError::NcclTooOld`] or [`ShardError::Nccl`].
     pub fn new() -> Result<Self, Error> {
         let nccl = Functions::get()?;
         let mut id = Self([0; 128]);
@@ -50,8 +51,9 @@ impl NcclId {
     }
 }
 
-/// A rank that NCCL connects with the others: one for each GPU, in one process or in several (feature
-/// `nccl`).
+/// An NCCL communicator for one rank. Requires the `nccl` feature.
+///
+/// There is one rank per GPU. The ranks may be in one process or in several.
 ///
 /// ```no_run
 /// use cluster_topk::sharded::{Nccl, NcclId, Place, Sharded};
@@ -79,11 +81,13 @@ impl NcclId {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Everything is enqueued on the stream of the engine that the communicator was made for. If another rank
-/// fails, that stream stands still until the communicator is aborted. [`wait`](Self::wait) does that when
-/// NCCL reports the failure or the time limit has passed. Dropping a communicator waits in the same way, for
-/// ten minutes if it has no time limit. One that was captured is freed when its graphs are gone; a process
-/// that exits waits up to five seconds for that.
+/// All work is enqueued on the stream of the engine for which the communicator was created. If another rank
+/// fails, that stream hangs until the communicator is aborted. [`wait`](Self::wait) aborts it when NCCL
+/// reports the failure or when the time limit expires. Dropping the communicator waits in the same way, for
+/// up to ten minutes if it has no time limit.
+///
+/// A communicator that was captured into CUDA graphs is only freed after those graphs have been destroyed. At
+/// exit, the process waits up to five seconds for this.
 #[derive(Debug)]
 pub struct Nccl {
     /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of
@@ -105,26 +109,28 @@ pub struct Nccl {
 unsafe impl Send for Nccl {}
 
 impl Nccl {
-    /// Connects this rank with the others. Every rank calls this, with the same `id`; it waits for the others
-    /// without a time limit.
+    /// Connects this rank to the other ranks.
+    ///
+    /// Every rank must call this with the same `id`. It blocks until all ranks have connected, without a time
+    /// limit.
     ///
     /// # Errors
     ///
-    /// [`ShardError::NoSuchRank`], [`ShardError::NoNccl`], [`ShardError::NcclTooOld`], or
-    /// [`ShardError::Nccl`], for example where two ranks have the same GPU.
+    /// Returns [`ShardError::NoSuchRank`], [`ShardError::NoNccl`], [`ShardError::NcclTooOld`], or
+    /// [`ShardError::Nccl`], for example if two ranks use the same GPU.
     pub fn new(gpu: &Gpu, place: Place, id: NcclId) -> Result<Self, Error> {
         Self::connect(gpu, place, id, None)
     }
 
-    /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs
-    /// NCCL 2.14.
+    /// Connects this rank like [`new`](Self::new), but with a timeout. Requires NCCL 2.14 or newer.
     ///
-    /// The limit costs a thread of NCCL for each collective. With `NCCL_COMM_BLOCKING=1` in the environment,
-    /// NCCL waits without a limit while the ranks connect.
+    /// `limit` applies to every wait for other ranks, both while connecting and in later calls. With a time
+    /// limit, NCCL uses an extra thread for each collective. If the environment variable
+    /// `NCCL_COMM_BLOCKING=1` is set, NCCL ignores the limit while the ranks connect.
     ///
     /// # Errors
     ///
-    /// Those of [`new`](Self::new), and [`ShardError::TimedOut`].
+    /// Returns [`ShardError::TimedOut`], or an error of [`new`](Self::new).
     pub fn with_time_limit(gpu: &Gpu, place: Place, id: NcclId, limit: Duration) -> Result<Self, Error> {
         Self::connect(gpu, place, id, Some(limit))
     }
@@ -156,12 +162,15 @@ impl Nccl {
         Ok(new)
     }
 
-    /// Waits until the engine's stream has done all its work. After an error the communicator is aborted.
+    /// Waits until the engine's stream has finished all its work, and aborts the communicator on failure.
     ///
     /// # Errors
     ///
-    /// [`ShardError::Nccl`] if NCCL reports a failure, of another rank for example; [`ShardError::TimedOut`];
-    /// [`ShardError::OutOfStep`] after an abort; [`Error::Driver`]. [`Error::Capturing`] aborts nothing.
+    /// * [`ShardError::Nccl`] if NCCL reports a failure, for example on another rank.
+    /// * [`ShardError::TimedOut`] if the time limit expires.
+    /// * [`ShardError::OutOfStep`] if the communicator has already been aborted.
+    /// * [`Error::Driver`] if the driver reports a failure.
+    /// * [`Error::Capturing`] if the stream is being captured. This error does not abort the communicator.
     pub fn wait(&self) -> Result<(), Error> {
         self.wait_at_most(self.time_limit)
     }
@@ -171,9 +180,10 @@ impl Nccl {
         self.poll("ncclAllReduce", limit, || self.gpu.is_idle())
     }
 
-    /// Ends the sums that are under way, so that the stream goes on. The outputs of their calls are
-    /// unspecified. Further calls return [`ShardError::OutOfStep`], and graphs that hold calls must not
-    /// be launched again.
+    /// Aborts all collectives that are in progress, which unblocks the stream.
+    ///
+    /// The outputs of the aborted calls are unspecified. Later calls return [`ShardError::OutOfStep`], and
+    /// you must not launch any graph that contains a call on this communicator again.
     pub fn abort(&self) {
         self.release(self.nccl.comm_abort);
     }
@@ -238,7 +248,7 @@ impl Communicator for Nccl {
         self.place
     }
 
-    /// By way of the GPU.
+    /// Copies the words to the GPU, reduces them there, and copies them back.
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
         if words.is_empty() {
             return Ok(());
@@ -254,13 +264,13 @@ impl Communicator for Nccl {
         unsafe { self.gpu.read(address, words) }
     }
 
-    /// 8 MiB: an estimate for the two kernels and the all-reduce that samples take, some 40 µs, on GPUs that
-    /// NVLink connects.
+    /// Returns 8 MiB. This assumes that exchanging samples, which takes two kernels and an all-reduce, costs
+    /// about 40 µs on GPUs that are connected by NVLink. The figure is an estimate.
     fn bandwidth_delay(&self) -> usize {
         8 << 20
     }
 
-    /// Sums that are enqueued go on, since other ranks need them.
+    /// Rejects further calls. All-reduces that are already enqueued still run, because other ranks need them.
     fn leave(&self) {
         self.has_left.store(true, Relaxed);
     }
@@ -297,18 +307,20 @@ impl Drop for Nccl {
 }
 
 impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as
-    /// [`Request::capture`] does. All ranks capture it, and launch their graphs equally often.
-    /// [`agree`](Self::agree) has loaded the kernels.
+    /// Records the call into the CUDA graph that is being captured, like [`Request::capture`].
+    ///
+    /// All ranks must capture the call, and launch their graphs the same number of times. You do not need to
+    /// prepare the call, because [`agree`](Self::agree) has already loaded the kernels.
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run) and of [`Request::capture`].
+    /// Returns the errors of [`run`](Self::run) and of [`Request::capture`].
     ///
     /// # Safety
     ///
-    /// That of [`Request::capture`]. Until the last launch has completed, this object and its communicator
-    /// exist, too, and the communicator is not aborted before a launch.
+    /// The conditions of [`Request::capture`] apply. In addition, this object and its communicator must stay
+    /// alive until the last launch has completed, and the graph must not be launched after the communicator
+    /// has been aborted.
     pub unsafe fn capture<'i, K, S, O, R, A, D, B>(
         &self,
         request: Request<'i, '_, K, DeviceMemory, S, O>,
