@@ -123,7 +123,6 @@
 //! The following program checks the guarantee in each cell:
 #![doc = include_str!("worked_example.md")]
 //!
-//!
 //! # Choosing a contract
 //!
 //! | use case | contract |
