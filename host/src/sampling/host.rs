@@ -170,7 +170,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             Some(Among::Survivors) => rule.log_probability(logit, survivors.1),
             Some(Among::Vocabulary) => {
                 let best = self.candidates.mask.is_none().then_some(rule.best);
-                all.row(number, length).log_softmax(best, 1.0).of(logit)
+                let mut drawn = [logit];
+                all.row(number, length).log_softmax(best, 1.0, &mut drawn);
+                drawn[0]
             }
             None => 0.0,
         };

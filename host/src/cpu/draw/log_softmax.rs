@@ -1,56 +1,77 @@
-//! The [log-softmax](LogSoftmax) of a row, by one pass over it.
+//! The [log-softmax](Softmax) of a row, by one pass over it.
 
 use super::{BLOCK, Largest, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::logit::Logit;
-use cluster_topk_abi::sampling::{LogSoftmax, MOST_TERMS, Mass, Softmax};
+use cluster_topk_abi::sampling::{MOST_TERMS, Mass, Softmax};
+
+/// The log-probabilities that are computed at once.
+const LANES: usize = 16;
 
 impl<K: Logit> Vocabulary<'_, K> {
-    /// The log-softmax of the row. `best` is its largest logit if that is known, and takes a pass otherwise.
-    pub(crate) fn log_softmax(
-        self,
-        best: Option<f32>,
-        temperature: f32,
-    ) -> LogSoftmax<impl Fn(f32, f32, f32) -> f32 + Copy + use<K>> {
+    /// Replaces some `logits` of the row by their log-probabilities, and returns the row's log-sum-exp. `best` is
+    /// its largest logit if that is known, and takes a pass otherwise.
+    pub(crate) fn log_softmax(self, best: Option<f32>, temperature: f32, logits: &mut [f32]) -> f32 {
         let best = best.unwrap_or_else(|| dispatch(Largest(self)).0);
-        let total = dispatch(Sum { row: self, best, temperature });
-        Softmax::new(best, temperature, multiply_add_in_f64).with_total(total)
+        dispatch(Pass { row: self, best, temperature, logits })
     }
 }
 
-/// Without the instruction, `mul_add` is a slow call. The product of two `f32` is exact in an `f64`, so this
-/// differs from it only where rounding twice does, which is about once in 2^29 times.
-#[inline(always)]
-fn multiply_add_in_f64(a: f32, b: f32, c: f32) -> f32 {
-    (f64::from(a) * f64::from(b) + f64::from(c)) as f32
-}
-
-struct Sum<'a, K> {
+struct Pass<'a, K> {
     row: Vocabulary<'a, K>,
     best: f32,
     temperature: f32,
+    logits: &'a mut [f32],
 }
 
-impl<K: Logit> Vectorized for Sum<'_, K> {
-    type Output = Mass;
+impl<K: Logit> Vectorized for Pass<'_, K> {
+    type Output = f32;
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> Mass {
-        let Self { row, best, temperature } = self;
+    fn call<S: Simd>(self, _simd: S) -> f32 {
+        let Self { row, best, temperature, logits } = self;
         let softmax = Softmax::new(
             best,
             temperature,
             #[inline(always)]
-            |a: f32, b, c| {
-                if has_fused_multiply_add::<S>() { a.mul_add(b, c) } else { multiply_add_in_f64(a, b, c) }
-            },
+            |a, b, c| multiply_add::<S>(a, b, c),
         );
-        let (mut total, mut room) = (Mass::default(), [0.0; BLOCK]);
-        for first in (0..row.length).step_by(BLOCK) {
-            for logits in row.block(first, &mut room).chunks(MOST_TERMS) {
-                total = total.and(softmax.sum(logits));
+        let mut total = Mass::default();
+        // Clearing the room for a copy would take as long as the sum of a short row.
+        if let Some(whole) = row.as_floats() {
+            for terms in whole.chunks(MOST_TERMS) {
+                total = total.and(softmax.sum(terms));
+            }
+        } else {
+            let mut room = [0.0; BLOCK];
+            for first in (0..row.length).step_by(BLOCK) {
+                for terms in row.block(first, &mut room).chunks(MOST_TERMS) {
+                    total = total.and(softmax.sum(terms));
+                }
             }
         }
-        total
+
+        let log_softmax = softmax.with_total(total);
+        let (chunks, rest) = logits.as_chunks_mut::<LANES>();
+        for chunk in chunks {
+            for logit in chunk {
+                *logit = log_softmax.of(*logit);
+            }
+        }
+        for logit in rest {
+            *logit = log_softmax.of(*logit);
+        }
+        log_softmax.log_sum_exp()
+    }
+}
+
+/// Without the instruction, `mul_add` is a slow call. The product of two `f32` is exact in an `f64`, so the
+/// substitute differs only where rounding twice does, which is about once in 2^29 times.
+#[inline(always)]
+fn multiply_add<S: Simd>(a: f32, b: f32, c: f32) -> f32 {
+    if has_fused_multiply_add::<S>() {
+        a.mul_add(b, c)
+    } else {
+        (f64::from(a) * f64::from(b) + f64::from(c)) as f32
     }
 }

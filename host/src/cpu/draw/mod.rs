@@ -40,22 +40,30 @@ impl<K: Logit> Vocabulary<'_, K> {
     }
 
     /// The logit of a token, and −∞ for a NaN or for a token behind the row.
+    #[inline]
     pub(crate) fn possible_logit(self, token: usize) -> f32 {
         let logit = (token < self.length).then(|| self.logit(token));
         logit.filter(|&logit| is_possible(logit)).unwrap_or(f32::NEG_INFINITY)
+    }
+
+    /// The whole row, if it needs no conversion.
+    #[inline(always)]
+    fn as_floats(&self) -> Option<&[f32]> {
+        let is_plain = size_of::<K>() == size_of::<f32>() && self.stride == 1 && self.mask.is_none();
+        is_plain.then(|| bytemuck::cast_slice(&self.elements[..self.length]))
     }
 
     /// The logits of the block that begins with token `first`. They are copied to `room` if need be.
     #[inline(always)]
     fn block<'b>(&'b self, first: usize, room: &'b mut [f32; BLOCK]) -> &'b [f32] {
         let room = &mut room[..BLOCK.min(self.length - first)];
+        if let Some(whole) = self.as_floats() {
+            return &whole[first..][..room.len()];
+        }
         if self.stride > 1 {
             read_strided(&self.elements[first * self.stride..], self.stride, room, Into::into);
         } else {
             let logits = &self.elements[first..][..room.len()];
-            if size_of::<K>() == size_of::<f32>() && self.mask.is_none() {
-                return bytemuck::cast_slice(logits);
-            }
             widen(bytemuck::cast_slice(logits), K::TYPE, room);
         }
         if let Some(words) = self.mask {

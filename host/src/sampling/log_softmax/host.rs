@@ -62,17 +62,14 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
             |first, outputs| {
                 for (number, out) in (first..).zip(outputs) {
                     let row = candidates.row(number, length);
-                    let logit_of = |token: I| row.possible_logit(token.widen() as usize);
-                    let best = out.tokens.first().map(|&token| logit_of(token));
-                    let log_softmax = row.log_softmax(best, temperature.of(number));
-                    for (log_probability, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
-                        let logit = logit_of(*token);
-                        *log_probability = log_softmax.of(logit);
-                        if !is_possible(logit) {
+                    for (logit, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
+                        *logit = row.possible_logit(token.widen() as usize);
+                        if !is_possible(*logit) {
                             bytemuck::bytes_of_mut(token).fill(u8::MAX);
                         }
                     }
-                    out.log_sum_exp = log_softmax.log_sum_exp();
+                    let best = out.log_probabilities.first().copied();
+                    out.log_sum_exp = row.log_softmax(best, temperature.of(number), out.log_probabilities);
                 }
             },
         );

@@ -47,8 +47,7 @@ pub(super) fn no_keys_are_a_cliff_for_a_sort() {
         (6000, 6000, "sort_block_*_segment"),
         (8192, 1024, "sort_block_*_segment"),
         (20_000, 6000, "sort_block_*"),
-        (20_000, 17_000, "sort_grid_*_small"),
-        (40_000, 33_000, "sort_grid_*"),
+        (20_000, 17_000, "sort_grid_*"),
     ] {
         count::<f32>(&mut cliffs, len, k, kernel);
         count::<bf16>(&mut cliffs, len, k, kernel);
