@@ -19,8 +19,8 @@ fn each_function_has_its_mean_its_losses_and_its_worst_call() {
             "| `sample` | 1 | **0.96** | 0 (0.0 %) | 0.96: bfloat16 3 × 100, plain |",
             "| `topk` | 2 | **2.00** | 1 (50.0 %) | 0.25: int64 2 × 9, 1, unsorted 1x9x2 dim 1 |",
             "",
-            "[These calls](../python/benches/h200-anywhere.csv) ran beside plain torch code (a GPU, torch 2.11, \
-             commit 1234567). A call is lost if it takes over 5 % longer.",
+            "[These calls](../python/benches/h200-anywhere.csv) were compared with plain PyTorch code (a GPU, torch 2.11, \
+             commit 1234567). A call counts as slower if it takes over 5 % longer.",
         ]
     );
 }

@@ -190,9 +190,9 @@ route,ours,1,1,1,right
         Vec::from_iter(table.lines().skip(2)),
         [
             "| [the patched `torch.topk` with its backward pass](h200-training.csv) † | torch 2.11 | **3.00** (3.00–3.00) | 0/1 | 10.0 |",
-            "| [`topk` with its backward pass, on the host's clock](h200-training.csv) † | torch 2.11 | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
-            "| [selections, routing and sampling: eager, on the host's clock](h200-training.csv) † | torch 2.11 | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
-            "| [the same, compiled](h200-training.csv) † | torch 2.11 | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
+            "| [`topk` with its backward pass, wall-clock time](h200-training.csv) † | torch 2.11 | **2.00** (2.00–2.00) | 0/1 | 40.0 |",
+            "| [selections, routing and sampling: eager, wall-clock time](h200-training.csv) † | torch 2.11 | **2.00** (0.50–8.00) | 1/2 | 2.0 |",
+            "| [selections, routing and sampling: compiled](h200-training.csv) † | torch 2.11 | **2.00** (1.00–4.00) | 0/2 | 3.0 |",
             "| [JAX: a layer, results dropped](h200-jax-programs.csv) | JAX 0.11 | **1.50** (1.50–1.50) | 0/1 | 4.0 |",
             "",
             "(a GPU, commits 1234567, 7654321. † The run was cut short, so some cases are missing.)",
@@ -228,7 +228,7 @@ fn the_programs_get_two_columns_for_each_device() {
     assert_eq!(
         Vec::from_iter(programs::table(&[cpu()]).lines()),
         [
-            "| program | `topk`'s share on [a CPU](../x.csv) | our speed |",
+            "| program | time spent in `topk` on [a CPU](../x.csv) | speedup |",
             "| --- | --- | --- |",
             "| search | 80.0 % | **2.5** |",
             "| 1,000 calls | 100.0 % | **0.5** |",

@@ -61,7 +61,7 @@ pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
         return Err("it has no calls".into());
     }
 
-    let mut table = Table::new(&["function", "calls", "our speed", "lost", "worst call"]);
+    let mut table = Table::new(&["function", "calls", "speedup", "calls slower", "worst call"]);
     for (function, speeds) in speeds {
         let speeds = Summary::of(speeds).expect("each function has a call");
         let (worst, lost) = (speeds.least(), speeds.below(1.0 / LOSS).count());
@@ -74,8 +74,8 @@ pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
         ]);
     }
     Ok(format!(
-        "{}\n[These calls](../{FILE}) ran beside plain torch code ({machine}, commit {commit}). A call is lost if \
-         it takes over {:.0} % longer.\n",
+        "{}\n[These calls](../{FILE}) were compared with plain PyTorch code ({machine}, commit {commit}). A call \
+         counts as slower if it takes over {:.0} % longer.\n",
         table.markdown(),
         100.0 * (LOSS - 1.0),
     ))

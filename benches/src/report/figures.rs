@@ -179,16 +179,16 @@ impl<'a> Figures<'a> {
         let mut text = format!("{}\n", table.markdown());
         let runs = || self.runs.iter().map(|(_, run)| run);
         let versions = runs().filter_map(|run| run.peers.as_deref()).flat_map(|peers| peers.split(", "));
-        text += &format!("* Peers: {}.\n", Vec::from_iter(BTreeSet::from_iter(versions)).join(", "));
+        text += &format!("* Versions: {}.\n", Vec::from_iter(BTreeSet::from_iter(versions)).join(", "));
         if let Some(speed) = runs().find_map(Run::read_ceiling) {
-            text += &format!("* A plain read: {:.1} TB/s.\n", speed * 1e-6);
+            text += &format!("* Memory bandwidth of a plain read: {:.1} TB/s.\n", speed * 1e-6);
         }
         text
     }
 
     /// What single options cost, and other keys than normal ones.
     fn slowdowns(&self) -> String {
-        let mut table = Table::new(&["call", "speed: range of the geometric means", "worst case"]);
+        let mut table = Table::new(&["call", "relative speed: range of the geometric means", "worst case"]);
         let mut shown = Vec::new();
         for (call, what, part) in [
             ("keys and indices", "options", "options"),
@@ -225,7 +225,7 @@ impl<'a> Figures<'a> {
         let milliseconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-3, of: () }))?;
         let host = run.rows.iter().find(|row| row.name == "ours-host-cost")?;
         let text = format!(
-            "A call from Rust takes {} µs of the host's time. Without the driver's cache, loading one of {} \
+            "A call from Rust takes {} µs of host time. Without the driver's cache, loading one of {} \
              kernels took {:.1} to {:.1} ms.\n",
             rounded(host.microseconds),
             milliseconds.count(),

@@ -27,7 +27,7 @@ impl Calls {
             Self::LongRows => "`topk` and `select` of long rows outside the fast path",
             Self::LargeSorts => "sorted results for a large `k`",
             Self::OptionsInOtherLaunches => "masks and other options where they take extra launches",
-            Self::Sampling => "`sample` and `filter_logits`",
+            Self::Sampling => "`sample`, `filter_logits` and `log_softmax_topk`",
             Self::Routing => "`route`",
             Self::Merging => "`merge` and `Accumulator`",
             Self::Placing => "`sparsify` and `topk_packed`",

@@ -18,7 +18,8 @@ use std::fs;
 use std::path::Path;
 
 /// The pages with tables, from the root of the workspace.
-const PAGES: [&str; 3] = ["README.md", "docs/gpu-performance.md", "docs/cpu-performance.md"];
+const PAGES: [&str; 4] =
+    ["README.md", "docs/status.md", "docs/gpu-performance.md", "docs/cpu-performance.md"];
 const RESULTS: &str = "benches/results";
 const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";

@@ -25,7 +25,7 @@ struct Timing {
 }
 
 impl Timing {
-    /// The share of `topk`, and our speed.
+    /// The share of `topk`, and the speedup.
     fn cells(&self) -> [String; 2] {
         // The calls were timed apart from their program, so they may seem to take longer than all of it.
         let share = (100.0 * self.topk / self.torch).clamp(0.0, 100.0);
@@ -88,7 +88,7 @@ pub fn table(runs: &[Programs]) -> String {
     let mut names: Vec<&str> = Vec::new();
     let mut origins = Origins::default();
     for run in runs {
-        head.extend([format!("`topk`'s share on {}", run.link), "our speed".to_owned()]);
+        head.extend([format!("time spent in `topk` on {}", run.link), "speedup".to_owned()]);
         origins.add(&run.machine, Some(&run.commit), run.is_cut_short);
         for timing in &run.timings {
             if !names.contains(&timing.program.as_str()) {

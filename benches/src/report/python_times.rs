@@ -48,16 +48,16 @@ const CPU: Kind = beside_torch("`topk` on one CPU thread", "cpu.csv", "default")
 const ON_A_CPU: [Kind; 3] = [
     beside_torch("the patched `torch.topk` on one CPU thread", "cpu.csv", "patched"),
     CPU,
-    beside_torch("the same for 4 of 64 floats", "cpu.csv", "tiny"),
+    beside_torch("a tiny `topk`, 4 of 64 floats", "cpu.csv", "tiny"),
 ];
 const ON_A_GPU: [Kind; 12] = [
     beside_torch("the patched `torch.topk` in a CUDA graph", "h200.csv", "patched"),
     training("the patched `torch.topk` with its backward pass", Some(PATCHED), "forward and backward"),
     beside_torch("`topk` in a CUDA graph", "h200.csv", "default"),
-    beside_torch("eager `topk`, the host's time", "h200.csv", "host"),
-    training("`topk` with its backward pass, on the host's clock", Some("topk"), "forward and backward"),
-    training("selections, routing and sampling: eager, on the host's clock", None, "no gradient"),
-    training("the same, compiled", None, "compiled"),
+    beside_torch("eager `topk`, host time", "h200.csv", "host"),
+    training("`topk` with its backward pass, wall-clock time", Some("topk"), "forward and backward"),
+    training("selections, routing and sampling: eager, wall-clock time", None, "no gradient"),
+    training("selections, routing and sampling: compiled", None, "compiled"),
     beside_lax("JAX: one call", "h200-jax.csv", "jit"),
     beside_lax("JAX: a layer, results kept", "h200-jax-programs.csv", "layers"),
     beside_lax("JAX: a layer, results dropped", "h200-jax-programs.csv", "layers-dropped"),
@@ -144,7 +144,7 @@ pub fn cpu_table(read: impl Fn(&str) -> Result<String, String>) -> Result<String
 }
 
 fn table(kinds: &[Kind], read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
-    let mut table = Table::new(&["call", "against", "our speed", "cases lost", "our least time, µs"]);
+    let mut table = Table::new(&["call", "baseline", "speedup", "cases slower", "our shortest time, µs"]);
     let mut origins = Origins::default();
     for kind in kinds {
         let text = read(&kind.path())?;
@@ -176,5 +176,9 @@ pub fn cpu_sentence(read: impl Fn(&str) -> Result<String, String>) -> Result<Str
     let speedups = Summary::of(CPU.ratios(&text)?);
     let speedups = speedups.ok_or_else(|| format!("{}: it has no default calls", CPU.path()))?;
     let note = if says_cut_short(&text) { ", in a run that was cut short" } else { "" };
-    Ok(format!("On one CPU thread, our speed against {} is {}{note}.\n", CPU.peer(&text)?, speed(&speedups)))
+    Ok(format!(
+        "On one CPU thread, the speedup of `topk` over {} is {}{note}.\n",
+        CPU.peer(&text)?,
+        speed(&speedups)
+    ))
 }

@@ -154,7 +154,7 @@ pub(super) fn speed<T>(speedups: &Summary<T>) -> String {
 
 /// All kinds, each with its worst case if a rival is faster in it.
 pub(super) fn summary(standings: &[Standing<'_>]) -> String {
-    let mut table = Table::new(&["call", "against", "our speed", "cases lost", "worst: rows × keys, k"]);
+    let mut table = Table::new(&["call", "baseline", "speedup", "cases slower", "worst: rows × keys, k"]);
     for Standing { kind, run, rivals, speedups } in standings {
         let worst = speedups.least();
         table.push(vec![
@@ -170,7 +170,7 @@ pub(super) fn summary(standings: &[Standing<'_>]) -> String {
 
 /// README's kinds, behind the call that most of its readers will make.
 pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>]) -> String {
-    let mut table = Table::new(&["call", "against", "our speed"]);
+    let mut table = Table::new(&["call", "baseline", "speedup"]);
     let shown = Vec::from_iter(standings.iter().filter_map(|one| Some((one.kind.headline?, one))));
     let mut origins = Origins::of(shown.iter().map(|(_, standing)| standing.run));
     if let Some(AgainstTorch { machine, commit, is_cut_short, torch, speedups }) = python {

@@ -60,7 +60,9 @@ impl Tested {
         match self.untested.len() {
             0 => format!("All {modules} kernel modules have passed the tests on a GPU.\n"),
             untested => {
-                format!("**No GPU has tested {untested} of today's {modules} kernel modules.**\n")
+                format!(
+                    "**No GPU has tested the current version of {untested} of the {modules} kernel modules.**\n"
+                )
             }
         }
     }
@@ -123,13 +125,23 @@ mod tests {
         for module in ["draw_16", "draw_cluster_32", "prefill_32"] {
             write(&format!("{PTX}/{module}.zst"), "new");
         }
-        assert_eq!(named(), "`topk` and `select` in a prefill; `sample` and `filter_logits`.\n");
-        assert!(count().starts_with("**No GPU has tested 3 of today's 4 kernel modules."), "{}", count());
+        assert_eq!(
+            named(),
+            "`topk` and `select` in a prefill; `sample`, `filter_logits` and `log_softmax_topk`.\n"
+        );
+        assert!(
+            count().starts_with("**No GPU has tested the current version of 3 of the 4 kernel modules."),
+            "{}",
+            count()
+        );
 
         for module in ["serving_32", "warp_32", "radix_ring_32", "sort_grid_32"] {
             write(&format!("{PTX}/{module}.zst"), "new");
         }
-        assert_eq!(named(), "nearly every `topk` and `select`; `sample` and `filter_logits`.\n");
+        assert_eq!(
+            named(),
+            "nearly every `topk` and `select`; `sample`, `filter_logits` and `log_softmax_topk`.\n"
+        );
 
         write(&format!("{PTX}/draw_twice_32.zst"), "abc");
         let error = Tested::of(root).err().unwrap().to_string();

@@ -111,7 +111,7 @@ fn the_parts_survive_each_other_and_give_tables() {
     assert!(command.starts_with("`./run-gpu.sh --release --only indexer -- "), "{command}");
     for (name, words) in [
         ("runs", "commit 1234567 | [indexer]"),
-        ("runs", "Peers: SGLang 0."),
+        ("runs", "Versions: SGLang 0."),
         ("standing", "| paged indexer, ascending † | SGLang |"),
         ("standing", "| 1/1 | 1 × 4,096, 512, mixed |"),
         ("slowdowns", ", 10 options |"),
