@@ -1,11 +1,12 @@
-//! Copies the items that several lists have for a query into one row, from which an ordinary call selects.
+//! Concatenates the items that several lists hold for a query into one row, from which an ordinary call then
+//! selects.
 //!
-//! The items keep their order, which decides ties. Empty places are left out: no key is worse than all
-//! others, so none could stand for them.
+//! The items keep their order, because the order breaks ties. Empty entries are dropped rather than padded,
+//! since no key value is worse than every real key.
 //!
-//! A long row is divided into spans, each with a block. Most lists are full, so a first launch writes the
-//! items of each span as if no place before it were empty, and counts them. In a second launch only the
-//! blocks for which that was wrong copy their spans again.
+//! A long row is divided into spans, with one block per span. Most lists are full, so the first launch writes
+//! each span as if there were no empty entries before it, and counts the span's items. In a second launch,
+//! only the blocks for which that assumption was wrong copy their spans again.
 
 use super::place::row_of_thread;
 use crate::arch::global::Global;

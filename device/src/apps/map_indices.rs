@@ -1,5 +1,5 @@
-//! Rewrites the indices that another kernel has written: it adds an offset to them, and translates them
-//! through a page table. This serves the calls whose selecting kernel has no form with options.
+//! Rewrites the indices that another kernel has written, by adding an offset and translating them through a
+//! page table. It is used when the selection kernel has no form that supports these options.
 
 use crate::arch::global::Global;
 use crate::arch::thread;

@@ -1,4 +1,4 @@
-//! Kernels that run before or after a selection, or instead of one.
+//! Kernels that run before a selection, after one, or instead of one.
 
 pub mod compact;
 pub mod draw;

@@ -1,4 +1,4 @@
-//! Makes the words of a mask from rows of booleans. Each thread writes a word.
+//! Packs rows of booleans into a bitmask. Each thread writes one word.
 
 use crate::arch::global::Global;
 use crate::arch::{Vec16, thread};

@@ -1,5 +1,5 @@
-//! Takes the items that a selection has left in the workspace back to their places in sparse rows, or into
-//! packed rows.
+//! Writes the items that a selection has left in the workspace, either to their original positions in sparse
+//! rows, or consecutively into packed rows.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;

@@ -1,10 +1,12 @@
-//! Copies what one of several GPUs, the *ranks*, contributes to a top-k over all of them. Each rank has
-//! selected the k best items of its shard, in sorted order: its *list*. The kernel copies the first items of
-//! the list, those that can be among the k best of all ranks, to this rank's part of a row, which is zero
-//! elsewhere. An all-reduce by sum then gives all ranks the whole row.
+//! Copies the contribution of one GPU (a *rank*) to a top-k across several GPUs.
 //!
-//! How many items a rank copies, and where its part begins, follows from [`Samples`]: every n-th item of each
-//! list. The ranks exchange the samples first, and this kernel copies the samples, too.
+//! Each rank has already selected the k best items of its shard, in sorted order. These items are its *list*.
+//! Only a prefix of the list can be among the k best items of all ranks. The kernel copies that prefix to
+//! this rank's part of a row that is zero everywhere else, so an all-reduce by sum then gives every rank the
+//! whole row.
+//!
+//! The length of each prefix, and the offset of each rank's part, are computed from [`Samples`], which are
+//! every n-th item of each list. The ranks exchange these samples first, and this kernel copies them too.
 
 use crate::arch::block;
 use crate::arch::global::Global;

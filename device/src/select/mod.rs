@@ -1,20 +1,31 @@
-//! The eight algorithms that select the k best keys of each segment. Each opens with a page that explains it.
+//! The eight algorithms that select the k best keys of each segment. Each module starts with an explanation
+//! of its algorithm.
 //!
-//! | algorithm | threads on a segment | serves |
+//! | algorithm | threads per segment | handles |
 //! | --- | --- | --- |
-//! | [`network`] | a part of a lane, or up to 16 lanes | any k of up to 256 keys, if the host knows their number |
-//! | [`subwarp`] | 4 or 8 lanes | k up to 8 of up to 256 keys |
+//! | [`network`] | a fraction of a lane, or up to 16 lanes | up to 256 keys with any k, if the host knows the length |
+//! | [`subwarp`] | 4 or 8 lanes | up to 256 keys with k up to 8 |
 //! | [`warp`] | a warp | up to 1,024 keys |
 //! | [`block`] | a thread block | up to 16,384 keys |
 //! | [`gather`] | any number of blocks | longer segments with k up to 4,096, and the longest with any k |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
-//! | `serving` | a thread block or a cluster | long rows of floats, lengths on the device and options, with k up to 4,096 |
+//! | `serving` | a thread block or a cluster | long rows of floats, lengths in device memory, and options, with k up to 4,096 |
 //! | `prefill` | a small thread block | thousands of rows of up to 65,536 floats, with k up to 4,096 |
 //!
-//! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to
-//! its *output row*. An *item* is a key with its index. An *ordered key* is a key mapped to an unsigned
-//! integer, so that the best key is the least. *Ties* are keys that equal the k-th best. The *workspace* is
-//! device memory for what one launch leaves for the next.
+//! The algorithms share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | segment | one of the arrays of keys in a call |
+//! | best keys | the smallest or the largest keys, depending on the call |
+//! | output row | the part of the output that receives a segment's best keys |
+//! | item | a key together with its index |
+//! | ordered key | a key mapped to an unsigned integer, such that the best key is the smallest |
+//! | ties | the keys that equal the k-th best key |
+//! | bound | a threshold that at least k keys should pass |
+//! | candidates | the keys that pass the bound |
+//! | leader | the block that combines the results of all blocks that work on a segment |
+//! | workspace | device memory in which one launch leaves data for the next |
 
 pub mod block;
 #[cfg(feature = "cluster")]

@@ -1,17 +1,17 @@
-//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp serves four or eight
-//! segments. Expert routing has such shapes.
+//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp handles four or eight
+//! segments. Such shapes are typical of expert routing.
 //!
 //! 1. *Load* the keys into registers, 16 bytes at a time if they are aligned.
-//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this needs no bound
-//!    and no fallback.
-//! 3. *List* the indices of the selected keys in shared memory. Ties are always selected by index.
-//! 4. *Write* the items, each at its rank if the output is sorted.
+//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this algorithm needs
+//!    no bound and no fallback.
+//! 3. *List* the indices of the selected keys in shared memory. Ties are always broken by index.
+//! 4. *Write* the items. If the output is sorted, each item goes to the position of its rank.
 //!
-//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments
-//! of a warp share those steps.
+//! With one warp per segment, most instructions go to steps that take as long for 64 keys as for 256. Here
+//! several segments share the cost of those steps.
 //!
-//! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list
-//! depends on the first load alone.
+//! If the keys change while the kernel runs, the result is wrong, but no access is out of bounds, because the
+//! list depends only on the first load.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;

@@ -1,5 +1,6 @@
-//! Sorts the selected items of each segment with one thread block, which holds them all, and writes them to
-//! the output. It runs after the cluster or the grid kernel, if that has more items than it sorts itself.
+//! Sorts the selected items of each segment with one thread block, which holds all of them, and writes them
+//! to the output. It runs after a cluster or grid kernel that has selected more items than it can sort
+//! itself.
 
 use super::selected::Selected;
 use crate::arch::{Scalar, thread};

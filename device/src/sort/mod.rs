@@ -1,11 +1,11 @@
-//! Kernels that sort more items than a selecting kernel sorts fast, by the [interpolation
-//! sort](crate::primitives::interpolation_sort).
+//! Kernels that sort the output when there are too many items for a selection kernel to sort quickly. All of
+//! them use the [interpolation sort](crate::primitives::interpolation_sort).
 //!
-//! | kernel | sorts |
+//! | kernel | what it sorts |
 //! | --- | --- |
-//! | [`segment`] | a large share of a segment that one block holds. It selects the items, too |
-//! | [`block`] | the items that another kernel has selected, if one block holds them |
-//! | [`grid`] | more such items |
+//! | [`segment`] | a large fraction of a segment that fits in one block. It also selects the items |
+//! | [`block`] | the items that another kernel has selected, with one block per segment |
+//! | [`grid`] | the same with several blocks, if the items do not fit in one block or many SMs would be idle |
 
 pub mod block;
 pub mod grid;

@@ -1,6 +1,6 @@
-//! Selects and sorts the k best keys of a segment with one thread block, which holds all keys. It takes the
-//! place of [`block`](crate::select::block) where so many items are sorted that selecting them first would
-//! save nothing.
+//! Selects and sorts the k best keys of a segment with one thread block, which holds the whole segment. It
+//! replaces [`block`](crate::select::block) when k is so large that selecting before sorting would save
+//! nothing.
 
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Scalar, begin_stage, opaque};

@@ -1,11 +1,11 @@
-//! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting
-//! kernel reads them. They stay in the order of their indices, and become magnitudes or are
-//! [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
+//! Compacts the *eligible* keys of each segment, which are the keys that may be selected, before a selection
+//! kernel reads them. The keys stay in index order. If the call asks for it, they are converted to magnitudes
+//! or [rewritten](cluster_topk_abi::params::Rewrite).
 //!
-//! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible
-//! keys before it, so each block first counts the set bits of the mask before its part. In long segments many
-//! blocks would count the same words, so a first launch counts the bits of each part, and the blocks add up
-//! the parts' counts.
+//! Each block takes a part of a segment. A key's position in the output is the number of eligible keys before
+//! it, so each block first counts the set mask bits that precede its part. In a long segment, many blocks
+//! would count the same words. A separate first launch therefore counts the bits of each part, and the blocks
+//! only add up those counts.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;

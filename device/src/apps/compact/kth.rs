@@ -1,5 +1,6 @@
-//! Writes the k-th key of each segment, how many keys are better, and how many equal it. [`find`] takes the
-//! worst of the selected items, which is the k-th key. [`count`] then compares all collected keys with it.
+//! Writes the k-th key of each segment, the number of better keys, and the number of equal keys. [`find`]
+//! takes the worst of the selected items, which is the k-th key. [`count`] then compares all collected keys
+//! with that key.
 
 use super::selected::SelectedRow;
 use crate::arch::global::Global;

@@ -1,6 +1,6 @@
-//! Options that the selecting kernel does not serve itself. A launch [`collect`]s the eligible keys in the
-//! workspace, or [`transpose`]s all keys to rows there. An ordinary call selects from these, and further
-//! launches find the [`kth`] key and [`write_items`].
+//! Applies the options that the selection kernel does not support itself. A first launch [`collect`]s the
+//! eligible keys in the workspace, or [`transpose`]s all keys into rows there. An ordinary call selects from
+//! that copy. Further launches then find the [`kth`] key, and write the output ([`write_items`]).
 
 pub mod collect;
 pub mod kth;

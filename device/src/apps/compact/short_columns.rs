@@ -1,8 +1,8 @@
-//! Selects from a few short segments along an axis within the launch that [writes](super::write_items) their
-//! items. To copy them to rows and select there would take two more launches.
+//! Selects from a few short columns inside the launch that [writes](super::write_items) their items.
+//! Transposing the columns and selecting from the copy would take two more launches.
 //!
-//! A block sorts its segments whole, side by side in shared memory. Each has two places for each of its
-//! threads, so that a step of a bitonic sort takes one exchange of each thread.
+//! A block fully sorts its columns, side by side in shared memory. Each column has two elements per thread,
+//! so a step of the bitonic sort is one compare-and-swap for each thread.
 
 use crate::arch::thread::{self, WARP};
 use crate::arch::{block, opaque, warp};

@@ -1,7 +1,7 @@
-//! Copies segments that lie side by side, such as the columns of a matrix, to rows in the workspace.
+//! Copies interleaved segments, such as the columns of a matrix, to rows in the workspace.
 //!
-//! A block takes a [tile](TransposeTile) through shared memory. Neighbouring threads load keys of
-//! neighbouring segments, and store neighbouring keys of one segment, so both use whole sectors.
+//! A block moves one [tile](TransposeTile) through shared memory. Adjacent threads load keys of adjacent
+//! segments, and store adjacent keys of one segment, so both loads and stores use whole sectors.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;

@@ -1,6 +1,6 @@
-//! Writes the output rows of calls whose selecting kernel has left only positions in the workspace: where
-//! each selected key is among the [collected](super::collect) keys, or in the segment if none were collected.
-//! For a few short columns (`short_columns.rs`) this kernel is the whole call.
+//! Writes the output rows when the selection kernel has left only positions in the workspace. A position
+//! refers to the [collected](super::collect) keys, or to the segment itself if no keys were collected. For a
+//! few short columns (`short_columns.rs`), this kernel does the whole call.
 
 use super::selected::SelectedRow;
 use super::short_columns::Column;

@@ -1,9 +1,9 @@
-//! Writes each row with −∞ for the tokens that a draw would leave out:
+//! Writes a copy of each row in which the tokens that the filters remove are −∞.
 //!
-//! 1. A pass finds the best logit, and the least.
-//! 2. Top-k and top-p are [a selection each](FilterRule::last_place).
-//! 3. A pass writes the row. A token is then read and written by one thread only, so the row may be its own
-//!    output.
+//! 1. One pass finds the largest and the smallest logit.
+//! 2. Top-k and top-p take [one selection each](FilterRule::last_place), to find their cutoffs.
+//! 3. A final pass writes the row. Each token is read and written by the same thread, so the output may be
+//!    the input itself.
 
 use super::group;
 use super::parameters::Parameters;

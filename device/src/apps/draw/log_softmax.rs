@@ -1,6 +1,8 @@
-//! Writes the log-probabilities of the tokens that a selection or a draw has found.
+//! Writes the log-probabilities of the tokens that a selection or a sampling kernel has found.
 //!
-//! That kernel has usually found the row's best logit, too, so one pass over the row is enough.
+//! The earlier kernel has usually found the row's largest logit too, so one pass over the row is enough. That
+//! pass adds the terms of the softmax in fixed point, so the sum does not depend on how many threads or
+//! blocks share the row.
 
 use super::slots::GroupSlot;
 use super::vocabulary::Logits;

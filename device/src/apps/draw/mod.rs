@@ -1,37 +1,49 @@
-//! Draws a token for each row: [`sorted`] behind a selection of its candidates, with a block of
-//! [`DrawParams::threads`] threads, and [`unsorted`] from the whole row. [`filter`] stops before the draw,
-//! and [`log_softmax`] follows one. The latter three may share a row among the blocks of a cluster. [`short`]
-//! does their work for rows that fit the registers of a few threads.
+//! The sampling kernels. The code calls sampling a token a *draw*.
 //!
-//! Every other kernel has [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Several threads
-//! or blocks read a row's parameters, each for itself, so nobody may write them meanwhile.
-//!
-//! # Words
-//!
-//! | word | meaning |
+//! | kernel | what it does |
 //! | --- | --- |
-//! | weight | a token's probability, relative to that of the best token |
+//! | [`sorted`] | samples from the candidates that a selection has sorted, with a block of [`DrawParams::threads`] threads |
+//! | [`unsorted`] | samples from the whole row |
+//! | [`filter`] | applies the filters without sampling |
+//! | [`log_softmax`] | computes log-probabilities after a selection or a draw |
+//! | [`short`] | does the work of the previous three for rows that fit in the registers of a few threads |
+//!
+//! In `unsorted`, `filter` and `log_softmax`, the blocks of a cluster may share a row.
+//!
+//! All kernels except `short` have at least [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory. Several
+//! threads or blocks read a row's parameters independently, so the parameters must not change while a kernel
+//! runs.
+//!
+//! # Terms
+//!
+//! Sampling uses the Gumbel-max method, in the form of an exponential *race* between the tokens.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | weight | a token's probability, relative to that of the most likely token |
 //! | units, mass | a weight [as an integer](DrawRule::units); a sum of such integers |
-//! | admitted, refused | left by min-p; removed by it |
-//! | nucleus | the units [up to which](DrawRule::nucleus) top-p keeps tokens |
-//! | place | [a number](DrawRule::place) that orders tokens by falling logit, and then by index |
-//! | limit | the tokens and the units that may come before the token which a search looks for. That token *holds* the limit |
+//! | admitted, refused | kept by min-p; removed by min-p |
+//! | nucleus | the [total mass](DrawRule::nucleus) up to which top-p keeps tokens |
+//! | place | [a sort key](DrawRule::place) that orders tokens by descending logit, and then by index |
+//! | limit | how many tokens and how much mass may precede the token that a search looks for. That token *holds* the limit |
 //! | group | the blocks that share a row |
 //! | team, item | the threads that share a short row; one of a thread's logits |
-//! | tile, marks | the eight logits that a thread loads at once; a bit for each of them |
+//! | tile, marks | the eight logits that a thread loads at once; one bit for each of them |
 //! | interval, span | a range of logits; a range of places |
-//! | tail | the last bucket of a histogram, which has all logits that are too low for the others |
-//! | accountant | the thread of a block that computes what only one need compute |
+//! | tail | the last bucket of a histogram, which takes all logits that are too low for the other buckets |
+//! | accountant | the thread that does the computations which a block needs only once |
 //! | slot | the scratch memory of one reduction |
-//! | entry, ceiling, floor, bar, contender | those of the [race](cluster_topk_abi::sampling::ScoreBounds) |
-//! | favourite | of a thread's tokens the one with the highest ceiling |
-//! | leader, check | the first of a race; [a pass](cluster_topk_abi::sampling::Check) that tells whether it survives |
-//! | reserve | a logit above the leader's that the same pass checks, for the next race |
+//! | entry, ceiling, floor, bar, contender | terms of the [race](cluster_topk_abi::sampling::ScoreBounds), defined in its module |
+//! | favourite | the token with the highest ceiling among a thread's tokens |
+//! | leader | the token that wins a race, before it is known to pass the filters |
+//! | check | [a pass](cluster_topk_abi::sampling::Check) that determines whether the leader passes the filters |
+//! | reserve | a logit above the leader's, which the same pass checks in case another race is needed |
 //!
 //! # Shared memory
 //!
-//! A kernel makes the handles of its regions once, at its top, and passes them on. A function that takes one
-//! by `&mut` may write it, and one that takes it by `&` only reads. A reduction consumes its slot.
+//! A kernel creates the handles to its regions once, at its start, and passes them down. A function that
+//! takes a handle by `&mut` may write the region, and one that takes it by `&` only reads it. A reduction
+//! consumes its slot.
 
 mod check;
 mod exponents;

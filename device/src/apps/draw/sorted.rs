@@ -1,10 +1,11 @@
-//! Draws from the sorted candidates that a selection has written. Each thread has a run of neighbouring
-//! candidates:
+//! Samples from the sorted candidates that a selection has written. Each thread takes a run of adjacent
+//! candidates.
 //!
-//! 1. The candidates end at the first that is impossible, or too light for min-p.
-//! 2. A prefix sum of their weights tells where top-p ends them. If it is a share of the vocabulary, a pass
-//!    over the row has added that up.
-//! 3. Each survivor gets its entry in the race. The first thread that has the least writes the token.
+//! 1. The list is cut at the first candidate that has no probability, or that min-p removes.
+//! 2. A prefix sum of the weights finds the top-p cutoff. If top-p refers to the whole vocabulary, an earlier
+//!    pass over the row supplies the total weight.
+//! 3. Each remaining token computes its entry in the race. The first thread that holds the smallest entry
+//!    writes the token.
 
 use super::race::Leader;
 use super::slots::BlockSlot;

@@ -1,12 +1,14 @@
-//! Draws from a whole row without sorting it:
+//! Samples from a whole row without sorting it.
 //!
-//! 1. The first pass (`LongRace::first_pass`) finds the best logit, and in most rows the favourites. A greedy
-//!    row ends there.
-//! 2. If the leader of a race is likely to survive, the race comes first, and a `check` follows.
-//! 3. Otherwise, or if the check cannot tell, top-k and top-p are a selection each (`survivors`), and
-//!    the survivors race. A row without these filters has only the race.
+//! 1. The first pass (`LongRace::first_pass`) finds the largest logit and, in most rows, each thread's
+//!    favourite. For greedy sampling that is all.
+//! 2. If the winner of a race is likely to pass the filters, the kernel samples first, and then verifies the
+//!    winner (`check`).
+//! 3. Otherwise, or if the check is inconclusive, top-k and top-p take one selection each (`survivors`), and
+//!    the kernel samples from the tokens that remain. A row without these filters needs only the race.
 //!
-//! So a call without top-k, top-p and the log-probability reads the row once, and most others twice.
+//! A call without top-k, top-p and the log-probability therefore reads the row once, and most other calls
+//! read it twice.
 
 use super::check::{self, LEAST_CHANCE};
 use super::parameters::Parameters;

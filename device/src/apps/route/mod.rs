@@ -1,13 +1,16 @@
 //! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3.
 //!
-//! 1. *Score.* A token's logits become scores, and with the bias *keys*, of which the least is the best.
-//! 2. *Groups.* The one or two best keys of a group give its own. All but the best groups drop out.
-//! 3. *Rank.* The k best experts of the other groups are put in order.
-//! 4. *Write.* They get their scores without the bias as weights, scaled if the call asks for it.
+//! 1. *Score.* A token's logits are converted to scores. Adding the bias gives the *keys*, which are encoded
+//!    so that the smallest is the best.
+//! 2. *Select groups.* Each group of experts is rated by its best one or two keys, and only the best groups
+//!    remain.
+//! 3. *Rank.* The k best experts of the remaining groups are selected and sorted.
+//! 4. *Write.* The weight of a selected expert is its score without the bias, scaled if the call asks for
+//!    that.
 //!
-//! Sums are taken in the order of the CPU engine, so that the weights have its bits. [`by_warp`] takes
-//! any router and the fewest instructions. [`by_block`] takes less time while the GPU has room for all
-//! tokens.
+//! Sums are computed in the same order as in the CPU engine, so the weights match it bit for bit. [`by_warp`]
+//! supports every router and executes the fewest instructions. [`by_block`] is faster as long as all tokens
+//! fit on the GPU at once.
 
 pub mod by_block;
 pub mod by_warp;

@@ -1,29 +1,28 @@
-//! Selects the k best keys of a segment with one thread block, which holds all keys in registers: up to
-//! 16,384.
+//! Selects the k best of up to 16,384 keys with one thread block, which holds the whole segment in registers.
 //!
 //! 1. *Bound.* Each thread divides its keys into small groups. The best key of a group is its *delegate*. A
-//!    histogram of the delegates bounds the k-th key, with fewer atomic operations than a histogram of all
-//!    keys.
-//! 2. *Narrow.* Radix passes find the k-th key. Each counts the keys in a histogram over the interval that
-//!    holds the k-th, not over a fixed digit, and narrows the interval to one bucket, until all keys of the
-//!    interval are selected or all are equal. If few keys are within the bound, the passes read only those
-//!    keys, from a buffer in shared memory.
-//! 3. *Assign offsets.* One prefix sum over the threads' counts gives every selected item its output offset.
-//! 4. *Write.* Each thread stores the indices of its selected items to shared memory, at their offsets. One
-//!    loop over the offsets then writes the items to the output row.
+//!    histogram of the delegates gives a bound on the k-th key, with fewer atomic operations than a histogram
+//!    of all keys would need.
+//! 2. *Narrow.* Radix passes find the k-th key. Each pass builds a histogram over the interval that contains
+//!    the k-th key, rather than over a fixed digit, and narrows the interval to one bucket. The passes end
+//!    when all keys in the interval are selected, or all are equal. If few keys pass the bound, the passes
+//!    read only those keys, from a buffer in shared memory.
+//! 3. *Assign offsets.* One prefix sum over the threads' counts gives each selected item its output offset.
+//! 4. *Write.* Each thread stores the indices of its selected items at their offsets in shared memory. A
+//!    single loop over the offsets then writes the items to the output row.
 //!
-//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index.
-//! Sorted output is sorted in shared memory, by the module `write_sorted`. If there is no room for the keys
-//! beside the indices, a bitonic network sorts the indices, and loads the keys again. The planner gives a
-//! large sorted share to `sort::segment` instead, if shared memory holds the segment.
+//! If there are very few candidates, the `write_best` modules replace steps 2 to 4. For k up to 128, the
+//! limit is 256 candidates, or 96 in the kernels for few segments. For larger k the limit is 512, and the
+//! shortcut does not apply to sorted output that prefers larger indices.
 //!
-//! If few keys are within the bound, the modules `write_best` replace steps 2 to 4. Few means up to 256 keys
-//! for k up to 128 (96 keys in the kernels for few segments). For larger k it means up to 512 keys, unless
-//! the output is sorted and larger indices are preferred.
+//! If the call asks for a deterministic set or for sorted output, ties are broken by index. The module
+//! `write_sorted` sorts the output in shared memory. If the keys do not fit there along with the indices, a
+//! bitonic network sorts only the indices and reloads the keys. When a large fraction of the segment is to be
+//! sorted and the segment fits in shared memory, the planner uses `sort::segment` instead of this kernel.
 //!
-//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no
-//! access is out of bounds: the sort loads the selected keys once more, and derives both its buckets and
-//! their limits from that one load.
+//! The selection loads each key once. If the keys change while the kernel runs, the result is wrong, but no
+//! access is out of bounds. The sort reloads the selected keys once, and derives both its buckets and their
+//! limits from that single load.
 
 mod pass;
 pub(super) mod tile;

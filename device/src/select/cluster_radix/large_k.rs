@@ -1,13 +1,13 @@
-//! The search for large k: for more selected items than the candidate buffers hold. Delegates would bound
-//! such a k-th key badly.
+//! The search for large k, when more items are selected than the candidate buffers can hold. Delegates would
+//! give a poor bound for such a k.
 //!
-//! 1. A [`sample`] of the keys estimates an interval that holds the k-th key.
-//! 2. The first pass counts all keys in buckets over this interval, so that few keys share the bucket of the
-//!    k-th.
-//! 3. A second sweep over all keys writes those better than this bucket, which are selected in any case, and
-//!    copies the keys of the bucket to the candidate buffer ([`Round::Better`]). If they do not fit, more
-//!    passes over all keys come first.
-//! 4. Later passes read only the buffer, and the rest of the selected items is written from it
+//! 1. A [`sample`] of the keys estimates an interval that contains the k-th key.
+//! 2. The first pass counts all keys in a histogram over this interval, so that few keys share a bucket with
+//!    the k-th key.
+//! 3. A second sweep over all keys writes those that are better than this bucket, since they are certain to
+//!    be selected. It also copies the bucket's own keys to the candidate buffer ([`Round::Better`]). If they
+//!    would not fit, more passes over all keys narrow the bucket first.
+//! 4. Later passes read only the buffer, and the remaining selected items are written from there
 //!    ([`Round::Rest`]).
 
 use super::candidates::Candidates;

@@ -1,52 +1,58 @@
-//! Selects the k best keys of a segment with one thread-block cluster, for segments of any length. In five
-//! steps:
+//! Radix selection of the k best keys by one thread-block cluster, for segments of any length.
 //!
-//! 1. *Load.* Each block divides its part of the segment into *chunks*. One bulk copy brings a chunk to a
-//!    *stage*, a buffer of that size in shared memory (`load`). Chunks for which there is no stage are read
-//!    from global memory when a pass needs them.
-//! 2. *Bound.* The best key of each small group of keys is its *delegate*. A histogram of the delegates,
-//!    merged over the cluster, bounds the k-th key (`bound`). Keys within the bound go to a candidate buffer
-//!    (`candidates`).
-//! 3. *Radix passes.* Each pass counts the candidates in a histogram over the interval that holds the k-th
-//!    key, and narrows the interval to one bucket, until it is known which keys are selected (`passes`).
-//! 4. *Scatter.* Blocks exchange how many items they have selected, which gives every item its output offset,
-//!    and write their items (`scatter`).
-//! 5. *Sort.* If the output is sorted, blocks send their items to one block instead, which sorts and writes
+//! 1. *Load.* Each block divides its part of the segment into *chunks*. One bulk copy brings a chunk into a
+//!    *stage*, a buffer of the same size in shared memory (`load`). Chunks that get no stage are read from
+//!    global memory whenever a pass needs them.
+//! 2. *Bound.* The best key of each small group of keys is the group's *delegate*. A histogram of the
+//!    delegates, merged across the cluster, gives a bound on the k-th key (`bound`). Keys that pass the bound
+//!    go to a candidate buffer (`candidates`).
+//! 3. *Radix passes.* Each pass counts the candidates in a histogram over the interval that contains the k-th
+//!    key, and narrows the interval to one bucket. The passes end when the selected keys are known
+//!    (`passes`).
+//! 4. *Scatter.* The blocks exchange how many items each has selected, which gives every item its output
+//!    offset. They then write their items (`scatter`).
+//! 5. *Sort.* For sorted output, the blocks instead send their items to one block, which sorts and writes
 //!    them (`destination`).
 //!
-//! | file | what it has |
+//! | file | contents |
 //! | --- | --- |
 //! | `tuning`, `memory` | compile-time parameters; the arrays in shared memory |
 //! | `tile`, `chunk_range`, `ring`, `sweep` | a block's keys, and the loops over them |
-//! | `group`, `pass_result`, `histogram` | the blocks together: barrier, leader, merged histograms |
+//! | `group`, `pass_result`, `histogram` | cooperation between blocks: the barrier, the leader and merged histograms |
 //! | `load`, `bound`, `candidates`, `passes` | the search for the k-th key |
-//! | `ranking` | the end of the search if few keys are left: all of them compared with each other |
-//! | `sample`, `large_k` | the search for a k that is too large for candidate buffers |
-//! | `scatter` | the output offsets, for which blocks exchange their counts |
+//! | `ranking` | the end of the search, which compares the last few keys with each other |
+//! | `sample`, `large_k` | the search when k is too large for the candidate buffers |
+//! | `scatter` | the output offsets, for which the blocks exchange their counts |
 //! | `selected`, `scatter_by_warps` | the loops that write a block's selected items; the second is for large k |
 //! | `cutoff` | which ties a block selects, if the call asks for a deterministic set |
-//! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which sorted output is sorted |
+//! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which the output is sorted |
 //!
-//! There are three kernels, and the planner chooses. `radix_resident` loads the keys that do not fit shared
-//! memory from global memory in every pass; with a fixed width of 8 blocks it is the *portable* kernel.
-//! `radix_ring` streams all chunks through a ring of stages, which is faster if keys are read more
-//! than once while several blocks share a multiprocessor. `radix_large_k` does that, too, and has the search
-//! for large k.
+//! The planner chooses among three kernels:
 //!
-//! **Barriers of the cluster.** A pass takes two: one before the leader reads the sum of the histograms, one
-//! before the other blocks read its result. The bound is such a pass. Each round of the scatter takes one,
-//! and sorted output one more. Before the first access to another block's memory, all blocks must have
-//! started: one more barrier makes sure of it, except in `radix_large_k`, which accesses that memory only
-//! after the first barrier of a pass. If one block does all the work, there are none.
+//! * `radix_resident` keeps as many keys as fit in shared memory, and reloads the rest from global memory in
+//!   every pass. With a fixed cluster size of 8 blocks it is the *portable* kernel.
+//! * `radix_ring` streams all chunks through a ring of stages. That is faster when keys are read more than
+//!   once and several blocks share an SM.
+//! * `radix_large_k` also streams, and adds the search for large k.
 //!
-//! **Keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict each
-//! other, and the result is arbitrary. But every loop ends, and no access is out of bounds, because neither
-//! relies on the counts: each pass leaves a smaller
-//! interval ([`KeyInterval::narrowed`](crate::primitives::interval::KeyInterval::narrowed)); all blocks read
-//! from the leader what decides which barriers follow; and an address that comes from a count is checked
-//! where it is used, an output offset against k, a place in a buffer or a histogram against its length.
+//! **Cluster barriers.** A pass takes two barriers: one before the leader reads the sum of the histograms,
+//! and one before the other blocks read the leader's result. Finding the bound counts as a pass. Each round
+//! of the scatter takes one barrier, and sorted output takes one more. A block may access another block's
+//! shared memory only after that block has started, which takes one further barrier. `radix_large_k` does not
+//! need this barrier, because its first such access comes after the first barrier of a pass. If one block
+//! does all the work, there are no cluster barriers.
 //!
-//! The delegates are those of Gaihre et al., "Dr. Top-k: delegate-centric Top-k on GPUs", SC '21.
+//! **The keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict
+//! each other, and the result is arbitrary. Even so, every loop terminates and no access is out of bounds,
+//! because neither property relies on the counts:
+//!
+//! * Each pass leaves a smaller interval
+//!   ([`KeyInterval::narrowed`](crate::primitives::interval::KeyInterval::narrowed)).
+//! * Every value that determines which barriers follow is read from the leader, so all blocks agree on it.
+//! * Every address that is computed from a count is checked where it is used. An output offset is checked
+//!   against k, and an index into a buffer or a histogram is checked against its length.
+//!
+//! Delegates come from Gaihre et al., "Dr. Top-k: delegate-centric Top-k on GPUs", SC '21.
 
 mod bound;
 mod candidates;

@@ -1,24 +1,24 @@
-//! Selects the k best keys of a long segment with a group of thread blocks, in one read of the keys and with
-//! one wait for each other.
+//! Selects the k best keys of a long segment with a group of thread blocks. The blocks read the keys once,
+//! and synchronise with each other once.
 //!
 //! ```text
 //! each block:  segment = prologue()
-//!              candidates = find(its part of the keys)    those within a bound from a sample
-//!              deliver the candidates to the leader       a list, and a header with its length
-//! the leader:  selects, sorts and writes by one histogram
+//!              candidates = find(its part of the keys)    the keys that pass a bound from a sample
+//!              send the candidates to the leader          a list, and a header with its length
+//! the leader:  selects, sorts and writes, using one histogram
 //! ```
 //!
-//! Blocks take short runs of keys in turns, so that each has a like share of the best, also of sorted keys.
-//! The sample may still leave too few candidates, or more than a list holds. The group then reads the keys
-//! again.
+//! The blocks read short, interleaved runs of keys, so that each block gets a similar share of the best keys
+//! even if the input is sorted. The sampled bound can still leave too few candidates, or more than a list can
+//! hold. In that case the group reads the keys again.
 //!
-//! | kernel | delivers the candidates through |
+//! | kernel | sends the candidates through |
 //! | --- | --- |
 //! | `sampled_cluster` | the leader's shared memory |
-//! | [`cooperative`] | the workspace, unless the block is alone |
+//! | [`cooperative`] | the workspace, unless the group has only one block |
 //!
-//! If keys change while a kernel runs, the result is arbitrary, but every loop ends and no access is out of
-//! bounds: an address that comes from a count is checked where it is used.
+//! If the keys change while a kernel runs, the result is arbitrary, but every loop terminates and no access
+//! is out of bounds, because every address that is computed from a count is checked where it is used.
 
 pub mod cooperative;
 mod find;

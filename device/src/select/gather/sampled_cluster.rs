@@ -1,4 +1,5 @@
-//! Gather by a cluster that bounds the k-th key by a sample.
+//! The cluster version of gather. It estimates a bound on the k-th key from a sample, and collects the
+//! candidates in the leader's shared memory.
 
 use super::find::find;
 use super::finish::{BUCKETS, finish};

@@ -1,18 +1,20 @@
-//! Sorts rows of up to 256 keys whole, in registers, and writes the first k of each. A warp takes a *tile* of
-//! 512 *slots*: 2 rows of 256 keys, or 128 rows of 4. The time hardly depends on k.
+//! Fully sorts rows of up to 256 keys in registers, and writes the first k keys of each row. The time hardly
+//! depends on k.
 //!
-//! 1. *Load* the keys, with adjacent lanes on adjacent keys. The keys of a row lie in its slots in the order
-//!    in which ties are selected. The number of a slot within its row is its *position*.
-//! 2. *Sort.* Each lane takes 16 adjacent slots. It makes a *word* of each ordered key by putting the
-//!    position into the lowest bits, so that a comparator of the network is a minimum and a maximum.
-//! 3. *Refine.* Keys of 32 bits have lost their lowest bits to the position. If that leaves the order of a
-//!    selected key in doubt, the warp numbers the runs of words whose other bits are equal. A run's number
-//!    leaves room for the lost bits and the position, so a second sort is exact, whatever the keys.
-//! 4. *Reorder.* If the output has another order than the one that selects, a last sort makes it.
-//! 5. *Write* the items, with adjacent lanes on adjacent items.
+//! A warp works on a *tile* of 512 *slots*, which holds anything from 2 rows of 256 keys to 128 rows of 4.
 //!
-//! Each key is loaded once. If keys change while the kernel runs, the result is wrong, but no access is out
-//! of bounds.
+//! 1. *Load* the keys with coalesced accesses. A row's keys fill its slots in tie-breaking order. The number
+//!    of a slot within its row is its *position*.
+//! 2. *Sort.* Each lane takes 16 adjacent slots. It turns each ordered key into a *word* by putting the
+//!    position into the lowest bits, so that a comparator of the network is just a minimum and a maximum.
+//! 3. *Refine.* A 32-bit key loses its lowest bits to the position. If that makes the order of a selected key
+//!    ambiguous, the warp numbers the runs of words whose remaining bits are equal. A run's number is short
+//!    enough to share a word with the lost bits and the position, so a second sort is exact for any keys.
+//! 4. *Reorder.* If the output order differs from the order used for selecting, a final sort produces it.
+//! 5. *Write* the items with coalesced accesses.
+//!
+//! Each key is loaded once. If the keys change while the kernel runs, the result is wrong, but no access is
+//! out of bounds.
 
 mod sort;
 mod tile;

@@ -1,26 +1,27 @@
-//! The kernel for prefills: thousands of rows of floats, of which a large share is selected. Such a call
-//! spends its time on memory and on the instructions of all warps, so this kernel reads a row once and does
-//! little for each key.
+//! The kernel for prefills, which select a large fraction of the keys from thousands of rows of floats. Such
+//! a call is limited by memory bandwidth and instruction throughput, so the kernel reads each row once and
+//! does little work per key.
 //!
-//! A small block takes a [`row`]. It holds no keys, but a byte for each: its [`code`], which is the number of
-//! its bucket. So its work follows the row's length, and many blocks share a multiprocessor.
+//! A small block handles one [`row`]. Instead of the keys, it stores one byte per key: the key's [`code`],
+//! which is the number of its bucket. The block's work is therefore proportional to the row's length, and
+//! many blocks fit on an SM.
 //!
 //! | step | module |
 //! | --- | --- |
-//! | a sample of 128 keys gives the range of the buckets | [`code`] |
-//! | read the row: count the codes, and keep them in shared memory | [`count`] |
-//! | find the *splitter*, the bucket of the k-th key | [`splitter`] |
-//! | compare the codes with it: a bitmap of the better keys, and the splitter's own | [`chunk`] |
-//! | load the latter again, rank them, and add the winners to the bitmap | [`rank`] |
-//! | turn the bitmap into indices, which therefore ascend | [`list`] |
-//! | translate and write these | [`output`] |
+//! | estimate the range of the buckets from a sample of 128 keys | [`code`] |
+//! | read the row, count the codes, and keep them in shared memory | [`count`] |
+//! | find the *splitter*, the bucket that contains the k-th key | [`splitter`] |
+//! | compare each code with the splitter, to get a bitmap of the better keys and to find the splitter's keys | [`chunk`] |
+//! | reload the splitter's keys, rank them, and add the selected ones to the bitmap | [`rank`] |
+//! | convert the bitmap to indices, which come out in ascending order | [`list`] |
+//! | translate the indices and write them | [`output`] |
 //!
-//! A NaN or a *crowded* splitter, which has too many keys to rank, leads to further passes that [`narrow`]
-//! it. If it stays crowded, its keys are [`ties`]. So every row is decided here, and under any contract the
-//! result is the same.
+//! If the row has a NaN, or the splitter is *crowded* (it has too many keys to rank), further passes
+//! [`narrow`] the splitter. If it is still crowded after that, its keys are [`ties`]. The kernel therefore
+//! needs no fallback, and its result is the same under every contract.
 //!
-//! If keys change while the kernel runs, the result is arbitrary. But a pass counts exactly the codes that it
-//! keeps, so the bitmap always has `k` bits, and no access is out of bounds.
+//! If the keys change while the kernel runs, the result is arbitrary. But a pass counts exactly the codes
+//! that it stores, so the bitmap always has `k` bits set, and no access is out of bounds.
 
 mod chunk;
 mod code;

@@ -1,13 +1,14 @@
-//! The kernel of a [divided](super::assign) launch. A row that is not split goes as in [`run`](super::run).
-//! A [split](super::split) row has three more [outcomes](Outcome). Each step either ends the block's job,
-//! or leads to the next:
+//! The kernel for a [divided](super::assign) launch. A row that is not split is handled as in
+//! [`run`](super::run). A [split](super::split) row has three more possible [outcomes](Outcome). Each of them
+//! either ends the block's job, or leads to the next one:
 //!
 //! 1. [`PART_IN_TROUBLE`](Outcome::PART_IN_TROUBLE): a block selects from its own part of the row.
-//! 2. [`SLAB_IN_TROUBLE`](Outcome::SLAB_IN_TROUBLE): the last block selects from what all have handed over.
-//! 3. [`LEFT_TO_THIS_BLOCK`](Outcome::LEFT_TO_THIS_BLOCK): if that has fewer than `k` items, it reads the
-//!    whole row alone.
+//! 2. [`SLAB_IN_TROUBLE`](Outcome::SLAB_IN_TROUBLE): the last block selects from the items that all blocks
+//!    have contributed.
+//! 3. [`LEFT_TO_THIS_BLOCK`](Outcome::LEFT_TO_THIS_BLOCK): if there are fewer than `k` such items, the last
+//!    block reads the whole row alone.
 //!
-//! These steps need registers that the other launches cannot spare, so this is a kernel of its own.
+//! These steps need registers that the other launches cannot spare, which is why this is a separate kernel.
 
 use super::assign::{self, Reader};
 use super::memory::BlockMemory;

@@ -1,27 +1,29 @@
-//! The kernel for every ordinary call of floats, and for the calls of servers: lengths on the device,
-//! options, `k` up to 4,096. A call with few rows spends its time on barriers, dependent loads and the
-//! instructions of one block, so this kernel has few of these.
+//! The kernel for ordinary calls with float keys, and for the calls that inference servers make. It supports
+//! lengths in device memory, options, and `k` up to 4,096.
 //!
-//! A block takes its [jobs](assign) one after the other. It tries the [`fast`] path for each, and leaves to
-//! the [`general`] one what that does not decide. A launch in which several blocks without a cluster may
-//! share a row has a kernel of its own: [`divided`].
+//! A call with few rows spends its time on barriers, on dependent loads and on the instructions of a single
+//! block, so the kernel minimises all three.
 //!
-//! The other modules here are shared by the paths. [`memory`] says who owns which part of shared memory.
+//! A block runs its [jobs](assign) one after another. For each job it tries the [`fast`] path first, and
+//! falls back to the [`general`] path if the fast path gives up. The other modules in this folder are shared
+//! by both paths, and [`memory`] says who owns each part of shared memory. Launches in which several blocks
+//! share a row without a cluster use a separate kernel, [`divided`].
 //!
-//! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
-//! each path. The other form writes them in whichever order is fastest, or sorted by key.
+//! A *group* is the block or the cluster that works on a row. Items are always ordered by key and then by
+//! [tie-break preference](crate::primitives::ties), so the steps are the same for every contract.
 //!
-//! A *group* is one block or a cluster. Items are ordered by key and then by
-//! [preference](crate::primitives::ties), so no contract changes the steps.
+//! The kernel has two forms, which differ only in the last step of each path. The *ascending form* writes the
+//! items in index order. The other form writes them sorted by key, or in whichever order is fastest.
 //!
-//! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the
-//! same for all, and leaves it in shared memory.
+//! Two rules apply throughout the code:
 //!
-//! A value that outlasts a branch has no optional part: the assembler would reserve the registers of one that
-//! may be undefined throughout the loop over the jobs.
+//! * One warp computes the values that are the same for all warps, and leaves them in shared memory. An
+//!   instruction that all 32 warps of a block execute takes eight cycles.
+//! * A value that lives across a branch has no optional part. If a part could be undefined, the assembler
+//!   would reserve its registers for the whole loop over the jobs.
 //!
-//! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but
-//! every loop ends and no access is out of bounds.
+//! If the keys change while the kernel runs, or the lengths change during a divided launch, the result is
+//! arbitrary, but every loop terminates and no access is out of bounds.
 
 mod assign;
 mod counts;

@@ -1,21 +1,22 @@
-//! Selects the k best keys of a segment with one warp, which holds all keys in registers: up to 1,024. It
-//! needs no block barrier.
+//! Selects the k best of up to 1,024 keys with one warp, which holds the whole segment in registers. It needs
+//! no block barrier.
 //!
-//! 1. *Bound.* Each lane divides its keys into groups: one for k up to 16, four for k up to 32, eight for k
-//!    up to 128 (64 if it has no more than eight keys). The best key of a group is its *delegate*. If at
-//!    least k delegates are within a bound, so are at least k keys. Such a bound is found by removing the
-//!    best delegate k times, or by bisection. For larger k there is no bound.
-//! 2. *Few candidates*: up to 96, or 256 if k is more than 64. Keys within the bound, usually few more than
-//!    k, are copied to shared memory, and the best of them are written: see the stage `candidates`. If at
-//!    least k keys equal the best one, k of those equal keys are taken instead, in the order of their
-//!    indices.
-//! 3. *More candidates.* Bisection finds the k-th key exactly, and ballots assign the offsets.
+//! 1. *Bound.* Each lane divides its keys into groups: one group for k up to 16, four for k up to 32, and
+//!    eight for k up to 128 (or up to 64, if the lane has at most eight keys). The best key of a group is its
+//!    *delegate*. If at least k delegates pass a bound, then at least k keys do. The warp finds such a bound
+//!    by removing the best delegate k times, or by bisection. For larger k it uses no bound.
+//! 2. *If there are few candidates* (up to 96, or up to 256 if k is above 64), they are copied to shared
+//!    memory, and the stage `candidates` writes the best of them. Usually only a few more than k keys pass
+//!    the bound. As a special case, if at least k keys equal the best key, the warp takes k of them in index
+//!    order.
+//! 3. *If there are more candidates*, bisection finds the k-th key exactly, and ballots assign the output
+//!    offsets.
 //!
-//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index.
-//! Otherwise any of the ties may be selected.
+//! If the call asks for a deterministic set or for sorted output, ties are broken by index. Otherwise any of
+//! the tied keys may be selected.
 //!
-//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no
-//! access is out of bounds.
+//! Each key is loaded once. If the keys change while the kernel runs, the result is wrong, but no access is
+//! out of bounds.
 
 mod memory;
 mod tile;

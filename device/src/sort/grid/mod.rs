@@ -1,13 +1,16 @@
-//! Sorts more selected items of a segment than one block holds, by a sample sort (Frazer and McKellar, 1970).
-//! A group of blocks works on each segment: those that answer a [`RollCall`]. If segments are many, a group is one
-//! block.
+//! Sorts the selected items of a segment with a group of blocks, using a sample sort (Frazer and McKellar,
+//! 1970). The group consists of the blocks that answer a [`RollCall`]. If there are many segments, each group
+//! is a single block.
 //!
-//! 1. *Distribute.* The items move with their ordered keys to buckets in the segment's row of the workspace.
-//!    A sorted sample gives the limits of the buckets, which so have similar sizes for any keys.
-//! 2. *Sort.* Each block takes a share of the buckets. It sorts runs of as many as it holds, and writes them
-//!    to the output.
-//! 3. *Repeat.* If a block does not hold a bucket, it takes both steps for that bucket alone, in the other
-//!    half of the row.
+//! 1. *Distribute.* The items and their ordered keys are moved into buckets in the segment's row of the
+//!    workspace. The bucket boundaries come from a sorted sample, so the buckets have similar sizes for any
+//!    key distribution.
+//! 2. *Sort.* Each block takes a share of the buckets. It sorts as many consecutive buckets at a time as it
+//!    can hold, and writes them to the output.
+//! 3. *Repeat.* If a bucket is too large for a block, that block repeats both steps for the bucket on its
+//!    own, in the other half of the workspace row.
+//!
+//! A second kernel, for small shares, gives each thread fewer items so that more threads take part.
 
 mod distribute;
 mod row;

@@ -1,20 +1,20 @@
-//! Selections among the tokens of a whole row, by count or by units, without a sort. The
-//! [module above](super) explains the words.
+//! Finds the top-k or top-p cutoff of a whole row without sorting it, by selecting on the number of tokens or
+//! on their mass. The [parent module](super) defines the terms.
 //!
-//! 1. One histogram of the row serves all of them. It [adds up](count) the tokens and the units of each
-//!    [bucket](buckets). With a small `k` the best logits of the threads bound the candidates, so that most
-//!    tokens are left out.
-//! 2. A pass [gathers](gather) the places of the bucket that holds the limit in a list. Later passes
-//!    read only the tiles that reach that bucket.
-//! 3. While many are left, a histogram of the parts of their span [gives a narrower one](rank).
-//! 4. The few [finalists] are compared with each other.
+//! 1. One histogram of the row serves all selections. It [adds up](count) the number of tokens and their mass
+//!    in each [bucket](buckets). With a small `k`, the threads' largest logits give a bound that excludes
+//!    most tokens from the histogram.
+//! 2. A pass [gathers](gather) the places of the tokens in the bucket that contains the cutoff into a list.
+//!    Later passes read only the tiles that reach that bucket.
+//! 3. As long as many tokens remain, a histogram over their span of places [narrows the span](rank).
+//! 4. The last few tokens, the [finalists], are compared with each other.
 //!
-//! A bucket for which the list has no room is [crowded]. Further passes narrow it, until it has room, or only
-//! [ties] are left, which are counted.
+//! A bucket that does not fit in the list is [crowded]. Further passes narrow it until it fits, or until only
+//! [ties] remain, which are then counted.
 //!
-//! The blocks of a [group] add up their histograms and join their lists. These hold integers, so all blocks
-//! find the same, and take the same branches. That is so even if logits change while the kernel runs. The
-//! token is wrong then, but each round still narrows the places.
+//! The blocks of a [group] add up their histograms and concatenate their lists. Both contain integers, so all
+//! blocks get the same results and take the same branches. This holds even if the logits change while the
+//! kernel runs. The token is wrong in that case, but each round still narrows the span.
 
 mod buckets;
 mod count;

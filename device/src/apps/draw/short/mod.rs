@@ -1,11 +1,13 @@
-//! Draws from short rows and filters them, with a [team](Teams) of threads for each.
+//! Samples from short rows and filters them, with one [team](Teams) of threads per row.
 //!
-//! A search has histograms and lists, which cost more than all work on a few thousand
-//! logits. A team instead loads its row to registers, and selects by `bisection`. The rules are those of the
-//! CPU engine: [`DrawRule::survivors`] and [`FilterRule::last_place`]. They see one copy of the logits,
-//! so a row that changes meanwhile cannot mislead them.
+//! For a few thousand logits, the histograms and lists of a search would cost more than all work on the
+//! logits themselves. A team instead loads its row into registers, and finds the cutoffs by `bisection`. It
+//! applies the same rules as the CPU engine, [`DrawRule::survivors`] and [`FilterRule::last_place`]. The
+//! rules see a single copy of the logits, so a row that changes during the kernel cannot make them
+//! inconsistent.
 //!
-//! The teams of a warp take all steps together. If one row needs a step, the others ignore its result.
+//! The teams of a warp run in lockstep. If only one row needs a step, the other teams run it too and ignore
+//! the result.
 
 mod bisection;
 mod row;

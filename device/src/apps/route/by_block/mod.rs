@@ -1,11 +1,15 @@
-//! One block routes a token, with a thread for each expert, and a warp for each group if there are several.
+//! Routes a token with one block. Each expert gets a thread, and if there are several groups, each group gets
+//! a warp.
 //!
-//! With few tokens the GPU is mostly idle, and the time is that of the longest chain of instructions. Here no
-//! thread computes more than one score, and experts are ranked by counting, which has no chain:
+//! With few tokens the GPU is mostly idle, so the time is that of the longest chain of dependent
+//! instructions. To keep that chain short, no thread computes more than one score, and experts are ranked by
+//! counting:
 //!
-//! 1. Each thread counts the better experts of its warp. The best of each warp go to its *list*, in order.
-//! 2. A thread for each listed expert adds the better ones in the lists of the other groups that serve.
-//! 3. The first warp writes the k best.
+//! 1. Each thread counts the better experts in its warp. The best experts of each warp go to the warp's
+//!    *list*, in sorted order.
+//! 2. For each listed expert, a thread adds the number of better experts in the lists of the other selected
+//!    groups.
+//! 3. The first warp writes the k best experts.
 
 mod memory;
 mod rank;

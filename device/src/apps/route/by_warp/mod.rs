@@ -1,9 +1,9 @@
-//! One warp routes a token.
+//! Routes a token with one warp.
 //!
-//! Each lane holds neighbouring experts of one group in registers, so lanes ascend as experts do. The lanes
-//! of a group join their two best keys by shuffles. The k-th best of the lanes' best keys is a bound, as in
-//! [`warp`](crate::select::warp). At most 32 *candidates* within it are listed, and each counts the better
-//! ones.
+//! Each lane holds adjacent experts of one group in registers, so the order of the lanes matches the order of
+//! the experts. The lanes of a group find the group's two best keys with shuffles. The k-th best of the
+//! lanes' best keys serves as a bound, as in [`warp`](crate::select::warp). Up to 32 *candidates* that pass
+//! the bound are listed, and each one gets its rank by counting the better candidates.
 
 mod load;
 mod memory;

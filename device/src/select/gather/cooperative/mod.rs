@@ -1,25 +1,27 @@
-//! Gather for any k, by any number of blocks that exchange results through global memory.
+//! The grid version of gather. It supports any k, and any number of blocks, which exchange results through
+//! global memory.
 //!
-//! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger
-//!    one together.
-//! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its
-//!    candidates.
-//! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the
-//!    barrier goes on with them alone. Otherwise each block goes on with its own.
-//! 4. *Select.* A block that is alone selects, sorts and writes the items in one pass, if it can. Otherwise:
+//! 1. *Sample.* Every block estimates a bound on the k-th item from the same sample of the keys. If there are
+//!    many blocks, they take a larger sample together.
+//! 2. *Filter.* All keys are read once. Each block keeps the keys of its part that pass the bound, which are
+//!    its candidates.
+//! 3. *Gather.* If the candidates of all blocks fit in one block's buffer, the last block to reach the
+//!    barrier takes them all and continues alone. Otherwise each block continues with its own candidates.
+//! 4. *Select.* A block that continues alone tries to select, sort and write the items in one pass. If that
+//!    succeeds, the remaining steps are skipped.
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
-//! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block
-//!    gathers, sorts and writes them instead.
+//! 6. *Scatter.* The blocks write the selected items to the output row. If this kernel has to sort the
+//!    output, one block gathers, sorts and writes them instead.
 //!
-//! A *partition* replaces the first three steps if the launch says so, which pays for a large k. It follows
-//! them if the bound was wrong, or if a block has more candidates than fit its buffer.
+//! For large k, the launch can ask for a *partition* in place of the first three steps. A partition is also
+//! the fallback if the bound was wrong, or if a block has more candidates than its buffer can hold.
 //!
-//! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch has planned.
-//! If a segment is short, one block selects from it alone.
+//! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch planned.
+//! A short segment is handled by one block alone.
 //!
-//! A second kernel, which `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. Much of a call's
-//! time goes into fetching code that runs once, so in one kernel plain calls would pay even for what they
-//! skip.
+//! A second kernel, compiled with `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. It is
+//! separate because much of a call's time goes into fetching instructions that run only once. In a combined
+//! kernel, plain calls would pay even for the code that they skip.
 
 mod kth;
 mod partition;

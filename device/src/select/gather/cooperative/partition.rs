@@ -1,10 +1,11 @@
-//! Selects more items than the buffers of the candidates hold, mostly in two reads of the keys.
+//! Selects more items than the candidate buffers can hold, usually with two reads of the keys.
 //!
-//! 1. *Guess* a band of keys around the k-th, from a small sample.
-//! 2. *Count* all keys in the buckets of the band. The bucket of the k-th item is the next band. This repeats
-//!    until every block has room for its keys of the band, so a wrong guess only costs another read.
-//! 3. *Partition* the keys. Those better than the band go straight to the output row, and those within it
-//!    become the candidates.
+//! 1. *Guess* a *band*, which is a range of keys around the k-th key, from a small sample.
+//! 2. *Count* all keys in a histogram over the band. The bucket that contains the k-th item becomes the new
+//!    band. This step repeats until every block has room for its keys in the band, so a wrong guess only
+//!    costs another read.
+//! 3. *Partition* the keys. Keys that are better than the band go straight to the output row, and keys inside
+//!    the band become the candidates.
 
 use super::Worker;
 use super::steps::Gathered;

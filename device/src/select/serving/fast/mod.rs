@@ -1,11 +1,12 @@
-//! The fast path, for the rows of floats that servers have: [`FastRows`]. A [`short`] row fits the
-//! registers of its group, and a [`long`] one is streamed.
+//! The fast path, for the rows of floats that are typical of inference servers ([`FastRows`]). A [`short`]
+//! row fits in the registers of its group, and a [`long`] row is streamed.
 //!
-//! Both count keys in [`buckets`] of equal width, and rank those of the k-th key's bucket, the *splitter*. A
-//! row that they cannot decide, such as one with a NaN, is left to the general path, and nothing is written.
+//! Both versions count the keys in [`buckets`] of equal width. The bucket that contains the k-th key is the
+//! *splitter*, and only its keys need to be ranked. If the fast path cannot handle a row, such as one with a
+//! NaN, it writes nothing and leaves the row to the general path.
 //!
-//! If the k-th key has too many ties to rank, both take these in the order of preference: see [`plateau`].
-//! For sorted output both end by gathering their items in the leader, which [sorts](sorted) them.
+//! If the k-th key has too many ties to rank, the ties are taken in tie-break order instead; see [`plateau`].
+//! For sorted output, the leader finally gathers all items and [sorts](sorted) them.
 
 mod buckets;
 mod long;

@@ -1,21 +1,22 @@
-//! The general path: any row, with any options, whatever its keys are.
+//! The general path, which handles any row, with any options and any keys. The right column names the module
+//! for each step.
 //!
 //! ```text
-//! one thread finds where the row lies                   place
-//! if the slots hold the block's keys:
-//!     load them                                         fill
+//! one thread finds the row in memory                           place
+//! if the block's keys fit in its slots:
+//!     load them                                                fill
 //! else:
-//!     bound the k-th key by a sample                    sample, bound
-//!     keep and count the keys within the bound          stream, marks, edges
-//!     of a split row, the last block takes them all     split
-//!     one warp finds the splitter in their counts       candidates
-//! a split row in trouble is read exactly instead        rescue, best
-//! search, until the splitter has few keys               search, buckets
-//! list the keys that are better than the splitter       list
-//! write them, while the leader ranks the splitter's     write, ascending
+//!     estimate a bound on the k-th key from a sample           sample, bound
+//!     keep and count the keys that pass the bound              stream, marks, edges
+//!     for a split row, the last block takes all candidates     split
+//!     one warp finds the splitter in their histogram           candidates
+//! if that fails for a split row, select exactly instead        rescue, best
+//! narrow the splitter until it has few keys                    search, buckets
+//! list the keys that are better than the splitter              list
+//! write them while the leader ranks the splitter's keys        write, ascending
 //! ```
 //!
-//! A *slot* holds an ordered key in shared memory.
+//! A *slot* holds one ordered key in shared memory. The *splitter* is the bucket that contains the k-th key.
 
 mod ascending;
 mod best;

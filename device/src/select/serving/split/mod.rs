@@ -1,20 +1,24 @@
-//! A split row. Its blocks take turns at its *pieces*, and put their candidates into the row's *slab* of the
-//! workspace. The block that finishes last selects from these. So no block waits for another.
+//! A *split* row is shared by several blocks that are not a cluster. The blocks read interleaved *pieces* of
+//! the row, and put their candidates into the row's *slab*, a part of the workspace. The block that finishes
+//! last selects from the slab, so no block waits for another.
 //!
-//! The others have left by then, so the last block should not find that it needs the row again:
+//! By then the other blocks have moved on, so the last block would have to reread the row alone if the bound
+//! turned out to be bad. Two measures make that rare:
 //!
-//! * If a bound is too tight, the slab lacks items. So the blocks first [check their sample](trust).
-//! * If it is too loose, or a block meets a NaN on the fast path, that block is in [trouble](super::memory::Trouble). It selects
-//!   from its own pieces, and hands over at most `k` items. The slab has room for that. A row whose first
-//!   sample was in doubt gets a sparser second one, which is too loose in up to about one such row of 100, by
-//!   estimate.
+//! * A bound that is too tight leaves too few items in the slab. The blocks therefore [check their
+//!   sample](trust) first.
+//! * If the bound is too loose, or a block finds a NaN on the fast path, that block is in
+//!   [trouble](super::memory::Trouble). It then selects from its own pieces, and contributes at most `k`
+//!   items, for which the slab always has room. If a row's first sample is doubtful, the row gets a sparser
+//!   second sample. By our estimate, that one is too loose in up to about 1 of 100 such rows.
 //!
-//! A sound sample is still too tight about once in 10,000 rows, and always for keys that are made to mislead
-//! it. Only then does the last block read the row alone.
+//! A sample that passes the check still gives too tight a bound in about 1 of 10,000 rows, and always does
+//! for adversarial keys. Only then does the last block read the whole row alone.
 //!
-//! The blocks count in the slab's *tally*, which must be zero at first. If lengths change during a launch,
-//! its blocks disagree about who is last, so none of them can be trusted to clear the tally. Each slab
-//! therefore has two. Launches use them in turn, and each clears those of the next.
+//! The blocks count in the slab's *tally*, which must start at zero. If the lengths change during a launch,
+//! the blocks can disagree about which of them is last, so none of them can be trusted to clear the tally.
+//! Each slab therefore has two tallies. Launches alternate between them, and each launch clears the tallies
+//! of the next.
 
 pub(super) mod trust;
 

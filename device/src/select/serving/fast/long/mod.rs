@@ -1,21 +1,27 @@
-//! The fast path for a row that the registers do not hold. It is read once, and only the *candidates* stay
-//! in shared memory: the keys within a bound that a sample gives.
+//! The fast path for a row that does not fit in registers. The row is read once, and only the *candidates*
+//! are kept in shared memory. These are the keys that pass a bound estimated from a sample. The right column
+//! names the module for each step.
 //!
 //! ```text
-//! load the sample, and behind it the first turns        sample, stream
-//! one warp finds the bound in the sample's counts       sample
-//! if that is of no use, all look for a better one       retry, plateau
-//! keep and count the keys within the bound              stream
-//! of a split row, the last block takes them all         split
-//! one warp finds the splitter in the group's counts     verdict
-//! find the keys that are better, and the splitter's     batch
-//! rank the latter, and write                            any_order, ascending
-//! or the leader gets all items, to sort them            gather
+//! load the sample, and start loading the row                   sample, stream
+//! one warp finds the bound in the sample's histogram           sample
+//! if that bound is unusable, all warps look for a better one   retry, plateau
+//! keep and count the keys that pass the bound                  stream
+//! for a split row, the last block takes all candidates         split
+//! one warp finds the splitter in the group's histogram         verdict
+//! separate the better keys from the splitter's keys            batch
+//! then, depending on the output order, one of:
+//!     rank the splitter's keys, and write the items            any_order, ascending
+//!     the leader gathers all items and sorts them              gather
 //! ```
 //!
-//! If the sample has misled, the row is streamed again with a better bound. If the splitter has too many keys
-//! to rank, they are counted again in [finer](narrow) buckets. If the bound falls on a [`plateau`], its ties
-//! are no candidates, and are looked for afterwards. A NaN leaves the row to the general path.
+//! There are four special cases:
+//!
+//! * If the sample was misleading, the row is streamed again with a better bound.
+//! * If the splitter has too many keys to rank, they are counted again in [finer](narrow) buckets.
+//! * If the bound falls on a [`plateau`], the tied keys are not kept as candidates, but are searched for
+//!   afterwards.
+//! * A row with a NaN is left to the general path.
 
 mod any_order;
 mod ascending;

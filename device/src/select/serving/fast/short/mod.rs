@@ -1,13 +1,15 @@
-//! The fast path for a row that fits the registers of its group. One pass mostly decides it.
+//! The fast path for a row that fits in the registers of its group. One pass is usually enough. The right
+//! column names the module for each step.
 //!
 //! ```text
-//! load keys, length and page entries, all at once       tile, entries
+//! load the keys, the length and the page entries at once       tile, entries
 //! count the keys in buckets of equal width
-//! one warp finds the splitter                           splitter, plateau
-//! list the keys that are better; send the splitter's to the leader
-//! each block writes its list, while the leader ranks    any_order
-//! or each ranks, and then writes by index               ascending, places
-//! or the leader gets all items, to sort them            gather
+//! one warp finds the splitter                                  splitter, plateau
+//! list the better keys; send the splitter's keys to the leader
+//! then, depending on the output order, one of:
+//!     each block writes its list while the leader ranks        any_order
+//!     each block ranks, and then writes in index order         ascending, places
+//!     the leader gathers all items and sorts them              gather
 //! ```
 
 mod any_order;
