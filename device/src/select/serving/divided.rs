@@ -10,8 +10,8 @@
 //!
 //! These steps need registers that the other launches cannot spare, which is why this is a separate kernel.
 
-use super::assign::{self, Reader};
-use super::memory::BlockMemory;
+use super::assign;
+use super::memory::{BlockMemory, Reader};
 use super::{IS_ASCENDING, Outcome, fast, general, thread_index};
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;

@@ -10,9 +10,8 @@
 //! If these have fewer than `k` items, the bound was too tight, and the row is left to the last block.
 
 use super::super::Outcome;
-use super::super::assign::Reader;
 use super::super::fast::ordered_of_signed;
-use super::super::memory::{Pieces, SplitNotes, Trouble};
+use super::super::memory::{Pieces, Reader, SplitNotes, Trouble};
 use super::super::rank::item_of;
 use super::super::split::NEAR_KEYS_OF_THREAD;
 use super::super::split::{self, NOT_LAST, TOO_MANY, halves_of, ordered_entry, place_in_round};

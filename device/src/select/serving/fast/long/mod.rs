@@ -38,7 +38,6 @@ mod stream;
 mod verdict;
 
 use super::super::IS_ASCENDING;
-use super::super::assign::Reader;
 use super::super::group::Group;
 use super::super::memory::BlockMemory;
 use super::super::split::CandidateCounts;
@@ -47,6 +46,7 @@ use super::row::Row;
 use crate::arch::parameter::Parameter;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::select::serving::memory::Reader;
 use cluster_topk_abi::params::FastFlags;
 use cluster_topk_abi::params::ServingParams;
 use memory::Memory;
