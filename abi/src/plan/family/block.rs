@@ -37,7 +37,7 @@ pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &Device
     // for somewhat more.
     let model = match rows.items {
         ..=128 => Model::Block,
-        ..=350 => Model::BlockOfMore,
+        129..=350 => Model::BlockOfMore,
         _ => Model::BlockOfMany,
     };
     if model != Model::BlockOfMany {
