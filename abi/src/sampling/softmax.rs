@@ -65,7 +65,10 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         /// Adding it rounds to an integer, and leaves the biased exponent of 2^integer in the low bits.
         const ROUNDS: f32 = ((3 << 22) + 127) as f32;
         /// The minimax polynomial for (2^x − 1) / x from −1/2 to 1/2. The best logit gets exactly 1.
-        #[expect(clippy::approx_constant, reason = "a fitted coefficient, which is near ln 2 but not equal to it")]
+        #[expect(
+            clippy::approx_constant,
+            reason = "a fitted coefficient, which is near ln 2 but not equal to it"
+        )]
         const POWER: [f32; 5] = [0.693_147, 0.240_222_42, 0.055_507_34, 0.009_671_534, 0.001_326_47];
         /// Floats near it are 2^−45 apart.
         const FINE_ORIGIN: f32 = 3.0 / (1 << 23) as f32;

@@ -117,7 +117,7 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
         select::<K>(&selecting, (count, row), k, Requirement::DEFAULT);
     }
     // The blocks of a small grid have large shares.
-    let two_blocks = selecting.gpu().clone().with_max_cooperative_multiprocessors(2).unwrap();
+    let two_blocks = selecting.gpu().clone().with_max_cooperative_multiprocessors(2);
     select::<K>(&selecting.with(two_blocks), (1, row), 16_500, Requirement::DEFAULT);
 }
 
