@@ -72,7 +72,7 @@ pub(crate) fn reach_every_kernel_with_ids(gpu: &Gpu) {
     for (engine, length, has_empty_places) in
         [(gpu, 300, true), (&narrow, 33_000, false), (&blocks, 8300, true)]
     {
-        let is_empty = |at: usize| has_empty_places && at % 3 == 0;
+        let is_empty = |at: usize| has_empty_places && at.is_multiple_of(3);
         let case = Case {
             ids: Some(
                 (0..5 * length).map(|at| if is_empty(at) { -1 } else { (9 * length - at) as i64 }).collect(),
