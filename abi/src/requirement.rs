@@ -5,51 +5,52 @@
 
 use core::fmt;
 
-/// How reproducible the *set* of selected items is.
+/// How reproducible the *set* of selected items is. [`OutputOrdering`] controls their order separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Determinism {
-    /// Among equal keys at the boundary, any subset may be selected, and another one the next time.
+    /// Nondeterministic selection: any of the keys that tie with the k-th key may be selected, and the choice
+    /// may change between runs.
     NotGuaranteed = 0,
-    /// The same set every time on the same device.
+    /// The same input on the same device always selects the same set of items.
     RunToRun = 1,
-    /// The same set on every device of the same architecture.
+    /// The same input selects the same set of items on all GPUs of one architecture.
     GpuToGpu = 2,
 }
 
-/// Which of several equal keys at the boundary are selected.
+/// Which keys are selected when several keys tie with the k-th key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum TieBreak {
-    /// The implementation chooses.
+    /// The library chooses among the tied keys.
     Unspecified = 0,
-    /// Those with the smaller index in their segment.
+    /// Selects the tied keys with the smallest indices in their segment.
     PreferSmallerIndex = 1,
-    /// Those with the larger index in their segment.
+    /// Selects the tied keys with the largest indices in their segment.
     PreferLargerIndex = 2,
 }
 
-/// In what order the selected items are written.
+/// The order in which the selected items are written to the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum OutputOrdering {
-    /// Any order.
+    /// Writes the items in any order.
     Unsorted = 0,
-    /// By key, best first; equal keys in any order.
+    /// Writes the best item first. Equal keys may be in any order.
     Sorted = 1,
-    /// By key, best first; equal keys by ascending index, whatever the tie-break.
+    /// Writes the best item first. Equal keys are in ascending index order, under any tie-break.
     StableSorted = 2,
-    /// By ascending index, whatever the keys are.
+    /// Writes the items in ascending index order, regardless of their keys.
     SortedByIndex = 3,
 }
 
 macro_rules! words {
     ($type:ident: $count:literal { $($variant:ident => $word:literal),* $(,)? }) => {
         impl $type {
-            /// Every value.
+            /// All variants of this enum.
             pub const ALL: [Self; $count] = [$(Self::$variant),*];
 
-            /// The word for this value.
+            /// The name of this variant in snake case, as `Display` prints it.
             #[must_use]
             pub const fn word(self) -> &'static str {
                 match self {
@@ -79,47 +80,57 @@ words!(OutputOrdering: 4 {
     SortedByIndex => "sorted_by_index",
 });
 
-/// A whole request: membership (determinism and tie-break) and sequence (output ordering).
+/// The guarantees that a call must provide, as a run-time value.
+///
+/// The determinism level and the tie-break control which items are selected. The ordering controls the order
+/// in which those items are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Contract {
-    /// How reproducible the set is.
+    /// How reproducible the set of selected items is.
     pub determinism: Determinism,
-    /// Which of several equal keys at the boundary are in the set.
+    /// Which keys are selected when several keys tie with the k-th key.
     pub tie_break: TieBreak,
-    /// In what order the set is written.
+    /// The order in which the selected items are written to the output.
     pub ordering: OutputOrdering,
 }
 
 impl Contract {
-    /// What a request without any requirement means.
+    /// The contract of a request that states no requirements. The selection is deterministic across GPUs,
+    /// ties go to the smaller index, and the output is stably sorted.
     pub const DEFAULT: Self = Self {
         determinism: Determinism::GpuToGpu,
         tie_break: TieBreak::PreferSmallerIndex,
         ordering: OutputOrdering::StableSorted,
     };
 
-    /// The weakest and fastest request.
+    /// The weakest and fastest contract: nondeterministic selection, no tie-break and unsorted output.
     pub const WEAKEST: Self = Self {
         determinism: Determinism::NotGuaranteed,
         tie_break: TieBreak::Unspecified,
         ordering: OutputOrdering::Unsorted,
     };
 
-    /// Whether the three go together: a concrete tie-break pins the set on every device, so it is legal with
-    /// [`GpuToGpu`](Determinism::GpuToGpu) only; orderings are free.
+    /// Returns whether the three fields form a valid combination.
+    ///
+    /// A tie-break by index selects the same set on every device, so it requires
+    /// [`GpuToGpu`](Determinism::GpuToGpu). Any ordering is allowed.
     #[must_use]
     pub const fn is_legal(self) -> bool {
         matches!(self.tie_break, TieBreak::Unspecified) || matches!(self.determinism, Determinism::GpuToGpu)
     }
 
-    /// Whether the *set* must be reproducible. Orderings do not matter here: sorting does not change a set.
+    /// Returns whether the *set* of selected items must be reproducible.
+    ///
+    /// The ordering has no effect on the answer, because sorting does not change which items are selected.
     #[must_use]
     pub const fn needs_deterministic_set(self) -> bool {
         !matches!((self.determinism, self.tie_break), (Determinism::NotGuaranteed, TieBreak::Unspecified))
     }
 
-    /// The tie-break that a deterministic engine applies: the requested one, or the smaller index where the
-    /// choice is the engine's.
+    /// Returns the tie-break that an engine applies.
+    ///
+    /// This is the requested tie-break, with one exception: if the set must be reproducible and the tie-break
+    /// is unspecified, the smaller index is preferred.
     #[must_use]
     pub const fn effective_tie_break(self) -> TieBreak {
         match self.tie_break {
@@ -128,19 +139,19 @@ impl Contract {
         }
     }
 
-    /// Whether the output is written in the order of the keys.
+    /// Returns whether the output is sorted by key.
     #[must_use]
     pub const fn is_sorted(self) -> bool {
         matches!(self.ordering, OutputOrdering::Sorted | OutputOrdering::StableSorted)
     }
 
-    /// Whether the output is written by ascending index.
+    /// Returns whether the output is in ascending index order.
     #[must_use]
     pub const fn is_by_index(self) -> bool {
         matches!(self.ordering, OutputOrdering::SortedByIndex)
     }
 
-    /// Whether equal keys are written by ascending index.
+    /// Returns whether the output is stably sorted: by key, with equal keys in ascending index order.
     #[must_use]
     pub const fn is_stable(self) -> bool {
         matches!(self.ordering, OutputOrdering::StableSorted)

@@ -11,14 +11,17 @@ use crate::arch::ComputeCapability;
 /// The longest segment that the baseline serves, in keys: its largest tile.
 pub const BASELINE_MAX_SEGMENT_SIZE: u64 = 16_384;
 
-/// The ways to run a request on a GPU.
+/// A strategy for running a request on a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// A warp or a thread block per segment, keys in registers. Any GPU; segments that a block holds.
+    /// Uses one warp or one thread block per segment, and keeps the keys in registers. Runs on any GPU, but
+    /// only supports segments that fit in one block.
     Baseline,
-    /// One thread-block cluster per segment. Compute capability 9.0 and newer; segments of any length.
+    /// Uses one thread block cluster per segment. Requires compute capability 9.0 or newer, and supports
+    /// segments of any length.
     Cluster,
-    /// Any number of thread blocks per segment, up to the whole GPU. Any GPU; segments of any length.
+    /// Uses any number of thread blocks per segment, up to the whole GPU. Runs on any GPU, and supports
+    /// segments of any length.
     Grid,
 }
 
@@ -32,17 +35,19 @@ impl fmt::Display for Backend {
     }
 }
 
-/// A backend chosen by the caller.
+/// Whether the library chooses the GPU backend, or the caller forces a specific one.
+///
+/// If a forced backend does not support a request, the call fails instead of falling back to another backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum BackendOverride {
-    /// The selector chooses.
+    /// The library chooses the backend.
     #[default]
     Automatic,
-    /// The baseline or nothing.
+    /// Always uses the baseline backend.
     ForceBaseline,
-    /// The cluster backend or nothing.
+    /// Always uses the cluster backend.
     ForceCluster,
-    /// The grid backend or nothing.
+    /// Always uses the grid backend.
     ForceGrid,
 }
 

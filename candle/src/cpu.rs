@@ -41,7 +41,7 @@ pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor
     )?)
 }
 
-/// Buffers for the results. Those of broadcast rows can be far larger than their tensor.
+/// Allocates the output buffers. For a broadcast tensor, they can be much larger than the input's storage.
 fn results<K: Key>(call: &Call) -> Result<(Vec<K>, Vec<u32>), Error> {
     let count = call.shape.elem_count();
     Ok((filled(K::zeroed(), count)?, filled(0, count)?))

@@ -1,9 +1,10 @@
 //! CUDA tensors.
 //!
-//! candle allocates and frees a tensor in the order of its device's stream. The engine is on that stream, so
-//! that nothing has to wait. Only devices of `Device::new_cuda` have a stream that an engine refuses: the
-//! default stream of the calling thread, which is another one on each. For these the engine has a stream of
-//! its own, and the two wait for each other before and after the call.
+//! candle allocates and frees tensors in stream order, on the stream of their device. The engine normally
+//! runs on the same stream, so no synchronization is needed. The exception is a device created by
+//! `Device::new_cuda`, which uses the per-thread default stream. An engine rejects that stream because it
+//! differs between threads. For such a device, the engine has its own stream, and the two streams are
+//! synchronized before and after each call.
 #![allow(unsafe_code, reason = "addresses of candle's buffers go to an engine on another stream")]
 
 use crate::rows::Call;
@@ -20,7 +21,7 @@ use cluster_topk::{Env, Gpu, Key, Logit, Plan};
 use std::mem::DropGuard;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The engine of each device met so far.
+/// A cache with one engine for each device that has been used.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Engines(Arc<Mutex<Vec<(DeviceId, Gpu)>>>);
 
@@ -109,7 +110,7 @@ fn run<K: Key + CudaDType + DeviceRepr>(
     ))
 }
 
-/// Samples a batch that has rows.
+/// Samples tokens for a non-empty batch.
 pub(crate) fn sample<K: Logit + DeviceRepr>(
     batch: &Batch<'_>,
     engines: &Engines,
@@ -154,7 +155,7 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
     Ok(Tensor::from_storage(storage, batch.shape.clone(), BackpropOp::none(), false))
 }
 
-/// Buffers for the results; the driver refuses to allocate nothing.
+/// Allocates the output buffers, with at least one element because the driver rejects empty allocations.
 fn results<K: Key + DeviceRepr>(
     call: &Call,
     device: &CudaDevice,
@@ -167,8 +168,8 @@ fn results<K: Key + DeviceRepr>(
     Ok((values, indices))
 }
 
-/// Makes the engine's stream wait for candle's. Candle's waits for the engine's when the result is dropped,
-/// also if the call has failed.
+/// Makes the engine's stream wait for candle's stream. When the returned guard is dropped, candle's stream
+/// waits for the engine's stream, even if the call has failed.
 fn joined(ours: &CudaStream, theirs: &CudaStream) -> Result<impl Sized, DriverError> {
     ours.join(theirs)?;
     Ok(DropGuard::new((ours, theirs), |(ours, theirs)| {

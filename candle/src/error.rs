@@ -1,39 +1,39 @@
-//! What can go wrong, and what to write instead.
+//! The error type, whose messages suggest how to fix a call.
 
 use candle_core::{DType, DeviceLocation, Shape};
 
-/// Why a call was refused. Becomes a [`candle_core::Error`] by `?`.
+/// The error type of this crate. The `?` operator converts it to a [`candle_core::Error`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The tensor has no dimension to select along.
+    /// The tensor is a scalar, so it has no dimension to select along.
     #[error("a scalar has no last dimension: write `.flatten_all()?`")]
     Scalar,
-    /// More elements are asked for than a row has.
+    /// `k` is greater than the size of the last dimension.
     #[error("k is {k}, but the last dimension has {length} elements: write `k.min({length})`")]
     KTooLarge {
-        /// The number of elements asked for.
+        /// The requested number of elements.
         k: usize,
         /// The size of the last dimension.
         length: usize,
     },
-    /// The rows do not lie at one distance, or a row repeats one element.
+    /// The rows are not evenly spaced in memory, or the last dimension is broadcast (its stride is 0).
     #[error(
         "the rows of a tensor of shape {shape:?} and strides {strides:?} are not evenly spaced: write `.contiguous()?`"
     )]
     NotContiguous {
         /// The shape of the tensor.
         shape: Shape,
-        /// The distances between neighbouring elements of each dimension.
+        /// The strides of the tensor, in elements.
         strides: Vec<usize>,
     },
-    /// The elements are of a type that nothing is selected by.
+    /// The data type of the tensor is not supported.
     #[error("elements of type {dtype:?} cannot be selected from: write `.to_dtype(DType::F32)?`")]
     DType {
-        /// The type of the elements.
+        /// The data type of the tensor.
         dtype: DType,
     },
-    /// There is neither one [`Sampler`](crate::Sampler) for each row of logits, nor a single one.
+    /// The number of [`Sampler`](crate::Sampler)s is neither 1 nor the number of rows of logits.
     #[error("there are {samplers} samplers for {rows} rows of logits: give one for each row, or one for all")]
     Samplers {
         /// The number of samplers.
@@ -41,18 +41,18 @@ pub enum Error {
         /// The number of rows.
         rows: usize,
     },
-    /// The tensor is on a device that this build has no engine for.
+    /// The tensor is on a device that this build does not support.
     #[error(
         "there is no engine for {device:?}: CUDA needs the feature `cuda`, and for Metal write `.to_device(&Device::Cpu)?`"
     )]
     Device {
-        /// Where the tensor is.
+        /// The device of the tensor.
         device: DeviceLocation,
     },
-    /// The library refused the request.
+    /// `cluster-topk` returned an error.
     #[error(transparent)]
     TopK(#[from] cluster_topk::Error),
-    /// candle could not allocate the results or reach the GPU.
+    /// candle failed to allocate the outputs or to access the GPU.
     #[error(transparent)]
     Candle(#[from] candle_core::Error),
 }

@@ -1,5 +1,7 @@
-//! Top-k along the last dimension of [candle](candle_core) tensors: values and indices, by `cluster-topk`.
-//! [`TopK::sample`] draws tokens.
+//! Top-k selection and token sampling for [candle](candle_core) tensors, built on `cluster-topk`.
+//!
+//! [`TopK::largest`] and [`TopK::smallest`] return the top-k values and indices along the last dimension.
+//! [`TopK::sample`] samples tokens from logits.
 //!
 //! ```
 //! use candle_core::{Device, Tensor};
@@ -13,18 +15,19 @@
 //! # Ok::<(), candle_core::Error>(())
 //! ```
 //!
-//! Keys are `u8 u32 i16 i32 i64 f16 bf16 f32 f64`, ordered as [`Key`](cluster_topk::Key) says: NaNs are the
-//! largest.
+//! The supported data types are `u8`, `u32`, `i16`, `i32`, `i64`, `f16`, `bf16`, `f32` and `f64`. NaNs
+//! compare greater than all other values. See [`Key`](cluster_topk::Key) for the exact order.
 //!
 //! # CUDA tensors
 //!
-//! With the feature `cuda` tensors on a GPU are searched there, in order with candle's own work; a call
-//! returns when its work is enqueued.
+//! With the `cuda` feature, CUDA tensors are processed on their GPU, in stream order with candle's own
+//! operations. Calls are asynchronous: they return once the work is enqueued.
 //!
-//! A device of `Device::new_cuda` has another stream on each thread. The engine has a stream of its own for
-//! it, and the two wait for each other on the GPU. candle leaves the order among the threads' streams to you,
-//! and so does this crate: before a tensor passes to another thread, call `Device::synchronize`.
-//! `Device::new_cuda_with_stream` has one stream for all.
+//! A device created by `Device::new_cuda` uses a different stream on each thread. For such a device, this
+//! crate runs on a separate stream, which it synchronizes with the calling thread's stream on the GPU.
+//! Neither candle nor this crate synchronizes the streams of different threads, so call `Device::synchronize`
+//! before you pass a tensor to another thread. A device created by `Device::new_cuda_with_stream` uses the
+//! same stream on all threads.
 #![deny(unsafe_code)]
 
 mod cpu;
@@ -43,11 +46,15 @@ use cluster_topk::requirement::{Contract, Requirements};
 use cluster_topk::{Direction, Plan};
 use rows::Call;
 
-/// Selects the largest or smallest elements along the last dimension, under one contract.
+/// Selects the largest or smallest elements along the last dimension of a tensor.
 ///
-/// Make one and keep it: it holds the engine of each GPU that it has met, with the kernels loaded. Clones
-/// share them. The first call of each kind loads its kernels, which is slow only if the driver must compile
-/// PTX. Calls cannot be captured into CUDA graphs: use `cluster_topk` directly for that.
+/// Each `TopK` has a [`Contract`], which sets the determinism, tie-break and output order of its selections.
+///
+/// Create a `TopK` once and reuse it. It caches an engine, with its loaded kernels, for each GPU that it has
+/// been used on, and clones share that cache. The first call of each kind loads its kernels, which is only
+/// slow if the driver has to compile PTX.
+///
+/// Calls cannot be captured in CUDA graphs. If you need graph capture, use `cluster_topk` directly.
 #[derive(Clone, Debug)]
 pub struct TopK {
     contract: Contract,
@@ -62,8 +69,9 @@ impl Default for TopK {
 }
 
 impl TopK {
-    /// The default contract: of equal elements those with smaller indices are selected, the results are
-    /// sorted, and equal ones are in the order of their indices. They are the same on every device.
+    /// Creates a `TopK` with the default contract, which gives the same results on every device.
+    ///
+    /// Ties go to the smaller index. The results are sorted, with equal elements in ascending index order.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -73,8 +81,10 @@ impl TopK {
         }
     }
 
-    /// Changes the contract on the axes that these tokens of [`requirement`](cluster_topk::requirement) name.
-    /// Weaker contracts are faster.
+    /// Changes the determinism, tie-break or output order, using the tokens in
+    /// [`requirement`](cluster_topk::requirement).
+    ///
+    /// Settings that you pass no token for keep their current values. Weaker contracts are faster.
     ///
     /// ```
     /// use cluster_topk_candle::{TopK, cluster_topk::prelude::*};
@@ -86,12 +96,12 @@ impl TopK {
         Self { contract: requirement.amend(self.contract), ..self }
     }
 
-    /// Replaces the contract by one that is known at run time.
+    /// Replaces the whole contract. Use this method when the contract is only known at run time.
     ///
     /// # Errors
     ///
-    /// [`IllegalContract`](cluster_topk::Error::IllegalContract) for a tie-break toward an index without
-    /// determinism from GPU to GPU.
+    /// Returns [`IllegalContract`](cluster_topk::Error::IllegalContract) if the contract has a tie-break by
+    /// index but its determinism level is not `GpuToGpu`.
     pub fn require_contract(self, contract: Contract) -> Result<Self, Error> {
         if contract.is_legal() {
             Ok(Self { contract, ..self })
@@ -100,27 +110,29 @@ impl TopK {
         }
     }
 
-    /// The `k` largest elements of each row, and their indices in it, as `u32`.
+    /// Returns the `k` largest elements of each row, and their `u32` indices within the row.
     ///
-    /// A row is the last dimension: for `keys` of shape (…, n) both results have the shape (…, `k`), 0 ≤ `k`
-    /// ≤ n, and lie on the device of `keys`. If candle tracks the keys, the values carry their gradient, as
-    /// those of `sort_last_dim` do.
+    /// Rows run along the last dimension. If `keys` has shape (…, n), both results have shape (…, `k`) and
+    /// are on the same device as `keys`. `k` must be between 0 and n. If candle tracks gradients for `keys`,
+    /// gradients flow through the returned values, as they do for `sort_last_dim`.
     ///
-    /// The elements are read where they are. Rows may lie at any one distance, as after `narrow`, and may be
-    /// columns of a matrix, as after `t`.
+    /// The selection reads the input in place, and the input does not have to be contiguous. The rows may
+    /// have any constant stride, as after `narrow`, and may be the columns of a matrix, as after `t`.
     ///
     /// # Errors
     ///
-    /// [`Error`] says what is wrong with `keys` or `k`, and what to write instead.
+    /// Returns an [`Error`] if `keys` or `k` is invalid. The message explains the problem and how to fix it.
     pub fn largest(&self, keys: &Tensor, k: usize) -> Result<(Tensor, Tensor), Error> {
         self.select(Direction::Largest, keys, k)
     }
 
-    /// The `k` smallest elements of each row, and their indices in it; else as [`largest`](Self::largest).
+    /// Returns the `k` smallest elements of each row, and their `u32` indices within the row.
+    ///
+    /// See [`largest`](Self::largest) for shapes, layouts and gradients.
     ///
     /// # Errors
     ///
-    /// As [`largest`](Self::largest).
+    /// Returns the same errors as [`largest`](Self::largest).
     pub fn smallest(&self, keys: &Tensor, k: usize) -> Result<(Tensor, Tensor), Error> {
         self.select(Direction::Smallest, keys, k)
     }
@@ -140,8 +152,9 @@ impl TopK {
         Ok((keys.contiguous()?.gather(&indices, D::Minus1)?, indices))
     }
 
-    /// What a call would do, and why, as a [`Plan`] that can be printed. The results of such a call are
-    /// allocated, but not written.
+    /// Returns a printable [`Plan`] that describes how a call would run, and why.
+    ///
+    /// This method allocates the outputs of the call, but does not run the call.
     ///
     /// ```
     /// use candle_core::{DType, Device, Tensor};
@@ -153,7 +166,7 @@ impl TopK {
     ///
     /// # Errors
     ///
-    /// As [`largest`](Self::largest).
+    /// Returns the same errors as [`largest`](Self::largest).
     pub fn plan(&self, direction: Direction, keys: &Tensor, k: usize) -> Result<Plan, Error> {
         let call = Call::new(self.contract, direction, keys, k)?;
         let (storage, _) = keys.storage_and_layout();
@@ -166,7 +179,7 @@ impl TopK {
     }
 }
 
-/// Evaluates `$work` with `$keys` bound to the elements of the call's storage, whatever their type.
+/// Dispatches on the data type of the storage, and evaluates `$work` with `$keys` bound to its elements.
 macro_rules! for_each_type {
     ($call:expr, $storage:expr, $types:ident, $keys:ident => $work:expr) => {
         match $storage {

@@ -1,4 +1,4 @@
-//! A call in plain numbers, and the request that it becomes on any device.
+//! A device-independent description of a call, and its conversion to a request.
 
 use crate::Error;
 use candle_core::{DType, Shape, Tensor};
@@ -7,21 +7,21 @@ use cluster_topk::request::KeysAndIndices;
 use cluster_topk::requirement::Contract;
 use cluster_topk::{Direction, Key, Request, Segments};
 
-/// What to select, and where the rows are in the storage of a tensor.
+/// The parameters of a selection, and the layout of the rows in the tensor's storage.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) contract: Contract,
     pub(crate) dtype: DType,
     direction: Direction,
     k: usize,
-    /// The element of the storage that the first row begins at.
+    /// The offset of the first row in the storage, in elements.
     pub(crate) start: usize,
     rows: Rows,
     /// The shape of the results.
     pub(crate) shape: Shape,
 }
 
-/// Element `j` of row `i` is element `i × pitch + j × stride`.
+/// The layout of the rows: element `j` of row `i` is at offset `i × pitch + j × stride`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rows {
     count: usize,
@@ -54,7 +54,7 @@ impl Call {
         Ok(Self { contract, dtype, direction, k, start, rows, shape: shape.into() })
     }
 
-    /// The rows, for keys from the first row on.
+    /// Describes the rows as segments. `keys` must begin at the first row.
     pub(crate) fn segments<'i, K: Key, M: Memory>(
         &self,
         keys: impl Input<'i, Elem = K, Memory = M>,
@@ -63,7 +63,7 @@ impl Call {
         Segments::rows(keys, count, length).pitch(pitch).element_stride(stride)
     }
 
-    /// The request, for keys from the first row on.
+    /// Builds the request. `keys` must begin at the first row.
     pub(crate) fn request<'i, 'o, K: Key, M: Memory>(
         &self,
         keys: impl Input<'i, Elem = K, Memory = M>,
@@ -76,7 +76,7 @@ impl Call {
 }
 
 impl Rows {
-    /// The rows along the last dimension, if they are evenly spaced.
+    /// Returns the layout of the rows along the last dimension, or `None` if they are not evenly spaced.
     fn of(dims: &[usize], strides: &[usize]) -> Option<Self> {
         let (&length, outer) = dims.split_last()?;
         let (&stride, distances) = strides.split_last()?;

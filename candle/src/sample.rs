@@ -1,4 +1,4 @@
-//! From logits to tokens.
+//! Token sampling from logits.
 
 use crate::rows::Call;
 use crate::{Error, TopK, cpu};
@@ -9,26 +9,35 @@ use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Draw, IntoParameter, Parameter, Sampling, sample};
 use cluster_topk::{Direction, Logit, Mask, MaskBits};
 
-/// How the token of one row is drawn, or those of a whole batch. [`cluster_topk::sampling`] has the rules.
+/// The sampling parameters for one row, or for a whole batch.
+///
+/// See [`cluster_topk::sampling`] for how the parameters are applied.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
-    /// The number of candidates. A 0, or more than the row has, turns top-k off.
+    /// The number of top-k candidates. A value of 0, or one greater than the row length, disables top-k.
     pub k: usize,
-    /// What the logits are divided by; 0 is greedy.
+    /// The temperature that the logits are divided by. A temperature of 0 selects greedy decoding.
     pub temperature: f32,
-    /// The least probability that survives, relative to the largest.
+    /// The min-p threshold: the lowest probability that a token needs to be kept, as a fraction of the
+    /// highest probability.
     pub min_p: f32,
-    /// The share of the remaining probability that survives; candle's own sampler takes that of the whole
-    /// vocabulary. As there, a 0 turns top-p off.
+    /// The top-p threshold: the fraction to keep of the probability mass that remains after top-k and min-p.
+    ///
+    /// This differs from candle's own sampler, which measures top-p against the whole vocabulary. As in
+    /// candle, a value of 0 disables top-p.
     pub top_p: f32,
-    /// The seed of the row's sequence. That of a single sampler for several rows is [the batch's](Draw).
+    /// The random seed of the row's sequence.
+    ///
+    /// If one sampler is used for several rows, its seed is combined with the row index, so each row gets an
+    /// independent random stream. See [`Draw`].
     pub seed: u64,
-    /// The position of the token in its sequence. The random numbers depend only on this and the seed.
+    /// The position of the token in its sequence. The random numbers depend only on the position and the
+    /// seed.
     pub position: u64,
 }
 
 impl Sampler {
-    /// Top-k alone, at temperature 1 and position 0.
+    /// Creates a top-k sampler with temperature 1 and position 0. Min-p and top-p are disabled.
     #[must_use]
     pub const fn new(k: usize, seed: u64) -> Self {
         Self { k, temperature: 1.0, min_p: 0.0, top_p: 1.0, seed, position: 0 }
@@ -36,12 +45,15 @@ impl Sampler {
 }
 
 impl TopK {
-    /// Draws a token for each row of `logits`, among the tokens that `mask` allows. There is one sampler for
-    /// each row, whose token then depends on no other row, or a single one for all.
+    /// Samples one token from each row of `logits`. If you pass a `mask`, only the tokens that it allows can
+    /// be sampled.
     ///
-    /// For `f32`, `f16` or `bf16` logits of shape (…, n) the tokens are `u32` of shape (…), on the same
-    /// device. A row without an allowed token gives `u32::MAX`. The tokens are the same on every device
-    /// and under every contract.
+    /// Pass either one sampler per row, or a single sampler for all rows. With one sampler per row, the token
+    /// of a row does not depend on the other rows.
+    ///
+    /// `logits` must be an `f32`, `f16` or `bf16` tensor of shape (…, n). The result is a `u32` tensor of
+    /// shape (…) on the same device. A row that has no allowed token yields `u32::MAX`. The sampled tokens
+    /// are the same on every device and under every contract.
     ///
     /// ```
     /// use candle_core::{Device, Tensor};
@@ -55,7 +67,7 @@ impl TopK {
     ///
     /// # Errors
     ///
-    /// [`Error`] says what is wrong with `logits` or a sampler.
+    /// Returns an [`Error`] if `logits` or a sampler is invalid.
     pub fn sample(
         &self,
         logits: &Tensor,
@@ -87,10 +99,10 @@ impl TopK {
     }
 }
 
-/// The samplers of a call, with an array for each parameter.
+/// The samplers of a call, stored as one array per parameter.
 pub(crate) struct Batch<'m> {
     pub(crate) call: Call,
-    /// The shape of the tokens.
+    /// The shape of the output tensor.
     pub(crate) shape: Shape,
     max_k: usize,
     pub(crate) ks: Vec<u64>,
@@ -136,7 +148,7 @@ impl<'m> Batch<'m> {
         Ok(Self { call, shape, max_k, ks, integers, floats, mask })
     }
 
-    /// Whether one sampler serves all rows.
+    /// Returns whether a single sampler applies to all rows.
     fn is_single(&self) -> bool {
         self.ks.len() == 1
     }
@@ -152,7 +164,8 @@ impl<'m> Batch<'m> {
         }
     }
 
-    /// The call, for copies of the arrays in the memory of the logits.
+    /// Builds the sampling request from copies of the parameter arrays, which must be in the same memory
+    /// space as the logits.
     pub(crate) fn sampling<'i, 'o, K: Logit, M: Memory>(
         &self,
         logits: Segments<'i, K, M, usize>,

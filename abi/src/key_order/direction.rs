@@ -1,12 +1,12 @@
 use core::fmt;
 
-/// Which end of the order is selected.
+/// Whether a call selects the largest or the smallest keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Direction {
-    /// The keys that come last in ascending order: a top-k of the largest keys.
+    /// Selects the `k` largest keys, which come last in ascending order.
     Largest = 0,
-    /// The keys that come first in ascending order: a top-k of the smallest keys.
+    /// Selects the `k` smallest keys, which come first in ascending order.
     Smallest = 1,
 }
 
@@ -14,10 +14,12 @@ impl Direction {
     /// Both directions.
     pub const ALL: [Self; 2] = [Self::Largest, Self::Smallest];
 
-    /// All ones for [`Largest`](Self::Largest), 0 for [`Smallest`](Self::Smallest).
+    /// Returns a bitmask with all bits set for [`Largest`](Self::Largest), and 0 for
+    /// [`Smallest`](Self::Smallest).
     ///
-    /// The exclusive or of two ordered keys with this mask compares "best first": the smaller result is
-    /// selected first. Its low bits are the bucket reversal of a radix pass.
+    /// The mask applies to keys that have been mapped to unsigned integers in an order-preserving way. After
+    /// an XOR with the mask, the better of two keys has the smaller value in either direction. A radix pass
+    /// uses the low bits of the mask to reverse the order of its buckets.
     #[must_use]
     pub const fn mask(self) -> u64 {
         match self {

@@ -68,7 +68,7 @@ pub enum KeyKind {
     Float = 2,
 }
 
-/// The twelve types a key may have.
+/// The data type of a key, as a run-time value. Twelve types are supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum KeyType {
@@ -99,7 +99,7 @@ pub enum KeyType {
 }
 
 impl KeyType {
-    /// All twelve types.
+    /// All twelve key types.
     pub const ALL: [Self; 12] = [
         Self::U8,
         Self::I8,
@@ -115,7 +115,7 @@ impl KeyType {
         Self::F64,
     ];
 
-    /// The width of a key of this type.
+    /// Returns the width of a key of this type.
     #[must_use]
     pub const fn width(self) -> KeyWidth {
         match self {
@@ -126,7 +126,7 @@ impl KeyType {
         }
     }
 
-    /// How the bits of a key of this type are read.
+    /// Returns whether this type is an unsigned integer, a signed integer or a floating-point type.
     #[must_use]
     pub const fn kind(self) -> KeyKind {
         match self {
@@ -136,7 +136,8 @@ impl KeyType {
         }
     }
 
-    /// The masks of the order-preserving map, in the low [`width`](Self::width) bits.
+    /// Returns the bitmasks that map a key to an unsigned integer in an order-preserving way. The masks
+    /// occupy the low [`width`](Self::width) bits.
     #[must_use]
     pub const fn masks(self) -> KeyMasks<u64> {
         let width = self.width();
@@ -149,7 +150,8 @@ impl KeyType {
         }
     }
 
-    /// The name as Rust (or, for the two 16-bit floats, the `half` crate) spells it.
+    /// Returns the Rust name of this type. The two 16-bit floating-point types use their names from the
+    /// `half` crate.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -35,7 +35,10 @@ impl Magnitude {
 }
 
 impl KeyType {
-    /// The type of its magnitudes. That of the least signed integer needs the sign bit.
+    /// Returns the type that holds the absolute values of this type.
+    ///
+    /// A signed integer type maps to the unsigned type of the same width, because the absolute value of its
+    /// minimum needs the sign bit. All other types map to themselves.
     #[must_use]
     pub const fn of_magnitudes(self) -> Self {
         match self {

@@ -1,29 +1,33 @@
 use super::{Direction, KeyKind, KeyType, KeyWidth};
 
-/// Where NaNs stand among the keys.
+/// How NaNs are ordered relative to other keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum NanOrder {
-    /// Negative NaNs below −∞ and positive ones above +∞, as in the total order of IEEE 754.
+    /// Negative NaNs are less than −∞ and positive NaNs are greater than +∞, as in the IEEE 754 total order.
     BySignAndPayload = 0,
-    /// All above +∞, as torch and NumPy have it.
+    /// All NaNs are greater than +∞, as in PyTorch and NumPy.
     #[default]
     Largest = 1,
-    /// All below −∞.
+    /// All NaNs are less than −∞.
     Smallest = 2,
-    /// All worse than any other key, whichever end is selected: a NaN is selected only where no other key is
-    /// left.
+    /// NaNs rank last, whether the call selects the largest or the smallest keys. A NaN is only selected when
+    /// no other key is left.
     Last = 3,
 }
 
 impl NanOrder {
-    /// All four.
+    /// All four NaN orders.
     pub const ALL: [Self; 4] = [Self::BySignAndPayload, Self::Largest, Self::Smallest, Self::Last];
 
-    /// What is added to an ordered key, modulo the width of the key, so that NaNs stand where they should.
+    /// Returns the offset that moves NaNs to their place in this order.
     ///
-    /// Positive NaNs are the greatest ordered keys, and negative ones, of which there are as many, the least.
-    /// So the sum moves the NaNs of one sign to the other end, and leaves the order of all others.
+    /// The offset is added, with wraparound at the width of the key, to an *ordered key*: a key that has been
+    /// mapped to an unsigned integer in an order-preserving way.
+    ///
+    /// Positive NaNs have the largest ordered keys, and an equal number of negative NaNs have the smallest.
+    /// The addition therefore moves the NaNs of one sign to the opposite end of the range, and preserves the
+    /// order of all other keys.
     #[must_use]
     pub const fn shift(self, key_type: KeyType, direction: Direction) -> u64 {
         let nans = key_type.nans_of_a_sign();
@@ -74,7 +78,8 @@ impl Ranking {
 }
 
 impl KeyType {
-    /// The number of positive NaNs, which is that of negative ones.
+    /// Returns the number of bit patterns that are positive NaNs, which equals the number of negative NaNs.
+    /// It is 0 for integer types.
     #[must_use]
     pub const fn nans_of_a_sign(self) -> u64 {
         let mantissa_bits = match (self.kind(), self.width()) {

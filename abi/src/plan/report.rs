@@ -3,17 +3,17 @@
 use crate::selector::Unsupported;
 use core::fmt;
 
-/// Why a plan has the width that it has.
+/// The reason why the planner chose a cluster width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WidthReason {
-    /// The longest segment is short and fits one block.
+    /// The longest segment is short and fits in a single thread block.
     SingleBlock,
-    /// The blocks read the keys once, which takes the least time by estimate.
+    /// The single-read algorithm, which reads the keys only once, has the lowest estimated run time.
     ReadsOnce,
-    /// The least time, as far as the search can estimate it.
+    /// This width has the lowest estimated run time of all widths that were searched.
     LeastTime,
-    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable): the one width that every GPU with
-    /// clusters launches, and no device was asked.
+    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable) was requested. The plan uses a
+    /// fixed width that every GPU with clusters supports, and the device was not queried.
     Portable,
 }
 
@@ -30,12 +30,12 @@ impl fmt::Display for WidthReason {
     }
 }
 
-/// How many segments are served at once, and in how many rounds all are.
+/// How many segments the GPU processes concurrently, and how many waves it needs for the whole batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Waves {
-    /// Clusters, hence segments, that the device runs at once: at least 1.
+    /// The number of clusters that run concurrently, which is at least 1. Each cluster processes one segment.
     pub clusters: u32,
-    /// Number of rounds: the number of segments over `clusters`, rounded up.
+    /// The number of waves: the number of segments divided by `clusters`, rounded up.
     pub count: u64,
 }
 

@@ -182,38 +182,38 @@ const fn in_range(value: u32, low: u32, high: u32) -> bool {
     low <= value && value <= high
 }
 
-/// The first fault of a [`ClusterPolicy`].
+/// The first invalid setting that was found in a [`ClusterPolicy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PolicyError {
-    /// `threads_per_block` is no multiple of 32 between 32 and 1,024.
+    /// `threads_per_block` is not a multiple of 32 between 32 and 1,024.
     ThreadsPerBlock(u32),
-    /// `pipeline_stages` is not 1 to 32.
+    /// `pipeline_stages` is not between 1 and 32.
     PipelineStages(u32),
-    /// `load_align_bytes` is no power of two between 16 and 1,024.
+    /// `load_align_bytes` is not a power of two between 16 and 1,024.
     LoadAlignBytes(u32),
-    /// `chunk_bytes` is no positive multiple of `load_align_bytes` below 2^20.
+    /// `chunk_bytes` is not a positive multiple of `load_align_bytes`, or is not less than 2^20.
     ChunkBytes {
-        /// The chunk.
+        /// The chunk size, in bytes.
         chunk_bytes: u32,
-        /// What it should be a multiple of.
+        /// The alignment that the chunk size must be a multiple of, in bytes.
         load_align_bytes: u32,
     },
-    /// `bits_per_pass` is not 1 to 12.
+    /// `bits_per_pass` is not between 1 and 12.
     BitsPerPass(u32),
-    /// `list_capacity` is not 1 to 16,384.
+    /// `list_capacity` is not between 1 and 16,384.
     ListCapacity(u32),
-    /// `min_blocks_per_sm` is not 1 to 32, or asks for more than 2,048 threads.
+    /// `min_blocks_per_sm` is not between 1 and 32, or would need more than 2,048 threads per SM.
     MinBlocksPerSm(u32),
-    /// `single_block_max_seg_size` is above 2^31 − 1.
+    /// `single_block_max_seg_size` is greater than 2^31 − 1.
     SingleBlockMaxSegSize(u32),
-    /// `read_once_max_k` is above 4,096.
+    /// `read_once_max_k` is greater than 4,096.
     ReadOnceMaxK(u32),
     /// `min_chunks_per_block` is 0.
     MinChunksPerBlock,
-    /// `max_cluster_width` is not 1 to 16.
+    /// `max_cluster_width` is not between 1 and 16.
     MaxClusterWidth(u32),
-    /// `max_cluster_width` is below 8, the only width of [`ClusterSizing::Portable`].
+    /// `max_cluster_width` is less than 8, but [`ClusterSizing::Portable`] always uses 8 blocks per cluster.
     PortableWidth(u32),
     /// `max_resident_chunks` is 0.
     MaxResidentChunks,
@@ -258,32 +258,35 @@ impl fmt::Display for PolicyError {
 
 impl core::error::Error for PolicyError {}
 
-/// How the width of the clusters and the shared memory of a launch are chosen.
+/// How the cluster width and the shared memory size of a launch are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum ClusterSizing {
-    /// For the longest segment, by the device's limits and the driver's occupancy query.
+    /// Searches for the best configuration for the longest segment, using the limits of the device and the
+    /// driver's occupancy query.
     #[default]
     Searched,
-    /// [`ClusterShape::PORTABLE`], whatever the device: nothing is asked, and no limit of a kernel is raised.
-    /// The width is compiled into the kernel, so that an ordinary launch runs it. What does not fit the
-    /// shared memory is read again.
+    /// Uses [`ClusterShape::PORTABLE`] on every device, without querying the driver or raising any kernel
+    /// limit.
+    ///
+    /// The cluster width is compiled into the kernel, so an ordinary launch can run it. Keys that do not fit
+    /// in shared memory are read again from global memory.
     Portable,
 }
 
-/// How a block reads chunks that its shared memory has no room for.
+/// How a thread block reads the chunks of a segment that do not fit in its shared memory.
 ///
-/// *Streaming* means that bulk copies bring all chunks to shared memory, again in every pass. Otherwise the
-/// threads load the chunks without room from global memory. Only adjacent keys are streamed, and not in a
-/// portable launch.
+/// With *streaming*, bulk copies load all chunks into shared memory again in every pass. Without streaming,
+/// the threads read the chunks that do not fit directly from global memory. Streaming requires contiguous
+/// keys, and is never used in a portable launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Streaming {
-    /// Streams where that was found faster: for large k, and if chunks are read more than once while more
-    /// blocks run at once than there are multiprocessors.
+    /// Streams in the cases where streaming was found to be faster: when `k` is large, and when chunks are
+    /// read more than once while there are more concurrent blocks than SMs.
     #[default]
     Estimated,
-    /// Streams wherever it can.
+    /// Streams whenever possible.
     Always,
-    /// Never streams. This leaves out the kernels for large k, too.
+    /// Never streams. This also disables the kernels for large `k`.
     Never,
 }
 
