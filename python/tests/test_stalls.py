@@ -107,6 +107,16 @@ def test_a_long_row(kind: Kind, holder: Holder, row: np.ndarray, held: int | str
 
 
 @pytest.mark.only("torch-cuda")
+@pytest.mark.parametrize("held", [*HELD, "nearly all"])
+def test_several_long_rows(kind: Kind, holder: Holder, row: np.ndarray, held: int | str) -> None:
+    """Each row has its own roll call, and the rows compete for the free SMs."""
+    count = held if isinstance(held, int) else holder.multiprocessors - FEWEST_FREE
+    x = kind.put(row.reshape(4, -1))
+    values, _ = ends_beside(kind, holder, count, "4 rows", lambda: topk(x, K))
+    np.testing.assert_array_equal(values, kind.get(x.topk(K).values))
+
+
+@pytest.mark.only("torch-cuda")
 def test_the_patch(kind: Kind, holder: Holder, row: np.ndarray) -> None:
     from cluster_topk.integrations.torch import counts, patch
 

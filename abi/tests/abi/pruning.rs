@@ -154,3 +154,18 @@ fn most_rivals_lose_by_their_bounds() {
     }
     assert!(2 * priced < rivals, "{priced} of {rivals}");
 }
+
+#[test]
+fn a_cluster_of_four_blocks_wins_if_a_wider_one_is_barely_faster() {
+    let mut narrow_wins = 0;
+    for (rows, length) in (1..40).flat_map(|rows| (1..60).map(move |step| (rows, step * 5000))) {
+        let call = Demand::rows(KeyWidth::W32, rows, length, 64);
+        let chosen = Planner::H200.choose(&call, Automatic, 0).unwrap();
+        for rival in Planner::H200.variants(&call, Automatic).filter(|rival| rival.whole_workspace() == 0) {
+            let (is_wide, is_rival_wide) = (chosen.variant.width > 4, rival.variant.width > 4);
+            assert!(!is_wide || is_rival_wide || rival.time * 1000 > chosen.time * 1029, "{rows} × {length}");
+            narrow_wins += u32::from(!is_wide && is_rival_wide && rival.time < chosen.time);
+        }
+    }
+    assert!(narrow_wins > 0, "no call is close enough to test the rule");
+}

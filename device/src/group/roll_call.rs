@@ -83,7 +83,7 @@ impl RollCall {
     /// They cannot tell whether the other SMs are held for a moment or until this kernel ends. A fixed timeout of
     /// a few microseconds would let one block do the work of a hundred, only because the kernel before it was a
     /// little late. So the wait grows with what starting now would cost: it is a quarter of the time that the
-    /// missing blocks would save. With half of the SMs held for good, a call then takes 2.25 times as long as on an
+    /// missing blocks would save. With half of the SMs held for good, one row then takes 2.25 times as long as on an
     /// idle GPU. And a call never takes much more than five times as long as it would by waiting for all.
     #[inline(always)]
     fn has_waited_enough(self, waited: u32, present: u32) -> bool {
