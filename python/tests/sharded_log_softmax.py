@@ -80,6 +80,12 @@ def special_values(_):
     for temperature in (0, 1e-42, 1, INF):
         call = partial(log_softmax_topk, k=9, temperature=temperature, mask=REAL)
         assert_accurate(gathered(call(sharded(whole, "four ranks"))), list(call(whole)), rtol=2**-23)
+    subnormal = logits() * 1e-40
+    x, call = sharded(subnormal, "four ranks"), partial(log_softmax_topk, k=9, temperature=1e-40)
+    torch.set_flush_denormal(True)
+    found = gathered(call(x))
+    torch.set_flush_denormal(False)
+    assert_accurate(found, list(call(subnormal)), rtol=2**-23)
     # The last rank has no column.
     call = partial(log_softmax_topk, k=1)
     assert_accurate(gathered(call(sharded(logits(length=9), "four ranks"))), exact(logits(length=9), 1))

@@ -5,7 +5,7 @@ import pytest
 import torch
 from torch.testing import assert_close
 
-from cluster_topk import _native, log_softmax_topk, route, sample
+from cluster_topk import _native, log_softmax_topk, route, sample, topk
 
 pytestmark = pytest.mark.only("torch")
 SUBNORMAL = 1e-40
@@ -56,6 +56,31 @@ def test_the_routing_of_widely_spread_logits(activation):
 def test_a_subnormal_temperature_does_not_become_0(temperature):
     best = while_flushing(lambda: log_softmax_topk(SUBNORMALS, 3, temperature=temperature).log_probabilities)
     assert_close(best, torch.tensor([[3, 2, 1.0]]).log_softmax(-1), rtol=1e-4, atol=0)
+
+
+def test_a_subnormal_temperature_under_vmap_and_with_gradients():
+    temperature, expected = np.float32(SUBNORMAL), torch.tensor([[3, 2, 1.0]]).log_softmax(-1)
+
+    def best(logits):
+        return log_softmax_topk(logits, 3, temperature=temperature).log_probabilities
+
+    assert_close(while_flushing(lambda: torch.vmap(best)(SUBNORMALS)), expected, rtol=1e-4, atol=0)
+    assert_close(while_flushing(lambda: best(SUBNORMALS.clone().requires_grad_())), expected, rtol=1e-4, atol=0)
+
+
+def test_subnormal_weights_with_derivatives():
+    def weights(logits):
+        return route(logits, 3, activation="identity").weights
+
+    expected = SUBNORMALS.sort(descending=True).values
+    assert_close(while_flushing(lambda: weights(SUBNORMALS.clone().requires_grad_())), expected, rtol=0, atol=0)
+    assert_close(while_flushing(lambda: torch.func.vjp(weights, SUBNORMALS)[0]), expected, rtol=0, atol=0)
+
+
+def test_a_subnormal_fill_value():
+    fill = np.float32(SUBNORMAL)
+    values = while_flushing(lambda: topk(torch.ones(1, 2), 2, lengths=[1], fill_value=fill).values)
+    assert values.tolist() == [[1, float(fill)]]
 
 
 def test_a_negative_subnormal_in_a_list_is_refused():

@@ -6,6 +6,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from ..._arguments.float_mode import in_default_float_mode
 from ..._arguments.scalars import is_integer, plain_integer
 from ..calls.operands import from_front
 from ..calls.sampling import temperatures
@@ -57,6 +58,11 @@ def best_of_shard(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[T
 
 def log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any) -> Results:
     """The results for the tokens with these logits and ids. `sums` are those of `best_of_shard`, joined."""
+    results: Results = in_default_float_mode(_log_softmax_of, values, ids, sums, temperature)
+    return results
+
+
+def _log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any) -> Results:
     bests, of_bests = sums
     temperature = temperatures(temperature, values)
     # A GPU does not check a tensor, and takes a negative or NaN temperature for 0.
