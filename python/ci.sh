@@ -251,7 +251,7 @@ test_wheel() {
     install env --no-index "$work"/wheel/*.whl
     install env --no-index --target "$work/site" "$work"/wheel/*.whl
     cp -R "$package"/{tests,benches,examples} "$work"
-    cp "$package"/../{README.md,docs/getting-started.md,docs/python.md,docs/patch.md,host/src/manual/options.md} "$work/tests"
+    cp "$package"/../{README.md,docs/{getting-started,patch,recipes}.md,docs/python/*.md,host/src/manual/options.md} "$work/tests"
     cd "$work"
     reference_step
     # Side by side, since each keeps one core busy.

@@ -1,36 +1,39 @@
 """Runs the Python blocks of the pages for users, each as a program of its own, exactly as it is written."""
 
+import doctest
 import re
+from importlib import import_module
 from importlib.metadata import metadata
 from pathlib import Path
 
 import numpy as np
 import pytest
-from process import run
+from process import python, run
 
 import cluster_topk
 
 _HERE = Path(__file__).parent
 # `ci.sh` puts the pages beside its copy of the tests. That for PyPI comes with the wheel.
 if (_HERE / "getting-started.md").exists():
-    _NAMES = "getting-started.md", "python.md", "patch.md", "README.md"
-    PAGES = {name: (_HERE / name).read_text("utf-8") for name in _NAMES}
-    PAGES["PyPI"] = metadata("cluster-topk")["Description"]
+    _PATHS = [path for path in sorted(_HERE.glob("*.md")) if path.name != "options.md"]
+    _FOR_PYPI = metadata("cluster-topk")["Description"]
 else:
-    _PATHS = {
-        "getting-started.md": "docs/getting-started.md",
-        "python.md": "docs/python.md",
-        "patch.md": "docs/patch.md",
-        "README.md": "README.md",
-        "PyPI": "python/README.md",
-    }
-    PAGES = {name: (_HERE.parents[1] / path).read_text("utf-8") for name, path in _PATHS.items()}
+    _PATTERNS = "README.md", "docs/getting-started.md", "docs/patch.md", "docs/recipes.md", "docs/python/*.md"
+    _PATHS = [path for pattern in _PATTERNS for path in sorted(_HERE.parents[1].glob(pattern))]
+    _FOR_PYPI = (_HERE.parent / "README.md").read_text("utf-8")
+PAGES = {path.name: path.read_text("utf-8") for path in _PATHS} | {"PyPI": _FOR_PYPI}
 PROGRAMS = {name: re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE) for name, text in PAGES.items()}
+
+
+def needs_ranks(program):
+    return "init_process_group" in program
 
 
 def cases():
     for page, programs in PROGRAMS.items():
         for number, program in enumerate(programs, 1):
+            if needs_ranks(program):
+                continue
             uses_torch = re.search(r"^import .*\btorch\b", program, re.MULTILINE)
             # README's call is too large for the emulated driver.
             with_torch = ("torch", "torch-cuda") if page == "getting-started.md" else ("torch",)
@@ -49,6 +52,29 @@ def test_a_program_runs(kind, page, program):
     exec(compile(program, f"<{page}>", "exec"), names)
     if kind.device == "cuda":
         assert {each.device.type for each in names.values() if isinstance(each, kind.xp.Tensor)} == {"cuda"}
+
+
+@pytest.mark.only("torch")
+def test_the_program_for_torchrun_runs_on_two_ranks(tmp_path):
+    (program,) = (program for programs in PROGRAMS.values() for program in programs if needs_ranks(program))
+    (script := tmp_path / "sharded.py").write_text(program, "utf-8")
+    torchrun = "-m", "torch.distributed.run", "--standalone", "--local-addr", "127.0.0.1", "--nproc-per-node", "2"
+    done = python(*torchrun, script, GLOO_SOCKET_IFNAME="lo", CUDA_VISIBLE_DEVICES="", OMP_NUM_THREADS="1")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        pytest.param("cluster_topk.jax", "top_k", marks=pytest.mark.only("jax")),
+        pytest.param("cluster_topk.integrations.torch", "patch", marks=pytest.mark.only("torch")),
+    ],
+)
+def test_a_docstring_that_needs_a_framework(module, name):
+    documented = getattr(import_module(module), name)
+    examples = doctest.DocTestParser().get_doctest(documented.__doc__, {name: documented}, name, None, 0)
+    failed, attempted = doctest.DocTestRunner().run(examples)
+    assert failed == 0 < attempted
 
 
 def _as_source(argument):
@@ -76,7 +102,8 @@ def test_no_selection_from_long_rows_rules_out_the_fast_path_on_an_h200(kind, mo
     # The programs run on the CPU, which is faster than the emulated GPU.
     monkeypatch.setattr(kind.xp.cuda, "is_available", lambda: False)
     for program in (program for programs in PROGRAMS.values() for program in programs):
-        if re.search(r"\b(topk|select)\(", program) and not re.search(r"torch\.cuda\.graph|\bjax\b", program):
+        runs_here = not needs_ranks(program) and not re.search(r"torch\.cuda\.graph|\bjax\b", program)
+        if runs_here and re.search(r"\b(topk|select)\(", program):
             exec(program, {"__name__": "__main__"})
     assert len(calls) >= 4
 
@@ -103,7 +130,12 @@ def test_a_plan_names_the_argument_that_rules_out_the_fast_path(kind):
 @pytest.mark.only("numpy")
 def test_the_programs_are_found():
     assert len(PROGRAMS["getting-started.md"]) == 5
-    assert len(PROGRAMS["python.md"]) == 6
+    assert len(PROGRAMS["jax.md"]) == 1
+    assert len(PROGRAMS["multi-gpu.md"]) == 3
+    assert len(PROGRAMS["pytorch.md"]) == 3
+    assert len(PROGRAMS["sampling.md"]) == 7
+    assert len(PROGRAMS["selection.md"]) == 14
+    assert len(PROGRAMS["recipes.md"]) == 8
     assert len(PROGRAMS["patch.md"]) == 1
     assert all(PROGRAMS.values())
 
