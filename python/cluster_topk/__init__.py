@@ -1,19 +1,21 @@
-"""Top-k of torch, NumPy and CuPy arrays, on NVIDIA GPUs and CPUs, with reproducible ties.
+"""Top-k selection for PyTorch, NumPy and CuPy arrays, on NVIDIA GPUs and CPUs, with deterministic tie-breaking.
 
-| to | call |
+| task | functions |
 | --- | --- |
-| select the best keys of each row | `topk`; `select` for a choice of results; `plan` to see what would run |
-| draw tokens, or only filter their logits | `sample`, `filter_logits` |
-| get the best log-probabilities, and each row's log-sum-exp | `log_softmax_topk` |
+| select the largest or smallest elements of each row | `topk`, or `select` for a choice of outputs |
+| see which kernel a selection would run | `plan` |
+| sample tokens, or only filter the logits | `sample`, `filter_logits` |
+| get the largest log-probabilities and the log-sum-exp | `log_softmax_topk` |
 | route tokens to experts | `route` |
-| join the results of shards or chunks | `merge`, `Accumulator` |
+| combine the results of shards or chunks | `merge`, `Accumulator` |
 | get sparse or packed results | `sparsify`, `topk_packed` |
-| make a mask | `pack_mask`, `token_mask` |
-| replace `jax.lax.top_k` | `top_k` of the module `cluster_topk.jax` |
-| set a GPU up | `prepare`, `set_cooperative_share`, `set_dependent_launches`, `tuning` |
+| build a packed bitmask | `pack_mask`, `token_mask` |
+| replace `jax.lax.top_k` | `top_k` in the module `cluster_topk.jax` |
+| configure a GPU | `prepare`, `set_cooperative_share`, `set_dependent_launches`, `tuning` |
 
-Results are arrays of the kind of the input, and on its device. `topk` describes the options and the exceptions that the
-functions share.
+Each function returns arrays of the same framework as its input, on the same device. The docstring of `topk` describes
+the options and exceptions that the functions share. Paths such as `docs/python/selection.md` refer to the manual in
+the repository, which has more examples and the corner cases.
 """
 
 import os

@@ -11,56 +11,56 @@ from ._torch.probes import is_compiling
 
 
 class Sampled(NamedTuple):
-    """The drawn tokens. With `survivors=True` also the tokens that passed the filters, and their probabilities."""
+    """The result of `sample`. The last two fields are None unless you pass `survivors=True`."""
 
     tokens: Any
-    """int32, one for each row. A row without any token to draw has -1."""
+    """The sampled token of each row, as int32. It is -1 for a row without any possible token."""
     survivors: Any = None
-    """The tokens that have passed all filters, of shape `(*rows, k)` and padded with -1."""
+    """The tokens that passed all filters, most likely first, with shape `(*rows, k)` and padded with -1."""
     probabilities: Any = None
-    """Those of the survivors, padded with 0."""
+    """The probabilities of the survivors, padded with 0."""
 
 
 class Scored(NamedTuple):
-    """What `Sampled` holds, and the log-probability of each token."""
+    """The result of `sample` with `log_probabilities`: the fields of `Sampled`, and the log-probabilities."""
 
     tokens: Any
-    """As in `Sampled`."""
+    """The sampled token of each row, as in `Sampled`."""
     log_probabilities: Any
-    """float32, one for each row: the natural logarithm of its token's probability."""
+    """The natural logarithm of each sampled token's probability, as float32."""
     survivors: Any = None
-    """As in `Sampled`."""
+    """The tokens that passed all filters, as in `Sampled`."""
     probabilities: Any = None
-    """As in `Sampled`."""
+    """The probabilities of the survivors, as in `Sampled`."""
 
 
 class LogSoftmaxTopK(NamedTuple):
-    """The most likely tokens of each row, best first, and the row's log-sum-exp."""
+    """The result of `log_softmax_topk`: the most likely tokens of each row, best first, and its log-sum-exp."""
 
     log_probabilities: Any
-    """float32 of shape `(*rows, k)`, padded with -inf."""
+    """The largest log-probabilities, as float32 of shape `(*rows, k)`, padded with -inf."""
     indices: Any
-    """int64 of the same shape, padded with -1."""
+    """Their indices, as int64 of the same shape, padded with -1."""
     log_sum_exps: Any
-    """float32, one for each row: the logarithm of the sum of `exp(logit / temperature)` over its allowed tokens."""
+    """For each row, the logarithm of the sum of `exp(logit / temperature)` over its allowed tokens, as float32."""
 
 
 class Routed(NamedTuple):
-    """The experts of each token, best first, and their weights."""
+    """The result of `route`: the experts of each token, best first, and their weights."""
 
     experts: Any
-    """int32 of shape `(*tokens, k)`. Tokens that are padding have -1."""
+    """The experts, as int32 of shape `(*tokens, k)`. They are -1 for padding tokens."""
     weights: Any
-    """float32 of the same shape. Tokens that are padding have 0."""
+    """Their weights, as float32 of the same shape. They are 0 for padding tokens."""
 
 
 class Merged(NamedTuple):
-    """The best values of each row, best first, and their ids."""
+    """The result of `merge` or of an `Accumulator`: the best values of each row, best first, and their ids."""
 
     values: Any
-    """Of shape `(*rows, k)`."""
+    """The values, with shape `(*rows, k)`."""
     indices: Any
-    """The ids, as int64. An empty place has -1."""
+    """Their ids, as int64. An empty slot has the id -1."""
 
 
 def _copied(array: Any) -> Any:
@@ -82,14 +82,10 @@ def _expect_like(best: Any, x: Any) -> None:
 
 
 class Accumulator:
-    """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
+    """Keeps a running top `k` of each row while you add chunks of keys.
 
-    Of equal values those that were added first win; ids decide nothing.
-
-    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults.
-
-    Calls of `add` from several threads take turns; on a GPU they must use one stream. One that is interrupted has added
-    all of its chunk, or nothing. A pickle, a copy and a fork get the state between two calls.
+    The result equals one `topk` over all the chunks side by side. When values tie, those that were added first win.
+    Ids never break ties.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)
@@ -97,8 +93,17 @@ class Accumulator:
     >>> nearest.add(np.array([3, 1]))
     Merged(values=array([1, 3]), indices=array([4, 1]))
 
+    `add` is thread-safe, but on a GPU all threads must use the same stream. It is also atomic: an interrupted call has
+    added either its whole chunk or nothing, and a pickle, copy or fork sees the state between two calls.
+
+    Args:
+        k: The number of results to keep for each row.
+        largest: Whether to keep the largest keys or the smallest.
+        nans: How NaNs rank, as for `topk`.
+        by_magnitude: Whether to compare absolute values, as for `topk`.
+
     Attributes:
-        best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
+        best: The results so far as a `Merged`, or None before the first chunk. `add` overwrites these arrays in place.
     """
 
     # For pickles that lack it.
@@ -118,15 +123,14 @@ class Accumulator:
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
-        """Adds a chunk of shape `(*rows, length)`, and returns `best`.
+        """Adds a chunk of keys, and returns `best`. If the chunk is rejected, the accumulator is unchanged.
 
         Args:
-            x: The chunk. All have the same rows, dtype and device.
-            ids: Integers in the shape of `x`, or `(length,)` for all rows. By default an id is the column that
-                the key would have with all chunks side by side. The id -1, or 2**32 - 1 in uint32, marks an empty
-                place, whose value is ignored. Either all chunks have ids, or none has.
-                A refused chunk changes nothing.
-            mask: As for `topk`.
+            x: The chunk, with shape `(*rows, length)`. All chunks must have the same rows, dtype and device.
+            ids: Integer ids in the shape of `x`, or of shape `(length,)` for all rows. The default is the column that
+                each key would have with all chunks side by side. Pass ids for all chunks or for none. The id -1, or
+                2**32 - 1 in uint32, marks an empty slot, whose value is ignored.
+            mask: The columns of this chunk that may be selected, as for `topk`.
         """
         if is_compiling():
             from ._torch.operators.merging import add_outside_the_graph

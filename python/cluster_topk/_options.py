@@ -13,7 +13,10 @@ Order = Literal["stable_sorted", "sorted", "unsorted", "sorted_by_index"]
 
 
 class Options(TypedDict, total=False):
-    """What `topk` takes beyond the arguments of `torch.topk`; `help(topk)` describes them. None means the default."""
+    """The keywords that `topk` accepts in addition to those of `torch.topk`.
+
+    `help(topk)` describes each of them. Passing None selects the default.
+    """
 
     lengths: Any
     starts: Any

@@ -4,11 +4,11 @@ from typing import Any, NamedTuple
 
 
 class Packed(NamedTuple):
-    """The items of all rows. Those of row `i` lie in `offsets[i]:offsets[i + 1]`."""
+    """The result of `topk_packed`. The results of row `i` are at `offsets[i]:offsets[i + 1]`."""
 
     values: Any
-    """The selected keys, in one dimension."""
+    """The selected keys of all rows, in one dimension."""
     indices: Any
-    """Their places in their rows, or with `global_indices` in `x`."""
+    """Their indices within their rows, or within `x` if `global_indices` is set."""
     offsets: Any
-    """int64, one more than there are rows."""
+    """Where the results of each row begin, as int64. The last entry is where the last row ends."""

@@ -4,28 +4,28 @@ from typing import Any, NamedTuple
 
 
 class Selected(NamedTuple):
-    """The results of `select`. Those that were not asked for are None."""
-
-    values: Any
-    """As in `TopK`."""
-    indices: Any
-    """As in `TopK`."""
-    raw_indices: Any
-    """The indices without `index_offsets` and `page_table`."""
-    item_counts: Any
-    """How many items each row has."""
-    kth_values: Any
-    """The k-th best key of each row."""
-    better_counts: Any
-    """How many keys of each row are better than the k-th."""
-    tie_counts: Any
-    """How many keys of each row equal the k-th."""
-
-
-class TopK(NamedTuple):
-    """The selected items, in arrays of the kind of `x`."""
+    """The outputs of `select`. Those that were not requested are None."""
 
     values: Any
     """The selected keys, `k` for each row."""
     indices: Any
-    """Their places along `dim`, after `index_offsets` and `page_table`. By default int64."""
+    """Their indices along `dim`, after `index_offsets` and `page_table` are applied."""
+    raw_indices: Any
+    """The indices before `index_offsets` and `page_table` are applied."""
+    item_counts: Any
+    """The number of selected keys in each row, not counting padding."""
+    kth_values: Any
+    """The k-th best key of each row."""
+    better_counts: Any
+    """The number of keys in each row that are better than the k-th."""
+    tie_counts: Any
+    """The number of keys in each row that equal the k-th."""
+
+
+class TopK(NamedTuple):
+    """The result of `topk`, in arrays of the same framework as the input."""
+
+    values: Any
+    """The selected keys, `k` for each row."""
+    indices: Any
+    """Their indices along `dim`, after `index_offsets` and `page_table` are applied. int64 by default."""

@@ -1,4 +1,4 @@
-"""`top_k`, which replaces `jax.lax.top_k`. It needs JAX 0.6.2 or newer."""
+"""A drop-in replacement for `jax.lax.top_k`. It needs JAX 0.6.2 or newer."""
 
 import inspect
 import math
@@ -33,35 +33,32 @@ _LAX_PARAMETERS = inspect.signature(jax.lax.top_k).parameters
 def top_k(
     operand: jax.typing.ArrayLike, k: int, *, axis: int = -1, is_stable: bool = True
 ) -> tuple[jax.Array, jax.Array]:
-    """The `k` largest keys along an axis, and their indices, as `jax.lax.top_k` returns them.
+    """Returns the `k` largest elements along an axis and their indices, like `jax.lax.top_k`.
 
-    The largest come first, and of equal keys those with the smaller indices. A NaN is above +inf, or below -inf if
-    its sign bit is set. **One thing differs: here -0.0 and +0.0 are equal**, so their indices decide, while `lax.top_k`
-    puts +0.0 first.
+    The largest element comes first, and ties go to the smaller index. **Unlike in `lax.top_k`, -0.0 and +0.0 count as
+    equal.** The function works under `jit`, `vmap`, `grad`, `jvp`, `scan` and `shard_map`.
 
-    On the CPU and on CUDA it is a custom call of XLA. On a GPU that runs on XLA's stream and waits for nothing, and XLA
-    can record it in a CUDA graph. Its workspace is one of the program's temporary buffers, and no tuning table applies.
-    On other platforms it is `lax.top_k`, as it is for other dtypes than those below, in a program of `jax.export`, and
-    under `compute_on("device_host")` in a GPU's program.
+    >>> import jax.numpy as jnp
+    >>> values, indices = top_k(jnp.array([3, 9, 4, 9]), 3)
+    >>> values.tolist(), indices.tolist()
+    ([9, 9, 4], [1, 3, 2])
 
-    It works under `jit`, `vmap` (as one call), `grad`, `jvp`, `scan` and `shard_map`. Rows that are sharded among
-    devices stay where they are. A row that an explicit mesh axis divides is left to `lax.top_k`, which may refuse it.
-    One that an automatic axis divides is gathered first.
+    On the CPU and on CUDA, this is an XLA custom call. On other platforms it falls back to `lax.top_k`.
+    `docs/python/jax.md` lists the other fallbacks, and explains how sharded arrays are handled.
 
     Args:
-        operand: An array with at least one dimension. The custom call takes integers of 8 to 64 bits, float16,
+        operand: An array with at least one dimension. The custom call supports integers of 8 to 64 bits, float16,
             bfloat16, float32 and float64.
-        k: How many keys to select, from 0 to the size of the axis. It must be static.
-        axis: The axis to select along. Any but the last costs a transposed copy.
-        is_stable: False allows equal keys in any order. The custom call is stable in either case.
+        k: The number of elements to select, from 0 to the size of the axis. It must be static.
+        axis: The axis to select along. Any axis but the last costs a transposed copy.
+        is_stable: False allows equal elements in any order. The custom call is stable either way.
 
     Returns:
-        The values, and their indices as int32. Both have the shape of `operand`, with `k` as the size of `axis`. They
-        are a tuple, where `lax.top_k` returns a list.
+        A tuple of the values and their int32 indices. Both have the shape of `operand`, with `k` as the size of `axis`.
 
     Raises:
-        ValueError, TypeError: For the arguments that `lax.top_k` refuses.
-        jax.errors.JaxRuntimeError: For a failure or a limit of the GPU or its driver, such as a GPU before sm_80.
+        ValueError, TypeError: `lax.top_k` would reject the arguments.
+        jax.errors.JaxRuntimeError: The GPU or its driver failed or is not supported, such as a GPU older than sm_80.
     """
     if not is_symbolic_dim(k):
         k = operator.index(k)

@@ -1,7 +1,7 @@
-"""Registers the package's operators, such as `topk`, in `torch.ops.cluster_topk`, and its results, such as `TopK`.
+"""Registers the package's operators in `torch.ops.cluster_topk`, along with result types such as `TopK`.
 
-The package's functions register them when they need to. Import this module to load a program that was exported with
-them.
+The package's functions do this themselves when they need to. Import this module before you load an exported program
+that uses the operators, or to name an operator in the policy of a selective checkpoint.
 """
 
 from ._functions import operators as _operators  # noqa: F401

@@ -24,29 +24,30 @@ def filter_logits(
     min_tokens_to_keep: int | None = None,
     out: Any = None,
 ) -> Any:
-    """The logits, with -inf for the tokens that `sample` would leave out, for a program that has its own draw.
+    """Applies the filters of `sample`, and returns the logits with -inf for every token that they remove.
 
-    The other logits stay as they are: the temperature counts for `min_p` and `top_p` only. NaNs become -inf. No
-    vocabulary is sorted. With torch the result has a gradient.
+    Use it if you have your own sampler. The remaining logits are unchanged, and NaNs become -inf. The vocabulary is
+    never sorted. In PyTorch, the result is differentiable.
 
     >>> import numpy as np
     >>> filter_logits(np.array([1, 4, 3, 3], "float32"), 2).tolist()
     [-inf, 4.0, 3.0, -inf]
 
     Args:
-        logits: As for `sample`.
-        k: As for `sample`.
-        ks: As for `sample`.
-        max_k: As for `sample`.
-        temperature: As for `sample`. With 0 a row keeps one token.
+        logits: A float32, float16 or bfloat16 array of shape `(*rows, vocabulary)`.
+        k: The top-k for all rows, as for `sample`.
+        ks: A separate top-k for each row, as for `sample`.
+        max_k: An upper bound on `ks`, as for `sample`.
+        temperature: Affects which tokens `min_p` and `top_p` keep, but does not scale the returned logits. With 0, a
+            row keeps one token.
         min_p: As for `sample`. It applies before `top_p`.
-        top_p: As for `sample`. If it ends among equal logits, it keeps the tokens with the smaller indices.
-        top_p_among: As for `sample`.
-        keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
-        mask: As for `topk`. It applies first, and takes a further pass over the logits.
-        min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. A
-            smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
-        out: The array to write to. It may be `logits`.
+        top_p: As for `sample`. If the cutoff falls among equal logits, the smaller indices are kept.
+        top_p_among: The mass that `top_p` is a fraction of, as for `sample`.
+        keep_ties: Whether top-k also keeps every token whose logit equals the k-th largest.
+        mask: The tokens that may be kept, as for `topk`. It applies first, and costs an extra pass over the logits.
+        min_tokens_to_keep: The number of most likely tokens that survive every filter, unless they are masked, -inf or
+            NaN. A smaller `k` is raised to this number, also for `keep_ties`. It costs extra passes over the logits.
+        out: The array to write the result to. It may be `logits` itself.
     """
     counts = top_k_arguments(plain_integer(k), ks, max_k)
     filters = filter_arguments(temperature, min_p, top_p, top_p_among)

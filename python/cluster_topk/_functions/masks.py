@@ -13,21 +13,22 @@ _UNEVEN = "tokens is a list whose parts differ in shape: only the last dimension
 
 
 def pack_mask(allowed: Any) -> Any:
-    """The `mask` that allows the keys whose boolean in `allowed`, of shape `(*rows, length)`, is true.
+    """Packs booleans into a bitmask, which you can pass as the `mask` of the other functions.
+
+    Key `i` of a row is allowed if bit `i % 32` of word `i // 32` is set. The functions also accept booleans, but a GPU
+    then packs them in every call, so pack a mask once if you reuse it. A bitmask only works along the last dimension.
+    `docs/python/selection.md` has the rules for `starts` and ragged rows.
 
     >>> import numpy as np
     >>> pack_mask(np.array([True, False, True]))
     array([5], dtype=int32)
 
-    Such *words*, which `token_mask` makes too, are int32 or uint32 of shape `(words,)` or `(*rows, words)`. Key `i` of
-    a row may be selected if bit `i % 32` of word `i // 32` is set. A call takes exactly the words for the length of its
-    `x`, or exactly those for its `max_length`. They do not broadcast, so give `allowed` the whole length of the rows.
-    A slice of a wider buffer, such as `words[:, :n]`, is read in place.
+    Args:
+        allowed: Booleans of shape `(length,)` or `(*rows, length)`, true for the keys that may be selected. Bits do not
+            broadcast, so `length` must be the full length of the rows.
 
-    Words lie along the last dimension of `x`: beside any other `dim` pass booleans. Their bits count from where each
-    row begins, while booleans lie as `x` does. Where the two could be confused, a call takes words only with
-    `mask_rows`: beside `starts`, and beside ragged rows unless each has its own row of words. Beside `starts` and
-    ragged rows the words may have any width, which bounds a row as that of a `page_table` does.
+    Returns:
+        An int32 array of shape `(words,)` or `(*rows, words)`, with one word for every 32 keys.
     """
     framework = framework_of("allowed", allowed)
     allowed = framework.readable("allowed", allowed)
@@ -76,12 +77,25 @@ def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
 
 
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
-    """A `mask` for rows of `length` keys, made from a list of indices for each row.
+    """Builds a packed bitmask from the indices of the tokens to allow or to ban.
 
-    With `allowed=True` it allows only the `tokens`, and with `allowed=False` all but them. `tokens` are integers of
-    shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
-    The mask of a list is a list, too, and so serves keys of any framework and device. Each call then converts it.
-    But a list of arrays, whose lengths may differ, gives one array with a row of words for each.
+    The result has the format that `pack_mask` describes.
+
+    >>> import numpy as np
+    >>> token_mask(np.array([0, 2]), 4, allowed=True)
+    array([5], dtype=int32)
+    >>> token_mask(np.array([0, 2]), 4, allowed=False)
+    array([10], dtype=int32)
+
+    Args:
+        tokens: Integers of shape `(count,)` or `(*rows, count)`, or a list with one array per row, whose lengths may
+            differ. Indices outside the row, such as -1, are ignored.
+        length: The length of the rows, such as the vocabulary size.
+        allowed: True allows only the listed tokens. False allows all tokens except the listed ones.
+
+    Returns:
+        An array, unless `tokens` is a plain list of integers. In that case the mask is also a list, which works with
+        any framework and device, but is converted again in every call.
     """
     expect_readable("allowed", allowed)
     length = any_integer("length", length)

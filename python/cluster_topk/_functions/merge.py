@@ -61,19 +61,12 @@ def merge(
     nans: Nans = "largest",
     by_magnitude: bool = False,
 ) -> Merged:
-    """The `k` best items of each row among the results of several parts, which it joins along `dim`.
+    """Combines the top-k results of several parts, such as shards, into the top `k` of each row.
 
-    Of equal values those of the earlier part win, and within a part the earlier ones; ids decide nothing. That equals
-    one `topk` over all keys if the parts are consecutive ranges of them, in order, and each has the results of a `topk`
-    of at least `k` items with the default `tie_break` and `order`. Interleaved parts give the same values, but may give
-    other ids.
-
-    Call it as `merge(values, ids, k, largest=…)`, or as `merge(results, k, largest=…, id_offsets=…)` with a list of
-    what `topk` has returned for each part. Pass the `largest`, `dim`, `nans` and `by_magnitude` that the parts were
-    selected with: their arrays do not tell.
-    Results of `topk_packed` with several rows are refused, since their rows cannot be told apart.
-
-    Ids are returned as int64. A row with fewer than `k` items is padded with the dtype's worst number and the id -1.
+    Call it as `merge(values, ids, k, largest=...)`, or as `merge(results, k, largest=..., id_offsets=...)` with a list
+    of results from `topk`. Pass the same `largest`, `dim`, `nans` and `by_magnitude` that the parts were selected with.
+    When values tie, those of the earlier part win, and within a part the earlier entry wins. Ids never break ties.
+    `docs/python/selection.md` says when the result equals a single `topk` over all keys.
 
     >>> import numpy as np
     >>> from cluster_topk import topk
@@ -81,20 +74,22 @@ def merge(
     Merged(values=array([9, 7]), indices=array([2, 3]))
 
     Args:
-        values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
-            results of a `topk` for each part; `ids` is then left out.
-        ids: int64, int32 or uint32, in the same form as `values`. The id -1, or 2**32 - 1 in uint32, marks an empty
-            place, whose value is ignored. Values without an id are ignored too, but some part must have as many ids
-            as the longest has values. Ids without a value must be empty places. To check that, the call waits for a
-            GPU; a trace, `vmap` or a CUDA graph cannot, and ignores them.
-        k: The length of the results.
-        largest: As for `topk`, but it has no default.
-        dim: The dimension of a part along which its items lie, and that of the results. The shapes above are those
-            for the last one.
-        id_offsets: Integers of shape `(parts,)`, added to the ids of each part, or 0 if the ids are global. A list of
-            several results needs it.
-        nans: As for `topk`.
-        by_magnitude: As for `topk`. Short rows of the largest magnitudes are padded with 0.
+        values: An array of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. It can also be
+            a list of `topk` results, in which case you omit `ids`.
+        ids: int64, int32 or uint32 ids, in the same form as `values`. The id -1, or 2**32 - 1 in uint32, marks an empty
+            slot, whose value is ignored. If a part has more ids than values, the extra ids must be empty slots, and
+            checking this synchronizes a GPU.
+        k: The number of results for each row.
+        largest: Whether to select the largest values or the smallest. It has no default.
+        dim: The dimension of each part to merge along. The shapes above assume the last dimension.
+        id_offsets: Integers of shape `(parts,)` that are added to the ids of each part, or 0 if the ids are already
+            global. It is required for a list of several `topk` results.
+        nans: How NaNs rank, as for `topk`.
+        by_magnitude: Whether to compare absolute values, as for `topk`.
+
+    Returns:
+        The values, and their ids as int64. A row with fewer than `k` entries is padded with the id -1 and the worst
+        value of the dtype, which is 0 when you select the largest magnitudes.
     """
     if isinstance(values, (list, tuple)):
         _expect_parts(values)

@@ -28,45 +28,56 @@ def _ordinal(device: Any) -> Any:
 
 
 def set_dependent_launches(enabled: bool) -> bool:
-    """Turns programmatic dependent launch on or off for all later calls of the process, and returns what it was.
+    """Turns programmatic dependent launch on or off for the whole process, and returns the previous setting.
 
-    From sm_90 on a GPU then sets a kernel up while the one before it in the stream still runs. The order of all work
-    is the same. `cluster_topk.jax.top_k` ignores this setting.
+    When it is on, a GPU of sm_90 or newer sets up a kernel while the previous kernel in the stream is still running.
+    The order of the work does not change. `cluster_topk.jax.top_k` ignores this setting.
+
+    >>> previous = set_dependent_launches(True)
+    >>> set_dependent_launches(previous)
+    True
+
+    Args:
+        enabled: Whether later calls use dependent launches.
     """
     return _native.set_dependent_launches(enabled)
 
 
 def set_cooperative_share(share: float | None) -> float | None:
-    """Limits how many SMs a cooperative kernel may occupy, and returns the previous setting.
+    """Limits the fraction of the SMs that a grid-wide kernel may occupy, and returns the previous setting.
 
-    Cooperative kernels spread a few long rows, or the sort of many items, over the whole GPU. A limit leaves SMs to
-    work that runs concurrently. It is not needed to prevent a deadlock, since these kernels use only the SMs that are
-    free.
+    Grid-wide, or *cooperative*, kernels spread a few long rows or a large sort over the whole GPU. A limit leaves SMs
+    free for concurrent work. You do not need one to prevent a deadlock, because these kernels only use free SMs.
 
-    The setting applies to all later calls of the process, including the patched `torch.topk`, the adapters and
-    `cluster_topk.jax.top_k`, and `plan` shows it. It overrides the variable `CLUSTER_TOPK_COOPERATIVE_SHARE`. Results
-    stay the same, and a CUDA graph keeps what it has captured. A call may need other kernels under another limit, so
-    warm it up under the limit that you capture it with.
+    >>> previous = set_cooperative_share(0.5)
+    >>> set_cooperative_share(previous)
+    0.5
+
+    The setting applies to all later calls in the process, including the patched `torch.topk`, the adapters and
+    `cluster_topk.jax.top_k`, and `plan` shows it. It does not affect results, or CUDA graphs that are already captured.
+    A different limit may need different kernels, so warm up a call with the same limit that you capture it with.
 
     Args:
-        share: The fraction of the GPU's SMs, from 0 to 1. With 0, no blocks cooperate outside a cluster. None restores
-            the default, which is the variable's value, or else 1.
+        share: A fraction from 0 to 1. With 0, blocks only cooperate within a cluster. None restores the default, which
+            is the value of `CLUSTER_TOPK_COOPERATIVE_SHARE`, or 1 if that variable is not set.
 
     Raises:
-        ValueError, TypeError: For anything else. With such a value in the variable, calls on a GPU fail.
+        ValueError, TypeError: `share` is invalid. An invalid value in the variable makes GPU calls fail instead.
     """
     return _native.set_cooperative_share(share)
 
 
 def prepare(dtype: Any, device: Any) -> None:
-    """Loads every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
+    """Loads every kernel that a call with this dtype can need, for any shape and options.
 
-    Any later call on that device can then be captured into a CUDA graph without a warm-up. Where the driver must
-    compile the kernels, as `plan` tells, expect it to take minutes; a warm-up call loads only its own kernels.
-    On the CPU it starts the threads.
+    Afterwards, any such call on that device can be captured in a CUDA graph without a warm-up. If the driver has to
+    compile the kernels from PTX, which `plan` shows, this can take minutes. A warm-up call is then faster, because it
+    loads only its own kernels. On the CPU, `prepare` starts the worker threads.
+
+    >>> prepare("float32", "cpu")
 
     Args:
-        dtype: One of torch, NumPy or CuPy, or its name.
-        device: One of torch or CuPy, its name, or the number of a GPU. "cuda" is the current one.
+        dtype: The dtype of the keys or logits, from PyTorch, NumPy or CuPy, or its name.
+        device: A PyTorch or CuPy device, its name, or the number of a GPU. "cuda" means the current GPU.
     """
     _native.prepare(getattr(dtype, "__name__", str(dtype)).removeprefix("torch."), _ordinal(device))

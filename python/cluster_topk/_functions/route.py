@@ -28,29 +28,39 @@ def route(
     padding: Any = None,
     out: tuple[Any, Any] | None = None,
 ) -> Routed:
-    """Routes the tokens of a mixture-of-experts model: selects the best groups of experts, and the best `k` in those.
+    """Chooses `k` experts for each token of a mixture-of-experts layer, and computes their weights.
 
-    Returns the experts as int32, and their weights as float32. A weight is the expert's score without the bias. With
-    torch the weights have a gradient for the logits, and for a tensor as `weight_sum` or `weight_factor`. A NaN among
-    the logits ranks last, but gives its token a gradient that holds a NaN, unless the token is padding.
+    The activation turns the logits into scores. If there are several groups of experts, the best groups are selected
+    first, and then the best `k` experts within them. An expert's weight is its score without the bias. NaN logits rank
+    last. In PyTorch, the weights are differentiable with respect to the logits, `weight_sum` and `weight_factor`.
+
+    >>> import numpy as np
+    >>> experts, weights = route(np.array([[1, 6, 0, 2]], "float32"), 2, activation="identity", weight_sum=1.0)
+    >>> experts.tolist(), weights.tolist()
+    ([[1, 3]], [[0.75, 0.25]])
 
     Args:
-        logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts. A `DTensor` is
-            treated as by `topk`.
-        k: The number of experts for each token, at most 32.
-        activation: "softmax", "sigmoid" or "sqrt_softplus", by which logits become scores; "identity" if they are.
-        groups: The number of groups, at most 32. They divide the experts evenly.
-        best_groups: How many groups are selected for a token. It is needed if there are several.
-        group_score: "best_two" for the sum of a group's two best biased scores, or "best".
-        bias: Of shape `(experts,)`, added to the scores as float32 for the selection only.
-        weight_sum: Scales the weights of each token to this sum.
-        weight_factor: Multiplies the weights by this. It excludes `weight_sum`.
-        unpadded_tokens: The number of real tokens, as an integer array without dimensions. The tokens behind them
-            are padding, which gets the experts -1 and the weights 0.
-        select_by_logits: Selects by the logits plus the bias, and activates only the selected ones. A softmax is
-            then taken over these `k`.
-        padding: Booleans of shape `tokens`. The tokens for which they are true are padding, too.
-        out: The arrays to write experts and weights to. Experts may also be uint32, or at the cost of a copy int64.
+        logits: A float32, float16 or bfloat16 array of shape `(*tokens, experts)`, with at most 1,024 experts. It may
+            be a `DTensor`.
+        k: The number of experts per token, at most 32.
+        activation: "softmax", "sigmoid" or "sqrt_softplus", or "identity" if the logits are already scores.
+        groups: The number of expert groups, at most 32. It must divide the number of experts.
+        best_groups: The number of groups to select for each token. It is required if there are several groups.
+        group_score: How groups are ranked: "best_two" by the sum of their two best biased scores, or "best" by their
+            best biased score.
+        bias: An array of shape `(experts,)`. It is added to the scores in float32, but only for the selection.
+        weight_sum: Normalizes the weights of each token to this sum.
+        weight_factor: Multiplies the weights by this factor. It cannot be combined with `weight_sum`.
+        unpadded_tokens: The number of real tokens, as a zero-dimensional integer array. Later tokens are padding, and
+            get the expert -1 and the weight 0.
+        select_by_logits: Whether to select by the logits plus the bias, and apply the activation only to the selected
+            experts. A softmax is then taken over those `k` experts.
+        padding: Booleans of shape `tokens`, which mark further tokens as padding.
+        out: A pair of arrays for the experts and the weights. The experts may also be uint32, or int64 at the cost of a
+            copy.
+
+    Returns:
+        The experts as int32 and their weights as float32, both of shape `(*tokens, k)`.
     """
     expect_one_k(k)
     best_groups = checked_best_groups(groups, best_groups)

@@ -25,13 +25,10 @@ def sparsify(
     mask: Any = None,
     axis: int | None = UNSAID,
 ) -> Any:
-    """`x` with zeros in place of all but the `k` keys of each row that `topk` selects.
+    """Keeps the `k` elements of each row that `topk` would select, and sets all others to zero.
 
-    With torch the gradient flows to the keys that are kept. Arguments that are not listed here are as for `topk`.
-
-    The CPU needs little memory beyond the result for long rows, however many keys they keep. A GPU's workspace
-    holds the keys that are kept, and their indices. With a `mask` it may hold a copy of `x` too, and so it may with
-    `by_magnitude` unless the rows are few and long, and the dtype has 16 or 32 bits.
+    Arguments that are not listed here have the same meaning as in `topk`. In PyTorch, the gradient flows to the
+    elements that are kept. `docs/python/selection.md` describes the memory that a call needs.
 
     >>> import numpy as np
     >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2).tolist()
@@ -40,10 +37,10 @@ def sparsify(
     [[0, -7, 3], [0, 0, 0]]
 
     Args:
-        dim: The dimension to select along. With None the whole array is one row.
-        axis: Another name of `dim`; give only one.
-        flags: Returns booleans instead, which are true for the keys that are kept.
-        out: The array to write to. It may be `x`.
+        dim: The dimension to select along. With None, the whole array is treated as one row.
+        axis: An alias of `dim`; pass only one of the two.
+        flags: Whether to return booleans instead, which are true for the elements that are kept.
+        out: The array to write the result to. It may be `x` itself.
     """
     if axis is not UNSAID and (axis is not None or dim == -1):
         if dim != -1:

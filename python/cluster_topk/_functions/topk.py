@@ -99,10 +99,11 @@ def topk(
     axis: int | None = UNSAID,
     **options: "Unpack[Options]",
 ) -> TopK:
-    """The `k` largest or smallest elements, or *keys*, of each row along `dim`, and their indices, as by `torch.topk`.
+    """Returns the `k` largest or smallest elements of each row and their indices, like `torch.topk`.
 
-    Of equal keys those with the smaller indices are selected, and come first. On a GPU the work is enqueued on the
-    framework's current stream.
+    A *row* is one slice of `x` along `dim`, and its elements are called *keys*. By default, ties go to the smaller
+    index, so every device returns the same result. On a GPU, the work is enqueued on the framework's current stream.
+    `docs/python/selection.md` has the detailed rules for the options below.
 
     >>> import numpy as np
     >>> x = np.array([[3, 9, 4, 9, 4], [8, 1, 2, 7, 6]])
@@ -111,20 +112,19 @@ def topk(
     ([[9, 9, 4], [8, 7, 6]], [[1, 3, 2], [0, 3, 4]])
 
     Args:
-        x: An array of torch, NumPy or CuPy, or any view of one: integers of 8 to 64 bits, float16, bfloat16, float32
-            or float64. All other arrays are of its kind and on its device, or are lists.
-        k: The length of the results along `dim`; at most that of `x`.
-        dim: The dimension to select along. With None, `x` and a mask of booleans are flattened.
-        largest: Whether the largest keys are selected, or the smallest.
-        sorted: Whether the best comes first, or the order is unspecified.
-        out: The arrays to write values and indices to. Unlike in torch they must have the shape of the results.
-        input: Another name of `x`.
-        axis: Another name of `dim`; give only one. Beside a `dim` other than -1, None counts as not given.
+        x: A PyTorch, NumPy or CuPy array, or any view of one. The dtype can be an integer of 8 to 64 bits, float16,
+            bfloat16, float32 or float64. Other array arguments must be lists, or use the same framework and device.
+        k: The number of keys to select from each row. It must not exceed the size of `dim`.
+        dim: The dimension to select along. None flattens `x`, and also a boolean mask.
+        largest: Whether to select the largest keys or the smallest.
+        sorted: Whether the best key comes first. With False, the order is unspecified.
+        out: A pair of arrays for the values and the indices. Unlike in PyTorch, they are not resized.
+        input: An alias of `x`.
+        axis: An alias of `dim`; pass only one of the two. `axis=None` is ignored if `dim` is not -1.
 
-    The other options follow in five groups. An option *for each row* is integers in the shape `rows`, which is that of
-    `x` without `dim`. A row that is too long, a `ks` outside its range, and an index outside its dtype are a
-    ValueError. But to check an array on a GPU would wait for the stream: there lengths and `ks` are clamped, and
-    indices wrap around. A row of negative length is empty.
+    The remaining options are keywords, in five groups. A *per-row* option holds integers in the shape of `x` without
+    `dim`, written `rows` below. Values that are out of range raise ValueError, except in GPU arrays, which cannot be
+    checked without synchronizing. There, lengths and `ks` are clamped, and indices that overflow wrap around.
 
     ## Rows of different lengths
 
@@ -133,35 +133,32 @@ def topk(
     >>> topk(x.ravel(), 1, offsets=[0, 1, 6, 10]).values.tolist()
     [[3], [9], [7]]
 
-    - `lengths`: For each row, how many keys at its front count.
-    - `starts`: For each row, where it begins. Give its `lengths` too, or its `ends`, which count as `starts` do.
-      Indices and the words of a mask count from the start.
-    - `offsets`: Cuts an `x` of one dimension into the *ragged* rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed
-      their lengths, and indices count from the start of each.
-    - `begins`, `ends`: The same for the rows `x[begins[i]:ends[i]]`, which may overlap. If a GPU would need a workspace
-      far larger than `x`, the call waits for it, and takes the rows in groups. A CUDA graph cannot: there each row may
-      take the memory of `max_length` keys, or of all of `x`.
-    - `max_length`: The greatest length that these options may give. A GPU chooses its kernel by it, so make it tight.
-    - `next_n`: For speculative decoding, so many adjacent rows share an entry of `lengths` or `ends`, whose last
-      dimension is shorter by that factor. With `next_n=3`, a length of 10 gives rows of 8, 9 and 10 keys.
-    - `ks`: For each row, how many items it gives, from 0 to `k`.
+    - `lengths`: Per row, the number of leading keys to consider. A negative length gives an empty row.
+    - `starts`: Per row, the column at which it begins. Also pass `lengths`, or the end columns as `ends`. Indices and
+      the bits of a packed mask are relative to the start.
+    - `offsets`: Cuts a one-dimensional `x` into the *ragged* rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
+      lengths. Indices are relative to the start of each row.
+    - `begins`, `ends`: Like `offsets`, for the rows `x[begins[i]:ends[i]]`, which may overlap. On a GPU, the call
+      synchronizes if it would otherwise need far more scratch memory than the size of `x`.
+    - `max_length`: An upper bound on the row lengths. A GPU chooses its kernel by this bound, so keep it tight.
+    - `next_n`: For speculative decoding, the number of adjacent rows that share one entry of `lengths` or `ends`. The
+      last dimension of that array is smaller by this factor. With `next_n=3`, a length of 10 gives rows of 8, 9 and 10.
+    - `ks`: Per row, the number of keys to select, from 0 to `k`.
 
-    ## Leaving keys out, and keeping others
+    ## Excluding and forcing keys
 
     >>> topk(x, 2, mask=x % 2 == 0).values.tolist()
     [[4, 4], [8, 6]]
     >>> topk(x, 2, always_last=1).indices.tolist()
     [[4, 1], [4, 0]]
 
-    - `mask`: Which keys may be selected, as booleans that broadcast to `x` as in torch. Booleans of one dimension lie
-      along `dim`, and are a ValueError if they would also fit another last dimension. Beside ragged rows they make the
-      call wait for a GPU, unless you pass `max_length` or capture it. A mask may also be *words* of 32 bits, as
-      `pack_mask` makes and describes them.
-    - `mask_rows`: For each row, which row of a two-dimensional `mask` it uses. A negative one allows all keys.
-    - `skip_negative_infinity`: Treats keys equal to -inf as masked.
-    - `always_first`, `always_last`: So many keys at the front and at the end of each row are selected whatever their
-      values, and also if `mask` excludes them. They come first, in this order. To skip padding at the front of a row,
-      give its `starts` in place of a mask.
+    - `mask`: The keys that may be selected, as booleans that broadcast to `x`, or as a bitmask from `pack_mask`.
+      One-dimensional booleans apply along `dim`. With ragged rows on a GPU, booleans make the call synchronize, unless
+      you pass `max_length` or capture the call.
+    - `mask_rows`: Per row, the row of a two-dimensional `mask` to use. A negative entry allows all keys.
+    - `skip_negative_infinity`: Whether to treat keys that equal -inf as masked.
+    - `always_first`, `always_last`: The number of keys at the start and at the end of each row that are always
+      selected, even if they are masked. They come first in the output, in that order.
 
     ## Translating indices
 
@@ -170,52 +167,52 @@ def topk(
     >>> topk(x, 2, page_table=[[5, 7, 1], [2, 4, 6]], page_size=2).indices.tolist()
     [[11, 15], [4, 9]]
 
-    - `index_offsets`: A number, or one for each row, that is added to the indices before `page_table` translates them.
-    - `page_table`, `page_size`: With `table` as a row's part of these integers of shape `(*rows, pages)`, index `i`
-      becomes `table[i // page_size] * page_size + i % page_size`. A row that reaches beyond its table, with its offset,
-      is a ValueError, whatever is selected. If only a GPU has those numbers, the row is cut to the table.
-    - `page_rows`: For each row, which row of a two-dimensional `page_table` it uses.
-    - `index_dtype`: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
+    - `index_offsets`: A scalar or a per-row integer, which is added to the indices before `page_table` is applied.
+    - `page_table`, `page_size`: Integers of shape `(*rows, pages)`, and the number of keys per page. If `table` is a
+      row's list of pages, index `i` becomes `table[i // page_size] * page_size + i % page_size`. Each row must fit its
+      table, including its offset.
+    - `page_rows`: Per row, the row of a two-dimensional `page_table` to use.
+    - `index_dtype`: The framework's int64 (default), int32 or uint32. With `out`, it is the dtype of `out[1]`.
 
     ## Padding
 
-    A row with fewer than `k` items is padded.
+    If a row has fewer than `k` keys to select, its results are padded.
 
     >>> values, indices = topk(x, 2, lengths=[1, 5], fill_value=0)
     >>> values.tolist(), indices.tolist()
     ([[3, 0], [8, 7]], [[0, -1], [0, 3]])
 
-    - `fill_value`: By default the worst of the dtype, such as -inf, or 0 for the largest by magnitude. It gets no
-      gradient, so one that needs one is a TypeError.
-    - `fill_index`: By default -1, or 2**32 - 1 in uint32.
+    - `fill_value`: The padding for the values, which must not require a gradient. The default is the worst value of the
+      dtype, such as -inf, or 0 when you select the largest magnitudes.
+    - `fill_index`: The padding for the indices. The default is -1, or 2**32 - 1 for uint32.
 
-    ## The contract: how keys compare, ties and order
+    ## Comparison, ties and order
 
     >>> topk(x[0], 3, tie_break="prefer_larger_index", order="sorted_by_index").indices.tolist()
     [1, 3, 4]
 
-    - `by_magnitude`: Compares absolute values. The values keep their signs.
-    - `nans`: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs with
-      different bits do not tie: their signs and payloads order them.
-    - `determinism`: Where a repeated call selects the same ones of equal keys: "gpu_to_gpu" (default) across devices,
-      "run_to_run" on one device, or "not_guaranteed".
-    - `tie_break`: Which of equal keys are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
-      "prefer_larger_index" or "unspecified". With the last, only GPUs of one architecture must agree.
-    - `order`: "stable_sorted" (default: best first, equal keys by index), "sorted" (best first), "unsorted" or
-      "sorted_by_index".
+    - `by_magnitude`: Whether to compare absolute values. The returned values keep their signs.
+    - `nans`: How NaNs rank: "largest" (default), "smallest", "last" (the worst in either direction) or
+      "by_sign_and_payload". NaNs with different bit patterns do not tie, but are ordered by sign and payload.
+    - `determinism`: Where a repeated call breaks ties in the same way: on all devices with "gpu_to_gpu" (default), on
+      one device with "run_to_run", or "not_guaranteed".
+    - `tie_break`: Which of several equal keys are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
+      "prefer_larger_index" or "unspecified". With "unspecified", only GPUs of the same architecture must agree.
+    - `order`: "stable_sorted" (default; best first, and ties by index), "sorted" (best first), "sorted_by_index" or
+      "unsorted".
 
-    A call that records a derivative, or runs within a checkpoint or under `torch.use_deterministic_algorithms(True)`,
-    repeats its items and their order whatever the contract is. On a GPU it is then sorted, by value or by index.
+    Whatever these options say, the selected keys and their order are reproducible if the call records a derivative,
+    runs inside a checkpoint, or runs under `torch.use_deterministic_algorithms(True)`. A GPU then sorts the output.
 
     Raises:
-        TypeError: An argument has the wrong class or dtype.
-        ValueError: A number, shape, device or string is wrong.
-        IndexError: `x` has no dimension `dim`.
-        OverflowError: 64 bits cannot hold a number.
-        MemoryError: The CPU engine cannot allocate its scratch memory.
-        BufferError: An array's memory cannot be read, as for NumPy's objects and dates, or a tensor whose storage has
-            been freed or shrunk.
-        RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
+        TypeError: An argument has the wrong type or dtype.
+        ValueError: An argument has an invalid value, shape or device.
+        IndexError: `dim` is out of range.
+        OverflowError: An integer does not fit in 64 bits.
+        MemoryError: Scratch memory cannot be allocated on the CPU.
+        BufferError: The memory of an array cannot be read. Examples are NumPy arrays of objects or dates, and tensors
+            whose storage has been freed or shrunk.
+        RuntimeError: The GPU or its driver cannot run the call, or the framework is too old.
     """
     if input is not None or axis is not UNSAID or dim is None:
         x, dim = _resolve_aliases(x, dim, input, axis, options)
@@ -258,28 +255,29 @@ def select(
     axis: int | None = UNSAID,
     **options: "Unpack[Options]",
 ) -> Selected:
-    """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
+    """Selects like `topk`, but lets you choose which outputs are computed and where they are written.
 
-    `topk` describes the other arguments, and has an example of each group of options. Slices of wider buffers are
-    written in place only if every result is one. So if you give a slice for `indices` alone, also pass `values=False`.
-
-    `item_counts`, `kth_values`, `better_counts` and `tie_counts` have one entry for each row; counts are int32. The
-    last three ignore keys that are masked or always selected. In a row with fewer than `k` items the worst of them
-    counts as the k-th, and a row without any has `fill_value` there.
+    For each output, pass True to get it, False to skip it, or an array to write it to. The other arguments are those of
+    `topk`, except that `k` may exceed the length of the rows.
 
     >>> import numpy as np
     >>> found = select(np.array([3, 9, 4, 9, 4]), 3, values=False, kth_values=True, tie_counts=True)
     >>> found.indices.tolist(), int(found.kth_values), int(found.tie_counts)
     ([1, 3, 2], 4, 2)
 
+    The last four outputs have one entry per row, and the counts are int32. `kth_values`, `better_counts` and
+    `tie_counts` ignore keys that are masked or always selected.
+
     Args:
-        values: The values that `topk` returns.
-        indices: The indices that `topk` returns.
-        raw_indices: The indices without `index_offsets` and `page_table`.
-        item_counts: How many items each row has.
-        kth_values: The k-th best key of each row. With `by_magnitude` it keeps its sign, too.
-        better_counts: How many keys are better than the k-th.
-        tie_counts: How many keys equal the k-th, which is counted too.
+        values: The selected keys, as in `topk`.
+        indices: Their indices, as in `topk`. A slice of a wider buffer is written in place only if every output is such
+            a slice, so pass `values=False` if you do not need the values.
+        raw_indices: The indices before `index_offsets` and `page_table` are applied.
+        item_counts: The number of selected keys, not counting padding.
+        kth_values: The k-th best key, which keeps its sign even with `by_magnitude`. A row with fewer than `k` keys
+            reports its worst key, and an empty row reports `fill_value`.
+        better_counts: The number of keys that are better than the k-th.
+        tie_counts: The number of keys that equal the k-th, including the k-th itself.
     """
     if axis is not UNSAID or dim is None:
         x, dim = _resolve_aliases(x, dim, None, axis, options)
@@ -369,9 +367,19 @@ def plan(
     tie_counts: Any = None,
     **options: "Unpack[Options]",
 ) -> str:
-    """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output.
+    """Prints and returns a description of what `topk` would run for the same arguments, and why.
 
-    With the keyword of any result, such as `values=False`, it is what `select` would run.
+    The selection itself does not run. If you pass an output keyword of `select`, such as `values=False`, the plan is
+    for `select` instead.
+
+    >>> import io
+    >>> import numpy as np
+    >>> text = plan(np.zeros((8, 1000), "float32"), 5, file=io.StringIO())
+    >>> "CPU" in text
+    True
+
+    Args:
+        file: The stream to print to. The default is standard output.
     """
     x, dim = _resolve_aliases(x, dim, input, axis, options)
     keywords = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts

@@ -31,23 +31,23 @@ def topk_packed(
     mask: Any = None,
     index_dtype: Any = None,
 ) -> Packed:
-    """`topk` of the rows `x[offsets[i]:offsets[i + 1]]`, with the items of all rows one after another.
+    """Selects from the ragged rows `x[offsets[i]:offsets[i + 1]]`, and concatenates the results without padding.
 
-    The result's own offsets, which are int64, say where each row's items begin. With torch the values have a gradient.
-    Arguments that are not listed here are as for `topk`.
+    The returned offsets say where the results of each row begin. Arguments that are not listed here have the same
+    meaning as in `topk`. In PyTorch, the values are differentiable.
 
     >>> import numpy as np
     >>> topk_packed(np.array([3, 1, 4, 1, 5, 9]), offsets=[0, 4, 4, 6], ks=[2, 7, 1], global_indices=True)
     Packed(values=array([4, 3, 9]), indices=array([2, 0, 5]), offsets=array([0, 2, 2, 3]))
 
     Args:
-        k: The most items of a row. It may be left out if there are `ks`.
-        global_indices: Whether indices count from the start of `x`, and not of their row.
-        index_dtype: The dtype of the indices. Any other than int64 costs a conversion.
-        size: The length of values and indices; behind the last row they are padded with 0 and -1. Without it the call
-            waits for the GPU, to learn the number of items. If it is too small, that is a ValueError. Where only a
-            GPU knows that, it cuts the items and the offsets off at `size`. torch 2.5 needs it to compile the call.
-        mask: Booleans have the shape of `x`, or broadcast to it. Words have a row for each row.
+        k: The maximum number of results per row. You can omit it if you pass `ks`.
+        global_indices: Whether indices are relative to the start of `x`, instead of the start of their row.
+        index_dtype: The dtype of the indices. Any dtype other than int64 costs a conversion.
+        size: A fixed length for the values and indices, which are then padded with 0 and -1. Without it, a GPU call
+            synchronizes to learn the length, and PyTorch 2.5 cannot compile the call. A `size` that is too small raises
+            ValueError, or truncates the results and offsets if only the GPU can tell.
+        mask: Booleans that broadcast to `x`, or a packed bitmask with one row for each ragged row.
     """
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")

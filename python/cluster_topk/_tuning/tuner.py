@@ -72,23 +72,32 @@ class _TunerOfBlock(Tuner):
 
 @contextmanager
 def tuning(path: str | os.PathLike[str], *, seconds: float = 30) -> Iterator[list[str]]:
-    """In this block the first `topk` or `select` of each class on a GPU times its launches, and saves the fastest.
+    """A context manager that tunes the GPU calls of `topk` and `select`, and saves the fastest kernels in a table.
 
-    Such a call waits for the GPU, which should have no other work. Give it typical keys and lengths. Only calls of
-    this thread are tuned, and none during the capture of a CUDA graph. All later calls of the process follow the
-    file, also behind the block, in place of the one that `CLUSTER_TOPK_TUNING` names.
+    Inside the block, the first call of each class of similar calls times its alternatives. That call synchronizes, so
+    the GPU should be otherwise idle, and the input should be typical. Only calls from this thread are tuned, and never
+    during a CUDA graph capture. `docs/tuning.md` explains the classes.
+
+    ```python
+    with cluster_topk.tuning("topk.json") as reports:
+        cluster_topk.topk(scores, 50)
+    print(*reports)
+    ```
+
+    All later calls in the process use the table, even after the block ends. It replaces any table that
+    `CLUSTER_TOPK_TUNING` names.
 
     Args:
-        path: The table. It is made if it is missing, and written only when a call was tuned. Several processes may
-            share it.
-        seconds: After so long, a call tries no further launch; a later block goes on with the others.
+        path: The file that holds the table. It is created if it is missing, and written only after a call was tuned.
+            Several processes may share it.
+        seconds: The time after which a call stops trying alternatives. A later block continues with the rest.
 
     Yields:
-        A list that gets the text of a report for each call that is tuned.
+        A list, to which a text report is appended for each tuned call.
 
     Raises:
-        ValueError: The file is damaged, or of a later version.
-        OSError: It cannot be read, or is missing and cannot be made.
+        ValueError: The file is corrupt, or was written by a newer version.
+        OSError: The file cannot be read or created.
     """
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"seconds is of {type(seconds)}: it must be a number")

@@ -1,6 +1,7 @@
-"""Adapters that put the package into torch, transformers, SGLang and vLLM. Each is imported only when it is used.
+"""Adapters that plug the package into PyTorch, transformers, SGLang and vLLM. Each is imported only when it is used.
 
-The servers call the entry points here in each of their processes. These do nothing unless `CLUSTER_TOPK` is set.
+SGLang and vLLM call the entry points below in each of their processes. The entry points do nothing unless
+`CLUSTER_TOPK` is set. See `docs/integrations.md`.
 """
 
 import importlib

@@ -23,7 +23,7 @@ _longest_request = ContextVar("longest_request", default=0)
 
 
 def install(parts: Sequence[str]) -> None:
-    """Replaces some of "indexer", "sampler" and "router". SGLang applies the hooks once its plugins have run."""
+    """Installs the given parts, out of "indexer", "sampler" and "router". They take effect after all plugins load."""
     routers: list[Callable[..., Served]] = [moe_fused_gate, moe_route_warp]
     installers = {
         "indexer": _hook_indexer,

@@ -1,7 +1,7 @@
-"""`patch()` makes our selection torch's own kernel of `topk`, so that every `torch.topk` of the process reaches it.
+"""Replaces PyTorch's `topk` kernel with ours, for every `torch.topk` call in the process. See `docs/patch.md`.
 
-With `CLUSTER_TOPK=topk`, `import torch` does that. So nothing here may import torch before it is called: this module
-would be asked for `patch` while it is still being imported.
+With `CLUSTER_TOPK=topk`, `import torch` calls `patch()`. This module must therefore not import torch at the top level,
+or torch would ask for `patch` while this module is still being imported.
 """
 
 import atexit
@@ -30,7 +30,10 @@ _SCHEMAS = (
 
 
 class Counts(NamedTuple):
-    """The calls that have reached our kernel in this process. The replays of a CUDA graph do not."""
+    """The number of `torch.topk` calls that ran our kernel (`served`) or fell back to PyTorch's (`handed_back`).
+
+    The counts cover the whole process. Replays of a CUDA graph are not counted.
+    """
 
     served: int
     handed_back: int
@@ -45,7 +48,7 @@ _state = _State()
 
 
 class Patch:
-    """What `patch` returns. At the end of a `with` block it unpatches, unless torch had been patched before."""
+    """The context manager that `patch` returns. It unpatches on exit, unless PyTorch was already patched before."""
 
     def __init__(self, *, is_first: bool) -> None:
         self._is_first = is_first
@@ -59,12 +62,19 @@ class Patch:
 
 
 def patch() -> Patch:
-    """Makes `torch.topk` select with this package, on the CPU and on CUDA devices, in all threads.
+    """Makes `torch.topk` run our kernel, on the CPU and on CUDA, in all threads.
 
-    The order of the results repeats, and of equal keys those with the smaller indices win; torch may choose others. A
-    call with `out` stays torch's, as does one that the package cannot serve or expects to be slower at; these get
-    torch's ties. With a torch before 2.10 it logs a warning and changes nothing. No other thread may be within
-    `torch.topk` during `patch` or `unpatch`.
+    The order of the results is deterministic, and ties go to the smaller index, where PyTorch may choose others.
+    PyTorch's kernel still handles calls with `out`, and calls that our kernel does not support or would be slower at.
+    With a PyTorch older than 2.10, `patch` logs a warning and changes nothing.
+
+    >>> import torch
+    >>> with patch():
+    ...     torch.tensor([3.0, 9.0, 4.0]).topk(2).indices.tolist()
+    [1, 2]
+
+    Without a `with` block, the patch stays until `unpatch`. Do not call `patch` or `unpatch` while another thread is
+    inside `torch.topk`.
     """
     # Outside the lock, since this import may call `patch`.
     import torch
@@ -83,7 +93,7 @@ def patch() -> Patch:
 
 
 def unpatch() -> None:
-    """Gives torch its own kernel back, however it was patched. A CUDA graph keeps what it has captured."""
+    """Restores PyTorch's own kernel, however the patch was installed. Captured CUDA graphs are not affected."""
     with lock_of(_state):
         undo, _state.undo = _state.undo, None
         if undo is not None:
@@ -91,7 +101,7 @@ def unpatch() -> None:
 
 
 def counts() -> Counts:
-    """How many calls of `torch.topk` we have served, and how many we have handed back to torch's kernel."""
+    """Returns how many `torch.topk` calls have run our kernel, and how many have fallen back to PyTorch's."""
     return Counts(*_native.aten_counts())
 
 

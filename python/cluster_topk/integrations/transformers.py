@@ -1,4 +1,4 @@
-"""`patch(model)` makes a model of transformers filter its logits, and select the keys of sparse attention, with us."""
+"""The adapter for transformers, which replaces a model's logit filters and the top-k of its sparse attention."""
 
 import copy
 import functools
@@ -33,9 +33,16 @@ _selecting: dict[ModuleType, tuple[Callable[..., Any], WeakSet[Any]]] = {}
 
 
 def patch(model: _Model) -> _Model:
-    """Replaces the top-k, top-p and min-p of this model's `generate`, and its `select_topk_indices` if it has one.
+    """Makes a transformers model use this package, and returns the model.
 
-    That function belongs to the architecture, so its other models use ours, too. Returns the model.
+    This replaces the top-k, top-p and min-p warpers of the model's `generate`. It also replaces `select_topk_indices`
+    if the model has sparse attention. That function belongs to the architecture, so other models of the same
+    architecture are affected too.
+
+    ```python
+    model = patch(AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2"))
+    model.generate(input_ids, do_sample=True, top_k=50, top_p=0.9)
+    ```
     """
     if is_before(transformers, _OLDEST) or not is_before(transformers, _NEXT_MAJOR):
         known = f"{_OLDEST[0]}.{_OLDEST[1]} and every later {_OLDEST[0]}.x"

@@ -47,7 +47,7 @@ _batch_shard: int | None = None
 
 
 def install(parts: Sequence[str]) -> None:
-    """Replaces some of "indexer", "sampler" and "router". vLLM may ask for that more than once."""
+    """Installs the given parts, out of "indexer", "sampler" and "router". vLLM may call this more than once."""
     _log.logger = logging.getLogger("vllm.cluster_topk")
     operators = topk_softmax, topk_sigmoid, grouped_topk
     installers = {
