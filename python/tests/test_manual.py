@@ -2,9 +2,11 @@
 
 import doctest
 import re
+import sys
 from importlib import import_module
 from importlib.metadata import metadata
 from pathlib import Path
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -46,9 +48,11 @@ def cases():
 
 
 @pytest.mark.parametrize(("page", "program"), list(cases()))
-def test_a_program_runs(kind, page, program):
+def test_a_program_runs(kind, page, program, monkeypatch):
+    # A strict `torch.export`, the default of older versions, looks up a program's globals by the name of its module.
+    monkeypatch.setitem(sys.modules, "__main__", module := ModuleType("__main__"))
+    names = vars(module)
     # In this process, since only here does torch run on the emulated driver.
-    names = {"__name__": "__main__"}
     exec(compile(program, f"<{page}>", "exec"), names)
     if kind.device == "cuda":
         assert {each.device.type for each in names.values() if isinstance(each, kind.xp.Tensor)} == {"cuda"}
