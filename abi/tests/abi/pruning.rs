@@ -117,8 +117,9 @@ proptest! {
 #[test]
 fn a_cluster_of_4_wins_within_3_percent_of_one_of_8() {
     let mut won = 0;
-    for (rows, length) in (1..40).flat_map(|rows| (2..200).map(move |steps| (rows, steps << 13))) {
-        let demand = Demand::of(KeyWidth::W32, [rows, length, 64], CallFlags::FLOAT_ROWS);
+    let shapes = (1..40).flat_map(|rows| (2..200).map(move |steps| (rows, steps << 11)));
+    for ((rows, length), k) in shapes.flat_map(|shape| [64, 2048].map(|k| (shape, k))) {
+        let demand = Demand::of(KeyWidth::W32, [rows, length, k], CallFlags::FLOAT_ROWS);
         let choice = Planner::H200.choose(&demand, Automatic, u64::MAX).unwrap();
         let least = |width| {
             Planner::H200
@@ -153,19 +154,4 @@ fn most_rivals_lose_by_their_bounds() {
         }
     }
     assert!(2 * priced < rivals, "{priced} of {rivals}");
-}
-
-#[test]
-fn a_cluster_of_four_blocks_wins_if_a_wider_one_is_barely_faster() {
-    let mut narrow_wins = 0;
-    for (rows, length) in (1..40).flat_map(|rows| (1..60).map(move |step| (rows, step * 5000))) {
-        let call = Demand::rows(KeyWidth::W32, rows, length, 64);
-        let chosen = Planner::H200.choose(&call, Automatic, 0).unwrap();
-        for rival in Planner::H200.variants(&call, Automatic).filter(|rival| rival.whole_workspace() == 0) {
-            let (is_wide, is_rival_wide) = (chosen.variant.width > 4, rival.variant.width > 4);
-            assert!(!is_wide || is_rival_wide || rival.time * 1000 > chosen.time * 1029, "{rows} × {length}");
-            narrow_wins += u32::from(!is_wide && is_rival_wide && rival.time < chosen.time);
-        }
-    }
-    assert!(narrow_wins > 0, "no call is close enough to test the rule");
 }

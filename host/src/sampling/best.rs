@@ -127,9 +127,20 @@ impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
         Candidates { logits: self.logits.shortened(), mask: self.mask.map(|mask| mask.shortened()) }
     }
 
+    /// Checks all `rows` and their rows of the mask. A selection skips the rows from which it selects nothing, so
+    /// a job that reads those must call this.
+    pub(super) fn check_every_row(self, rows: usize) -> Result<(), Error> {
+        let (mut logits, mut tokens) = (filled(K::IMPOSSIBLE, rows)?, filled(-1, rows)?);
+        HostShape::resolve(&self.shortened().selection(1, &mut logits[..], &mut tokens[..])).map(drop)
+    }
+
     /// A row of this `length`. The selection has checked it, and its row of the mask.
     pub(super) fn row(&self, row: usize, length: usize) -> Vocabulary<'i, K> {
         let (logits, form, stride) = self.logits.lower();
+        // An empty row may start beyond the end of the logits and of the mask.
+        if length == 0 {
+            return Vocabulary { elements: &[], stride, length, mask: None };
+        }
         let Form::Rows { pitch, starts, .. } = form else { unreachable!("other forms have been refused") };
         let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
         let elements = &logits[row * pitch.unwrap_or(length) + start * stride..];

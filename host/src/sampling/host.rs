@@ -12,7 +12,6 @@ use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
-use crate::validate::HostShape;
 use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
 use std::sync::OnceLock;
 
@@ -120,8 +119,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let Some(ids) = self.ids.of_columns.filter(|_| has_empty_places) else {
             return Ok(None);
         };
-        // The rows of the mask must be checked before they are read.
-        HostShape::resolve(&self.candidates.selection(0, &mut [], &mut []))?;
+        self.candidates.check_every_row(rows)?;
         let mask = self.candidates.mask;
         let allowed = ids.marks(mask, dimensions)?;
         let needs_both = mask.is_some() && self.wants_log_softmax();

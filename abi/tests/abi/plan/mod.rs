@@ -189,9 +189,11 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
 #[test]
 fn known_answers() {
     let default = ClusterPolicy::DEFAULT;
+    let capped = |width| ClusterPolicy { max_cluster_width: Some(width), ..default };
     // 24,224 bytes before the first stage; 12 stages of 16 KiB behind them in 227 KiB, 4 in 99 KiB, 5 in 113
     // KiB.
-    assert_eq!(of_f32(0, &default, 1, 1 << 20), (16, 12, 1, 8));
+    assert_eq!(of_f32(0, &capped(16), 1, 1 << 20), (16, 12, 1, 8));
+    assert_eq!(of_f32(0, &default, 1, 1 << 20).0, 8);
     // Two chunks are a short segment's; one key more is a cluster's.
     assert_eq!(of_f32(0, &default, 1000, 8192), (1, 2, 2, 528));
     assert_eq!(of_f32(0, &default, 1, 8193), (2, 1, 1, 264));
@@ -202,12 +204,11 @@ fn known_answers() {
     assert_eq!(of_f32(0, &default, 64, 131_072), (2, 12, 1, 66));
     // 256 segments run at once, two blocks to a multiprocessor; with more shared memory they would not.
     assert_eq!(of_f32(0, &default, 256, 131_072), (1, 5, 1, 264));
-    let capped = |width| ClusterPolicy { max_cluster_width: Some(width), ..default };
     assert_eq!(of_f32(0, &capped(1), 64, 131_072), (1, 12, 1, 132));
     // A cap that is no power of two counts as the one below.
     assert_eq!(of_f32(0, &capped(15), 8, 131_072), (8, 4, 1, 32));
     // Width 16 refused.
-    assert_eq!(of_f32(3, &default, 8, 131_072).0, 8);
+    assert_eq!(of_f32(3, &capped(16), 8, 131_072).0, 8);
     // Five chunks take eight blocks, four take four.
     assert_eq!(of_f32(0, &default, 1, 5 * 4096).0, 8);
     assert_eq!(of_f32(0, &default, 1, 4 * 4096).0, 4);
@@ -233,7 +234,8 @@ fn grids_have_an_end() {
     // A device that launches one width only.
     let plan = |num_segments, width| {
         let only = |shape: ClusterShape| u32::from(shape.cluster_width == width);
-        plan_cluster(&ClusterPolicy::DEFAULT, &demand(num_segments), &DEVICES[0].limits(), only)
+        let any_width = ClusterPolicy { max_cluster_width: Some(16), ..ClusterPolicy::DEFAULT };
+        plan_cluster(&any_width, &demand(num_segments), &DEVICES[0].limits(), only)
     };
     for width in [16, 8, 4, 2] {
         let limit = MAX_GRID_BLOCKS / u64::from(width);

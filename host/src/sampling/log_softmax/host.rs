@@ -26,8 +26,7 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     ///
     /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let [rows, _] = self.checked()?;
-        in_default_float_mode(|| self.temperature.check_each(TEMPERATURES, rows))?;
+        let [rows, _] = in_default_float_mode(|| self.checked_on_host())?;
         let mut tokens = filled(I::zeroed(), rows * self.k)?;
         env.engine.plan(&self.candidates.shortened().tokens(self.k, &mut tokens[..]), &SPEC)
     }
@@ -42,10 +41,20 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
         in_default_float_mode(|| self.run_on(&env.engine))
     }
 
-    fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
+    /// The number and the length of the rows.
+    fn checked_on_host(&self) -> Result<[usize; 2], Error> {
         let [rows, length] = self.checked()?;
+        self.temperature.check_each(TEMPERATURES, rows)?;
+        // The log-sum-exp reads the rows even then.
+        if self.k == 0 {
+            self.candidates.check_every_row(rows)?;
+        }
+        Ok([rows, length])
+    }
+
+    fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
+        let [rows, length] = self.checked_on_host()?;
         let Self { candidates, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
-        temperature.check_each(TEMPERATURES, rows)?;
         // Allocated first, since nothing may fail once the selection has written its indices.
         let mut outputs = collected((0..rows).map(|_| RowOutputs::<I>::default()))?;
         engine.run(candidates.shortened().tokens(k, &mut *indices), &SPEC)?;

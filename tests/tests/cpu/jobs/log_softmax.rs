@@ -4,7 +4,7 @@ use super::too_short;
 use cluster_topk::env::Cpu;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, log_softmax_topk, sample_all};
-use cluster_topk::{ArgumentName, BufferName, Error};
+use cluster_topk::{ArgumentName, BufferName, Error, Mask};
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::log_softmax::Scoring;
 use half::{bf16, f16};
@@ -96,9 +96,17 @@ fn wrong_calls_write_nothing() {
         refused,
         Err(Error::BadParameter { argument: ArgumentName::Temperature, segment: Some(1), .. })
     );
+    let beyond = Mask::rows(&[3u32], 1).row_map(&[0, 99]);
+    for k in [0, 1] {
+        let refused = log_softmax_topk(rows, k, &mut best, &mut tokens).mask(beyond).run(&env);
+        assert_matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. }));
+    }
+    let sampling = sample_all(rows, Draw { seed: 0, position: 0 }, &mut tokens);
+    let refused = sampling.ids(&[5, -1]).mask(beyond).run(&env);
+    assert_matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. }));
     assert_eq!((best, tokens, sums), ([7.0; 4], [-7; 4], [7.0]));
 
     // Rows without logits are valid.
-    log_softmax_topk(Segments::rows(&logits, 2, 0), 2, &mut best, &mut tokens).run(&env).unwrap();
+    log_softmax_topk(Segments::rows(&logits, 2, 0).pitch(5), 2, &mut best, &mut tokens).run(&env).unwrap();
     assert_eq!((best, tokens), ([f32::NEG_INFINITY; 4], [-1; 4]));
 }
