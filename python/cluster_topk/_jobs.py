@@ -123,7 +123,9 @@ class Accumulator:
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
-        """Adds a chunk of keys, and returns `best`. If the chunk is rejected, the accumulator is unchanged.
+        """Adds a chunk of keys, and returns `best`.
+
+        If the chunk is rejected, the accumulator is unchanged.
 
         Args:
             x: The chunk, with shape `(*rows, length)`. All chunks must have the same rows, dtype and device.
