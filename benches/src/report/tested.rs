@@ -70,7 +70,7 @@ impl Tested {
     /// When all tests last passed, and which calls run untested modules.
     pub(super) fn details(&self) -> String {
         let Self { machine, commit, untested, .. } = self;
-        let mut text = format!("All GPU tests last passed at commit {commit}, on an {machine}.\n");
+        let mut text = format!("All Rust GPU tests last passed at commit {commit}, on an {machine}.\n");
         if !untested.is_empty() {
             let calls = listed(&BTreeSet::from_iter(untested.iter().copied()));
             text += &format!(
@@ -93,7 +93,7 @@ mod tests {
     const RECORD: &str = "# NVIDIA H200, driver 1.2, commit 7654321\n\
         ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  route_32.zst\n\
         e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  sm_90/route_32.zst\n";
-    const FIRST: &str = "All GPU tests last passed at commit 1234567, on an NVIDIA H200, driver 1.2.\n";
+    const FIRST: &str = "All Rust GPU tests last passed at commit 1234567, on an NVIDIA H200, driver 1.2.\n";
 
     #[test]
     fn the_calls_of_a_changed_or_new_module_are_named_and_counted() {

@@ -79,7 +79,7 @@ def _verdict(check: AnyCheck, gpu: int | None) -> tuple[str, str]:
 def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
     """Returns the number of faults."""
     if gpu is not None and not gpu_count(torch):
-        say("\nTo time the GPU takes torch with CUDA.")
+        say("\nTiming the GPU requires a CUDA build of PyTorch.")
         gpu = None
     if not torch and not numpy:
         say("\nTo time the CPU takes torch or NumPy.")

@@ -1,8 +1,8 @@
-//! Races among more tokens than survive, and the passes that [check](Check) their leaders.
+//! Rejection sampling: pick a token before the filters are applied, and then [check](Check) that it survives them.
 //!
-//! The slowest row decides the time of a batch, and with a top-p of 0.95 the leader is removed in one row of
-//! 20. So a pass also checks a *reserve*: the logit of the favourite that would probably lead the next race. If
-//! all tokens down to that logit survive, the next leader mostly needs no pass.
+//! The picked token is the *leader* of the race. A top-p of 0.95 rejects it in one row of 20, and the slowest row
+//! decides the time of a batch. So each pass also checks a *reserve*, which is the logit of the token that would
+//! probably be picked next. If all tokens down to that logit survive, the next pick usually needs no further pass.
 
 use super::race::{Leader, LongRace};
 use super::slots::{AlternatingSlots, GroupSlot};

@@ -1,14 +1,14 @@
-//! The selections that a row takes, and their order:
+//! The radix selections by which a row finds its survivors, in order. A row skips those that would remove nothing.
 //!
-//! | top-p is a share of | steps, of which a row leaves out those that remove nothing |
+//! | top-p is a share of | steps |
 //! | --- | --- |
 //! | the survivors | [`TopK`](Step::TopK), [`TopP`](Step::TopP) |
 //! | the vocabulary | [`TopKAndTopP`](Step::TopKAndTopP) |
 //!
 //! A filter that keeps ties takes `TopP` after `TopKAndTopP`, too.
 //!
-//! They give what [`DrawRule::survivors`] does. The kernels take them in a loop, so that they have the
-//! code of a selection once: fetching it again would take a good part of a call with few rows.
+//! The result equals that of [`DrawRule::survivors`]. The kernels run the steps in a loop, so that they contain the
+//! selection code only once. With few rows, fetching a second copy would take a large part of the call.
 
 use super::apart;
 use super::search::Totals;

@@ -51,6 +51,7 @@ use crate::validate::{known_k, long_enough};
 /// | fewer than `k` tokens remain | the row is padded with −∞ and the index −1 (all bits set) |
 /// | no token remains | the whole row is padding, and the log-sum-exp is −∞ |
 /// | some logits are +∞ | those tokens share all the probability. The other tokens get −∞, and the log-sum-exp is +∞ |
+/// | the temperature is 0 | the tokens with the largest logit share all the probability, and the other tokens get −∞ |
 ///
 /// # Accuracy
 ///
