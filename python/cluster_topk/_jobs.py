@@ -1,4 +1,4 @@
-"""The results of the jobs, and the `Accumulator`. `_functions/pickles.py` says why they are here."""
+"""The results of sampling, routing and merging, and `Accumulator`. `_functions/pickles.py` says why they are here."""
 
 from typing import Any, NamedTuple
 
@@ -35,7 +35,7 @@ class Scored(NamedTuple):
 
 
 class LogSoftmaxTopK(NamedTuple):
-    """The result of `log_softmax_topk`: the most likely tokens of each row, best first, and its log-sum-exp."""
+    """The result of `log_softmax_topk`: the most likely tokens of each row, best first, and the row's log-sum-exp."""
 
     log_probabilities: Any
     """The largest log-probabilities, as float32 of shape `(*rows, k)`, padded with -inf."""
@@ -84,7 +84,7 @@ def _expect_like(best: Any, x: Any) -> None:
 class Accumulator:
     """Keeps a running top `k` of each row while you add chunks of keys.
 
-    The result equals one `topk` over all the chunks side by side. When values tie, those that were added first win.
+    The result equals one `topk` over the concatenation of all chunks. When values tie, those that were added first win.
     Ids never break ties.
 
     >>> import numpy as np
@@ -129,9 +129,9 @@ class Accumulator:
 
         Args:
             x: The chunk, with shape `(*rows, length)`. All chunks must have the same rows, dtype and device.
-            ids: Integer ids in the shape of `x`, or of shape `(length,)` for all rows. The default is the column that
-                each key would have with all chunks side by side. Pass ids for all chunks or for none. The id -1, or
-                2**32 - 1 in uint32, marks an empty slot, whose value is ignored.
+            ids: Integer ids in the shape of `x`, or of shape `(length,)` for all rows. The default is each key's column
+                in the concatenation of all chunks. Pass ids for all chunks or for none. The id -1, or 2**32 - 1 in
+                uint32, marks an empty slot, whose value is ignored.
             mask: The columns of this chunk that may be selected, as for `topk`.
         """
         if is_compiling():

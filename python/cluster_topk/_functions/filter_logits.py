@@ -42,11 +42,12 @@ def filter_logits(
             row keeps one token.
         min_p: As for `sample`. It applies before `top_p`.
         top_p: As for `sample`. If the cutoff falls among equal logits, the smaller indices are kept.
-        top_p_among: The mass that `top_p` is a fraction of, as for `sample`.
+        top_p_among: The total probability mass that `top_p` is measured against, as for `sample`.
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th largest.
         mask: The tokens that may be kept, as for `topk`. It applies first, and costs an extra pass over the logits.
         min_tokens_to_keep: The number of most likely tokens that survive every filter, unless they are masked, -inf or
-            NaN. A smaller `k` is raised to this number, also for `keep_ties`. It costs extra passes over the logits.
+            NaN. A smaller `k` is increased to this number, and `keep_ties` then uses the increased `k`. This option
+            costs extra passes over the logits.
         out: The array to write the result to. It may be `logits` itself.
     """
     counts = top_k_arguments(plain_integer(k), ks, max_k)

@@ -27,8 +27,8 @@ def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any =
     Args:
         logits: A float32, float16 or bfloat16 array of shape `(*rows, vocabulary)`. It may be a `DTensor`.
         k: The number of tokens to return for each row. It may be 0, or exceed the vocabulary size.
-        temperature: The logits are divided by this value, from 0 to inf. It is a scalar or one value per row, and must
-            not require a gradient. To learn a temperature, divide the logits by it yourself.
+        temperature: The logits are divided by this value, which can range from 0 to inf. It is a scalar or one value
+            per row, and must not require a gradient. To learn a temperature, divide the logits by it yourself.
         mask: The allowed tokens, as for `topk`. The softmax is taken over these tokens only.
     """
     expect_one_k(k)

@@ -24,8 +24,8 @@ def pack_mask(allowed: Any) -> Any:
     array([5], dtype=int32)
 
     Args:
-        allowed: Booleans of shape `(length,)` or `(*rows, length)`, true for the keys that may be selected. Bits do not
-            broadcast, so `length` must be the full length of the rows.
+        allowed: Booleans of shape `(length,)` or `(*rows, length)`, true for the keys that may be selected. A bitmask
+            does not broadcast along a row, so `length` must be the full length of the rows.
 
     Returns:
         An int32 array of shape `(words,)` or `(*rows, words)`, with one word for every 32 keys.
@@ -88,8 +88,8 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     array([10], dtype=int32)
 
     Args:
-        tokens: Integers of shape `(count,)` or `(*rows, count)`, or a list with one array per row, whose lengths may
-            differ. Indices outside the row, such as -1, are ignored.
+        tokens: Integers of shape `(count,)` or `(*rows, count)`, or a list with one array per row. The arrays in a list
+            may differ in length. Indices outside the row, such as -1, are ignored.
         length: The length of the rows, such as the vocabulary size.
         allowed: True allows only the listed tokens. False allows all tokens except the listed ones.
 

@@ -77,8 +77,8 @@ def merge(
         values: An array of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. It can also be
             a list of `topk` results, in which case you omit `ids`.
         ids: int64, int32 or uint32 ids, in the same form as `values`. The id -1, or 2**32 - 1 in uint32, marks an empty
-            slot, whose value is ignored. If a part has more ids than values, the extra ids must be empty slots, and
-            checking this synchronizes a GPU.
+            slot, whose value is ignored. If a part has more ids than values, the extra ids must mark empty slots. On a
+            GPU, the call synchronizes to check this.
         k: The number of results for each row.
         largest: Whether to select the largest values or the smallest. It has no default.
         dim: The dimension of each part to merge along. The shapes above assume the last dimension.
@@ -89,7 +89,7 @@ def merge(
 
     Returns:
         The values, and their ids as int64. A row with fewer than `k` entries is padded with the id -1 and the worst
-        value of the dtype, which is 0 when you select the largest magnitudes.
+        value of the dtype, or with the value 0 when you select the largest magnitudes.
     """
     if isinstance(values, (list, tuple)):
         _expect_parts(values)

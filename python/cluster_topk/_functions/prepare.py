@@ -47,22 +47,24 @@ def set_cooperative_share(share: float | None) -> float | None:
     """Limits the fraction of the SMs that a grid-wide kernel may occupy, and returns the previous setting.
 
     Grid-wide, or *cooperative*, kernels spread a few long rows or a large sort over the whole GPU. A limit leaves SMs
-    free for concurrent work. You do not need one to prevent a deadlock, because these kernels only use free SMs.
+    free for concurrent work. You do not need a limit to prevent a deadlock, because these kernels only use free SMs.
 
     >>> previous = set_cooperative_share(0.5)
     >>> set_cooperative_share(previous)
     0.5
 
     The setting applies to all later calls in the process, including the patched `torch.topk`, the adapters and
-    `cluster_topk.jax.top_k`, and `plan` shows it. It does not affect results, or CUDA graphs that are already captured.
-    A different limit may need different kernels, so warm up a call with the same limit that you capture it with.
+    `cluster_topk.jax.top_k`. It appears in the output of `plan`. It does not affect results, or CUDA graphs that are
+    already captured. A different limit may need different kernels, so use the same limit when you warm up a call and
+    when you capture it.
 
     Args:
         share: A fraction from 0 to 1. With 0, blocks only cooperate within a cluster. None restores the default, which
             is the value of `CLUSTER_TOPK_COOPERATIVE_SHARE`, or 1 if that variable is not set.
 
     Raises:
-        ValueError, TypeError: `share` is invalid. An invalid value in the variable makes GPU calls fail instead.
+        ValueError, TypeError: `share` is invalid. An invalid `CLUSTER_TOPK_COOPERATIVE_SHARE` makes GPU calls fail
+            instead.
     """
     return _native.set_cooperative_share(share)
 
@@ -70,9 +72,9 @@ def set_cooperative_share(share: float | None) -> float | None:
 def prepare(dtype: Any, device: Any) -> None:
     """Loads every kernel that a call with this dtype can need, for any shape and options.
 
-    Afterwards, any such call on that device can be captured in a CUDA graph without a warm-up. If the driver has to
-    compile the kernels from PTX, which `plan` shows, this can take minutes. A warm-up call is then faster, because it
-    loads only its own kernels. On the CPU, `prepare` starts the worker threads.
+    Afterwards, any such call on that device can be captured in a CUDA graph without a warm-up. `prepare` can take
+    minutes if the driver has to compile the kernels from PTX; `plan` shows whether it does. In that case a warm-up call
+    is faster, because it loads only the kernels that it needs. On the CPU, `prepare` starts the worker threads.
 
     >>> prepare("float32", "cpu")
 

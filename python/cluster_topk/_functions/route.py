@@ -55,9 +55,10 @@ def route(
             get the expert -1 and the weight 0.
         select_by_logits: Whether to select by the logits plus the bias, and apply the activation only to the selected
             experts. A softmax is then taken over those `k` experts.
-        padding: Booleans of shape `tokens`, which mark further tokens as padding.
-        out: A pair of arrays for the experts and the weights. The experts may also be uint32, or int64 at the cost of a
-            copy.
+        padding: Booleans of shape `tokens`, true for tokens that are padding. This applies in addition to
+            `unpadded_tokens`.
+        out: A pair of arrays for the experts and the weights. The array for the experts may be int32, uint32 or int64,
+            but int64 costs a copy.
 
     Returns:
         The experts as int32 and their weights as float32, both of shape `(*tokens, k)`.

@@ -68,8 +68,8 @@ def sample(
     """Samples one token from each row of logits, with temperature, top-k, min-p and top-p.
 
     The steps apply in the order mask, top-k, temperature, min-p, top-p. The tokens that remain are the *survivors*, and
-    Gumbel-max sampling picks one of them. The tokens are int32, and are the same on every device. A token whose logit
-    is -inf or NaN is never picked, and a row without any possible token gives -1.
+    Gumbel-max sampling picks one of them. The sampled tokens are int32, and the same arguments give the same tokens on
+    every device. A token whose logit is -inf or NaN is never picked, and a row without any possible token gives -1.
 
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
@@ -84,31 +84,33 @@ def sample(
 
     Args:
         logits: A float32, float16 or bfloat16 array of shape `(*rows, vocabulary)`. It may be a `DTensor`.
-        k: Top-k keeps this many of the most likely tokens. None, 0, a negative number, or a number of at least the
-            vocabulary size keeps all tokens.
+        k: Top-k keeps this many of the most likely tokens. All tokens are kept if `k` is None, 0, negative, or at least
+            the vocabulary size.
         seed: With one seed per row, a sequence gets the same tokens wherever it is in the batch. A scalar seed is
             combined with the row index, so each row gets an independent random stream.
         position: The index of the token in its sequence. Advance it at every step, because rows with the same per-row
             seed and the same position get the same random numbers.
-        temperature: The logits are divided by this value, from 0 to inf. 0 picks the most likely token.
+        temperature: The logits are divided by this value, which can range from 0 to inf. A temperature of 0 picks the
+            most likely token.
         min_p: Removes the tokens that are less than `min_p` times as likely as the most likely token.
         top_p: Keeps the smallest set of most likely tokens whose probability mass reaches `top_p`, within a relative
             tolerance of 2**-21.
-        top_p_among: The mass that `top_p` is a fraction of. "survivors" is the mass left by top-k and min-p.
-            "vocabulary" is the mass of all tokens after the mask and the temperature, as in SGLang.
+        top_p_among: The total probability mass that `top_p` is measured against. "survivors" is the mass left by top-k
+            and min-p. "vocabulary" is the mass of all tokens after the mask and the temperature, as in SGLang.
         ks: A separate top-k for each row, as integers of shape `rows`. Pass it instead of `k`. An entry of 0 or -1
             turns top-k off for its row.
         max_k: An upper bound on `ks`, for calls in which every row uses top-k. A GPU chooses its kernels by this bound,
             so keep it tight.
         mask: The columns that may be sampled, as for `topk`. It refers to the columns of `logits` even if you pass
             `ids`.
-        ids: The token id of each column, as integers of shape `(vocabulary,)` or the shape of `logits`. Ids determine
-            the random numbers and are returned instead of columns; -1 marks an empty slot. With `ids`, "vocabulary"
-            means only the given columns.
+        ids: The token id of each column, as integers of shape `(vocabulary,)` or the shape of `logits`. A token's
+            random number then depends on its id, and the call returns ids instead of column indices. The id -1 marks an
+            empty slot. With `ids`, "vocabulary" means only the given columns.
         id_offset: An integer that is added to the ids, or to the column indices if there are no `ids`. Use it for a
             shard of the vocabulary.
         survivors: Whether to also return the survivors and their probabilities. Both have `k` or `max_k` columns, and
-            are padded with -1 and 0. Without either bound, the whole vocabulary is sorted and returned, which is slow.
+            are padded with -1 and 0. Without `k` or `max_k`, the whole vocabulary is sorted and returned, which is
+            slow.
         log_probabilities: Also returns the log-probability of each sampled token, as float32. "survivors" uses the
             distribution that was sampled from. "vocabulary" uses the softmax of the raw logits, and ignores the mask,
             the temperature and the filters.

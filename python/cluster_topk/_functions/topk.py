@@ -113,18 +113,20 @@ def topk(
 
     Args:
         x: A PyTorch, NumPy or CuPy array, or any view of one. The dtype can be an integer of 8 to 64 bits, float16,
-            bfloat16, float32 or float64. Other array arguments must be lists, or use the same framework and device.
+            bfloat16, float32 or float64. Every other array argument must be a list, or an array of the same framework
+            and on the same device as `x`.
         k: The number of keys to select from each row. It must not exceed the size of `dim`.
-        dim: The dimension to select along. None flattens `x`, and also a boolean mask.
+        dim: The dimension to select along. With None, `x` is flattened first, and so is a boolean `mask`.
         largest: Whether to select the largest keys or the smallest.
         sorted: Whether the best key comes first. With False, the order is unspecified.
         out: A pair of arrays for the values and the indices. Unlike in PyTorch, they are not resized.
         input: An alias of `x`.
         axis: An alias of `dim`; pass only one of the two. `axis=None` is ignored if `dim` is not -1.
 
-    The remaining options are keywords, in five groups. A *per-row* option holds integers in the shape of `x` without
-    `dim`, written `rows` below. Values that are out of range raise ValueError, except in GPU arrays, which cannot be
-    checked without synchronizing. There, lengths and `ks` are clamped, and indices that overflow wrap around.
+    The remaining options are keywords, in five groups. A *per-row* option holds one integer for each row. Its shape,
+    written `rows` below, is the shape of `x` with `dim` removed. Values that are out of range raise ValueError, except
+    in GPU arrays, which cannot be checked without synchronizing. In GPU arrays, lengths and `ks` are clamped, and
+    indices that overflow wrap around.
 
     ## Rows of different lengths
 
@@ -134,15 +136,16 @@ def topk(
     [[3], [9], [7]]
 
     - `lengths`: Per row, the number of leading keys to consider. A negative length gives an empty row.
-    - `starts`: Per row, the column at which it begins. Also pass `lengths`, or the end columns as `ends`. Indices and
-      the bits of a packed mask are relative to the start.
+    - `starts`: Per row, the column at which the row begins. It requires either `lengths`, or `ends` with the column at
+      which each row ends. Indices and the bits of a packed mask are relative to the start.
     - `offsets`: Cuts a one-dimensional `x` into the *ragged* rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
       lengths. Indices are relative to the start of each row.
-    - `begins`, `ends`: Like `offsets`, for the rows `x[begins[i]:ends[i]]`, which may overlap. On a GPU, the call
-      synchronizes if it would otherwise need far more scratch memory than the size of `x`.
+    - `begins`, `ends`: Like `offsets`, for the rows `x[begins[i]:ends[i]]`, which may overlap. On a GPU, such rows can
+      need scratch memory far larger than `x`. In that case the call synchronizes and processes the rows in groups.
     - `max_length`: An upper bound on the row lengths. A GPU chooses its kernel by this bound, so keep it tight.
     - `next_n`: For speculative decoding, the number of adjacent rows that share one entry of `lengths` or `ends`. The
-      last dimension of that array is smaller by this factor. With `next_n=3`, a length of 10 gives rows of 8, 9 and 10.
+      last dimension of `lengths` or `ends` is therefore `next_n` times smaller. With `next_n=3`, a length of 10 gives
+      three rows of 8, 9 and 10 keys.
     - `ks`: Per row, the number of keys to select, from 0 to `k`.
 
     ## Excluding and forcing keys
@@ -153,12 +156,13 @@ def topk(
     [[4, 1], [4, 0]]
 
     - `mask`: The keys that may be selected, as booleans that broadcast to `x`, or as a bitmask from `pack_mask`.
-      One-dimensional booleans apply along `dim`. With ragged rows on a GPU, booleans make the call synchronize, unless
-      you pass `max_length` or capture the call.
+      One-dimensional booleans apply along `dim`. With ragged rows on a GPU, a boolean mask makes the call synchronize,
+      unless you pass `max_length` or capture the call in a CUDA graph.
     - `mask_rows`: Per row, the row of a two-dimensional `mask` to use. A negative entry allows all keys.
     - `skip_negative_infinity`: Whether to treat keys that equal -inf as masked.
     - `always_first`, `always_last`: The number of keys at the start and at the end of each row that are always
-      selected, even if they are masked. They come first in the output, in that order.
+      selected, even if they are masked. The output lists the `always_first` keys, then the `always_last` keys, and then
+      the other selected keys.
 
     ## Translating indices
 
@@ -169,8 +173,8 @@ def topk(
 
     - `index_offsets`: A scalar or a per-row integer, which is added to the indices before `page_table` is applied.
     - `page_table`, `page_size`: Integers of shape `(*rows, pages)`, and the number of keys per page. If `table` is a
-      row's list of pages, index `i` becomes `table[i // page_size] * page_size + i % page_size`. Each row must fit its
-      table, including its offset.
+      row's list of pages, index `i` becomes `table[i // page_size] * page_size + i % page_size`. A row's pages must
+      cover its length plus its entry of `index_offsets`.
     - `page_rows`: Per row, the row of a two-dimensional `page_table` to use.
     - `index_dtype`: The framework's int64 (default), int32 or uint32. With `out`, it is the dtype of `out[1]`.
 
@@ -194,15 +198,17 @@ def topk(
     - `by_magnitude`: Whether to compare absolute values. The returned values keep their signs.
     - `nans`: How NaNs rank: "largest" (default), "smallest", "last" (the worst in either direction) or
       "by_sign_and_payload". NaNs with different bit patterns do not tie, but are ordered by sign and payload.
-    - `determinism`: Where a repeated call breaks ties in the same way: on all devices with "gpu_to_gpu" (default), on
-      one device with "run_to_run", or "not_guaranteed".
+    - `determinism`: Whether a repeated call breaks ties in the same way. "gpu_to_gpu" (default) guarantees this across
+      devices, "run_to_run" guarantees it on one device, and "not_guaranteed" gives no guarantee.
     - `tie_break`: Which of several equal keys are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
-      "prefer_larger_index" or "unspecified". With "unspecified", only GPUs of the same architecture must agree.
+      "prefer_larger_index" or "unspecified". With "unspecified", "gpu_to_gpu" guarantees the same choice only across
+      GPUs of the same architecture.
     - `order`: "stable_sorted" (default; best first, and ties by index), "sorted" (best first), "sorted_by_index" or
       "unsorted".
 
-    Whatever these options say, the selected keys and their order are reproducible if the call records a derivative,
-    runs inside a checkpoint, or runs under `torch.use_deterministic_algorithms(True)`. A GPU then sorts the output.
+    Regardless of these options, the selected keys and their order are reproducible if autograd records the call, if it
+    runs inside an activation checkpoint, or under `torch.use_deterministic_algorithms(True)`. In these cases, a GPU
+    sorts the output.
 
     Raises:
         TypeError: An argument has the wrong type or dtype.
@@ -270,8 +276,9 @@ def select(
 
     Args:
         values: The selected keys, as in `topk`.
-        indices: Their indices, as in `topk`. A slice of a wider buffer is written in place only if every output is such
-            a slice, so pass `values=False` if you do not need the values.
+        indices: Their indices, as in `topk`. If you pass a slice of a wider buffer, the indices are computed in
+            temporary memory and then copied, unless every output is such a slice. So pass `values=False` if you do not
+            need the values.
         raw_indices: The indices before `index_offsets` and `page_table` are applied.
         item_counts: The number of selected keys, not counting padding.
         kth_values: The k-th best key, which keeps its sign even with `by_magnitude`. A row with fewer than `k` keys

@@ -46,7 +46,7 @@ def topk_packed(
         index_dtype: The dtype of the indices. Any dtype other than int64 costs a conversion.
         size: A fixed length for the values and indices, which are then padded with 0 and -1. Without it, a GPU call
             synchronizes to learn the length, and PyTorch 2.5 cannot compile the call. A `size` that is too small raises
-            ValueError, or truncates the results and offsets if only the GPU can tell.
+            ValueError. If the required size is known only on the GPU, the results and offsets are truncated instead.
         mask: Booleans that broadcast to `x`, or a packed bitmask with one row for each ragged row.
     """
     if k is None and ks is None:

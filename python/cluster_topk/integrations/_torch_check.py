@@ -18,7 +18,10 @@ def _keys(x: Tensor, dim: int, values: Tensor, indices: Tensor) -> Keys:
 
 
 def check(dispatch_key: str, original: Any) -> Callable[[], None]:
-    """Compares each call of the present kernel with `original`, whose result it gets. Returns what ends that."""
+    """Makes each `torch.topk` call compare the installed kernel with `original`, and return the result of `original`.
+
+    Returns a function that turns the comparison off.
+    """
     ours = torch.library.get_kernel("aten::topk", dispatch_key)
 
     def kernel(dispatch_keys: Any, x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True) -> Any:

@@ -64,9 +64,9 @@ class Patch:
 def patch() -> Patch:
     """Makes `torch.topk` run our kernel, on the CPU and on CUDA, in all threads.
 
-    The order of the results is deterministic, and ties go to the smaller index, where PyTorch may choose others.
-    PyTorch's kernel still handles calls with `out`, and calls that our kernel does not support or would be slower at.
-    With a PyTorch older than 2.10, `patch` logs a warning and changes nothing.
+    The order of the results is deterministic, and ties go to the smaller index. PyTorch's kernel may break ties
+    differently. A call still falls back to PyTorch's kernel if it has `out`, if our kernel does not support it, or if
+    our kernel would be slower. With a PyTorch older than 2.10, `patch` logs a warning and changes nothing.
 
     >>> import torch
     >>> with patch():
@@ -93,7 +93,7 @@ def patch() -> Patch:
 
 
 def unpatch() -> None:
-    """Restores PyTorch's own kernel, however the patch was installed. Captured CUDA graphs are not affected."""
+    """Restores PyTorch's own kernel, no matter how the patch was installed. Captured CUDA graphs are not affected."""
     with lock_of(_state):
         undo, _state.undo = _state.undo, None
         if undo is not None:
