@@ -75,6 +75,21 @@ fn most_chosen_launches_are_estimated_within_a_third() {
     assert!(errors.len() >= 200 && 20 * large <= errors.len(), "{large} of {}", errors.len());
 }
 
+/// The limits cannot judge a choice that has no timing. But if even its estimate is far above what a rival was
+/// measured to take, the model has misjudged that rival.
+#[test]
+fn no_untimed_choice_is_estimated_far_above_a_timed_rival() {
+    let excess = |case: &Case| {
+        let case = case.clone().among_rivals();
+        let chosen = case.chosen(Costs::H200).filter(|&chosen| case.time_of(chosen).is_none())?;
+        let estimate = case.microseconds(&case.estimate(chosen)?, Costs::H200)?;
+        let ratio = estimate / case.measured.iter().map(|&(_, time)| time).min_by(f64::total_cmp)?;
+        (ratio >= Slowdowns::LIMITS.worst).then(|| format!("{ratio:.2}: {chosen:?} for {case:?}"))
+    };
+    let misjudged = Vec::from_iter(CASES.iter().filter_map(excess));
+    assert!(misjudged.is_empty(), "{}", misjudged.join("\n"));
+}
+
 /// Timings and model have not been changed without `cargo xtask plan fit`.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]

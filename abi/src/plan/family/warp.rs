@@ -39,9 +39,10 @@ pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &Device
     block.candidates = if demand.key_width.bytes() <= 2 { block.comparisons } else { 0.0 };
     // With a mask the items are looked at again.
     block.reread = if demand.has_absent_keys { block.items } else { 0.0 };
-    // The bound of 64-bit keys has 32 bits of their range, which a lane without a key stretches to all integers.
+    // The bound of 64-bit keys comes from a bisection, whose range a lane without a key stretches to all integers.
+    // It stops early only if the whole row is within its slack of k.
     let has_wide_integers = demand.key_width == KeyWidth::W64 && !demand.has_float_keys;
-    let lacks_bound = has_wide_integers && rows.len < LANES && rows.items < rows.len;
+    let lacks_bound = has_wide_integers && (rows.items + rows.items / 8 + 3..LANES).contains(&rows.len);
     let model = match rows.items {
         129.. => Model::WarpOfMany,
         2.. if lacks_bound => Model::WarpOfMany,
