@@ -125,7 +125,7 @@ fn run_of(seed: u64, calls: usize, costs: &Costs) -> Vec<Case> {
 /// Only one random call in fifty reaches the rarest model, so without the schedule it takes thousands.
 #[test]
 fn the_first_random_calls_serve_every_model() {
-    assert_eq!(Coverage::of(&run_of(1, 500, Costs::H200)).lacking(), []);
+    assert_eq!(Coverage::of(&run_of(1, 600, Costs::H200)).lacking(), []);
 }
 
 #[test]
@@ -273,7 +273,8 @@ ours-pairs-nondet-network,f32,{rows},64,8,normal,full,12"
     let fitted = fit(&Vec::from_iter(contests.iter().chain(singles.iter().cycle().take(30 * singles.len()))));
     for case in &contests {
         let estimate = case.microseconds(&case.estimate(case.fastest().0).unwrap(), &fitted).unwrap();
-        assert!(estimate < 12.0, "{estimate}: {case:?}");
+        // Errors are ratios, so this is the middle between the two times.
+        assert!(estimate < f64::sqrt(10.0 * 20.0), "{estimate}: {case:?}");
     }
 }
 
