@@ -273,8 +273,7 @@ ours-pairs-nondet-network,f32,{rows},64,8,normal,full,12"
     let fitted = fit(&Vec::from_iter(contests.iter().chain(singles.iter().cycle().take(30 * singles.len()))));
     for case in &contests {
         let estimate = case.microseconds(&case.estimate(case.fastest().0).unwrap(), &fitted).unwrap();
-        // Errors are ratios, so this is the middle between the two times.
-        assert!(estimate < f64::sqrt(10.0 * 20.0), "{estimate}: {case:?}");
+        assert!(estimate < 12.0, "{estimate}: {case:?}");
     }
 }
 

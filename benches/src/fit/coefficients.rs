@@ -20,7 +20,7 @@ const LEAST_WEIGHT: f64 = 0.15;
 const PULL: f64 = 0.1;
 /// For a model that lacks no timings, those of single launches together weigh at most this share of its
 /// other timings from a GPU. They decide no choice, and may be of older kernels.
-const OF_SINGLE_LAUNCHES: f64 = 1.0;
+const OF_SINGLE_LAUNCHES: f64 = 0.25;
 
 /// The coefficients for these cases. They owe nothing to earlier ones.
 #[must_use]
