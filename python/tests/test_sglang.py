@@ -57,7 +57,6 @@ from cluster_topk.integrations import _draw, _indexer, _order, _replacement
 
 pytestmark = pytest.mark.only("torch")
 kernels = importlib.import_module("sglang.kernels.ops.attention.dsv4.topk")
-fast = importlib.import_module("sglang.kernels.ops.attention.fast_topk")
 gate = importlib.import_module("sglang.kernels.ops.moe.moe_fused_gate")
 # SGLang would replace them in the globals of this module, too.
 THEIR = SimpleNamespace(gate=gate.moe_fused_gate, paged=kernels.topk_transform_paged_v2, qsa=qsa.qsa_fast_topk)
@@ -178,20 +177,16 @@ def test_an_unknown_indexer_call_goes_to_the_original(module, monkeypatch):
 
 
 @pytest.mark.parametrize("starts", [STARTS, None])
-def test_qwen(quiet, monkeypatch, starts):
-    def kernel(x, starts, out, lengths):
-        calls.append(out.copy_(THEIR.qsa(x, first, first + lengths, out.shape[1])))
-
-    first, calls = 0 * STARTS if starts is None else starts, []
-    monkeypatch.setattr(fast, "_jit_fast_topk_module", lambda k: SimpleNamespace(fast_topk=kernel))
+def test_qwen(quiet, module, starts):
+    first, calls = 0 * STARTS if starts is None else starts, module.calls
     expected = as_sets(THEIR.qsa(X, first, first + LENGTHS, 16))
     with logged() as lines:
         # By the name under which their indexer has imported it, which may give it 64 bits.
         prefilled = qsa_indexer.qsa_fast_topk(X, first.long(), (first + LENGTHS).long(), topk=16)
-        decoded = fast.fast_topk(X, LENGTHS, topk=16, row_starts=starts)
+        decoded = qsa_indexer.topk_unfused_v2(X, LENGTHS, topk=16, row_starts=starts)
     assert (as_sets(prefilled), as_sets(decoded), len(calls)) == (expected, expected, quiet)
     assert prefilled.dtype == decoded.dtype == torch.int32
-    names = "qsa_fast_topk", "fast_topk"
+    names = "qsa_fast_topk", "topk_transform_ragged_v2"
     assert lines == (
         [f"{name}: 0 of 1 checked calls have differed" for name in names] if quiet else first_calls(*names)
     )
@@ -206,7 +201,7 @@ def unprepared(monkeypatch):
 def test_a_short_row_of_qwen_needs_no_scores(monkeypatch, unprepared):
     x = torch.tensor([torch.nan, -torch.inf, -torch.nan, 1]).repeat(2, 256)
     with on_emulated_gpu(monkeypatch):
-        found = fast.fast_topk(x, ints(512, 7), 512)
+        found = qsa_indexer.topk_unfused_v2(x, ints(512, 7), 512)
     assert as_sets(found) == [list(range(512)), [-1] * 505 + list(range(7))]
 
 
@@ -252,7 +247,7 @@ def test_in_the_deterministic_mode_every_function_writes_ascending_indices(deter
         kernels.topk_transform_ragged_v2(x, LENGTHS, out_offsets=offsets, out_indices=out, row_starts=STARTS)
         assert out.where(out < 0, out - offsets[:, None]).tolist() == windows
         assert qsa.qsa_fast_topk(x, STARTS, STARTS + LENGTHS, 16).tolist() == windows
-        assert fast.fast_topk(x, LENGTHS, 16).tolist() == whole
+        assert qsa_indexer.topk_unfused_v2(x, LENGTHS, 16).tolist() == whole
     (line,) = [line for line in lines if "first call" not in line]
     assert line.startswith("because of --enable-deterministic-inference, the indexer writes ascending indices")
     assert not module.calls
@@ -299,8 +294,8 @@ def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, unprepar
         lambda: kernels.topk_transform_ragged_v2(x, lengths, out_offsets=offsets, out_indices=out, row_starts=starts),
         (torch.tensor(windows) + offsets[:, None]).tolist(),
     )
-    check(lambda: fast.fast_topk(x, lengths, 512), whole)
-    check(lambda: fast.fast_topk(x, lengths, 512, starts), windows)
+    check(lambda: qsa_indexer.topk_unfused_v2(x, lengths, 512), whole)
+    check(lambda: qsa_indexer.topk_unfused_v2(x, lengths, 512, starts), windows)
     check(lambda: qsa.qsa_fast_topk(x, starts, starts + lengths, 512), windows)
 
 

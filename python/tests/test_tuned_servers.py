@@ -108,7 +108,7 @@ def calls_of_qwen(k, context):
     for rows, width in ((1, context), (48, context + 16), (512, context), (3000, 768), (1024, context)):
         x, each = torch.empty((rows, width), device="meta"), meta(rows)
         vllm._topk(x, each, 4 * k, 4, meta(rows, k), None, "auto", False)
-        sglang.fast_topk(x, each, k)
+        sglang.topk_transform_ragged_v2(x, each, out_offsets=each, out_indices=meta(rows, k))
         sglang.qsa_fast_topk(x, each, each, k)
     sglang.qsa_fast_topk(torch.empty((700, 9001), device="meta"), meta(700), meta(700), k)
 

@@ -35,7 +35,7 @@ def install(parts: Sequence[str]) -> None:
 
 def _hook_indexer() -> bool:
     _order.follow("--enable-deterministic-inference", _is_deterministic)
-    return _hook_deepseek() | _hook("sglang.kernels.ops.attention.fast_topk", fast_topk) | _hook_qsa()
+    return _hook_deepseek() | _hook_qsa()
 
 
 def _hook_deepseek() -> bool:
@@ -150,6 +150,7 @@ def _paged_keys(
     return found if raw is None else Keys(torch.cat([found.exact, keys_at(scores, raw, raw).exact], 1))
 
 
+# Qwen3.8-Flash-Next also decodes by this. Its rows of at most k keys have unwritten scores, which may be NaN.
 @indexer
 def topk_transform_ragged_v2(
     scores: Tensor,
@@ -190,14 +191,7 @@ def topk_transform_packed_v2(
     )
 
 
-# Qwen3.8-Flash-Next decodes by this. The scores of a row with at most `topk` keys are not written, and may be NaN.
-@indexer
-def fast_topk(score: Tensor, lengths: Tensor, topk: int, row_starts: Tensor | None = None) -> Served:
-    options = {"lengths": lengths} if row_starts is None else {"lengths": lengths, "starts": row_starts}
-    return _new_indices(score, topk, options)
-
-
-# Its prefills; and in the deterministic mode all its calls, which the original gives to FlashInfer.
+# The prefills of Qwen3.8-Flash-Next, and in the deterministic mode all its calls.
 @indexer
 def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: int) -> Served:
     ends = row_ends.to(logits.device)

@@ -139,7 +139,7 @@ pub const PAIRS: [Pair; 5] =
     [Pair::NotGuaranteed, Pair::RunToRun, Pair::GpuToGpu, Pair::Smaller, Pair::Larger];
 
 /// Caps on the cluster width: every width that is launched.
-pub const WIDTH_CAPS: [Option<u32>; 5] = [None, Some(8), Some(4), Some(2), Some(1)];
+pub const WIDTH_CAPS: [Option<u32>; 5] = [Some(16), None, Some(4), Some(2), Some(1)];
 
 /// Caps on the stages of a block: none, and too few to hold the longer segments.
 pub const STAGE_CAPS: [Option<u32>; 3] = [None, Some(1), Some(2)];
