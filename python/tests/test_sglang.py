@@ -445,6 +445,8 @@ def test_the_router_agrees_with_their_torch_code_also_when_compiled():
         ({"dp_real_rows": torch.tensor([2])}, "dp_real_rows"),
         ({"packed_out": torch.empty(5, 6).int()}, "packed_out"),
         ({"topk": 33}, "above 32"),
+        ({"scoring_func": "softmax_noaux"}, "scoring_func is unknown"),
+        ({"scores": torch.stack([LOGITS, LOGITS])}, "partial sums"),
     ],
 )
 def test_an_unknown_router_call_goes_to_the_original(triton_gate, options, reason):
@@ -454,6 +456,20 @@ def test_an_unknown_router_call_goes_to_the_original(triton_gate, options, reaso
     (line,) = lines
     assert line.startswith("moe_fused_gate is left to the original")
     assert reason in line
+
+
+def test_a_router_that_must_round_as_theirs_goes_to_the_original():
+    original, adapter = MagicMock(), importlib.import_module("cluster_topk.integrations.sglang")
+    with logged() as lines:
+        _replacement.serve("the gate", adapter.moe_fused_gate, original, LOGITS, BIAS, 6, aot_gate_numerics=True)
+    assert (original.call_count, ["aot_gate_numerics" in line for line in lines]) == (1, [True])
+
+
+def test_an_original_may_lack_only_the_last_keywords():
+    def ours(x, k=1, *, old=False, new=False): ...
+
+    originals = lambda x, k=1, *, old=False: 0, lambda x: 0, lambda x, k=1, *, other=False: 0
+    assert [_replacement.fits("a function", ours, original) for original in originals] == [True, False, False]
 
 
 @pytest.mark.parametrize("scales", [False, True])

@@ -125,8 +125,13 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
 
 
 def fits(name: str, ours: Callable[..., Served], original: Callable[..., Any]) -> bool:
-    """Whether both have the same parameters. If not, it says so."""
-    if _parameters(ours) != _parameters(original):
+    """Whether ours knows all parameters of the original. If not, it says so.
+
+    Ours may end with further keyword-only parameters, which a later patch release of the server has added.
+    """
+    known, given = _parameters(ours), _parameters(original)
+    are_keywords = all(kind == inspect.Parameter.KEYWORD_ONLY for _, kind, _ in known[len(given) :])
+    if known[: len(given)] != given or not are_keywords:
         leave_to_original(name, ours, f"its parameters are unknown, {inspect.signature(original)}")
         return False
     return True

@@ -75,6 +75,7 @@ def _forward(
     positions: Tensor,
     *,
     logprob_logits: Tensor | None = None,
+    forward_batch: Any = None,
 ) -> Served:
     logits = logits_output.next_token_logits
     batch = sampling_info

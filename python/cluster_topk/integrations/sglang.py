@@ -231,7 +231,10 @@ def moe_fused_gate(
     renormalize_epsilon: float = 0.0,
     packed_out: Tensor | None = None,
     sqrtsoftplus_log1p: bool = False,
+    aot_gate_numerics: bool = False,
 ) -> Served:
+    expect(not aot_gate_numerics, "aot_gate_numerics asks for the rounding of its own kernel")
+    expect(scores.dim() == 2, "its scores are partial sums")
     expect(scoring_func.lower() in _ACTIVATIONS, "its scoring_func is unknown")
     # Their columns would take a second launch.
     expect(num_fused_shared_experts == 0, "it has fused shared experts, without --disable-shared-experts-fusion")
