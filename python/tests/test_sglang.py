@@ -519,6 +519,7 @@ def samplers(monkeypatch):
         features=SimpleNamespace(sampling_mask_max_tokens=4096),
     )
     monkeypatch.setattr(sampler, "get_exec", lambda: settings)
+    monkeypatch.setattr(sampler, "get_device", lambda: SimpleNamespace(device="cpu"))
     monkeypatch.setattr(sampler, "get_server_args", lambda: settings)
     monkeypatch.setattr(sampler, "get_parallel", lambda: SimpleNamespace(tp_group=SimpleNamespace(device_group=None)))
     monkeypatch.setattr(sampler, "is_dp_attention_enabled", lambda: False)
