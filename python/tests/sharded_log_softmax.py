@@ -31,7 +31,9 @@ def sharded(whole, layout):
 
 
 def gathered(results):
-    return [each.full_tensor() for each in results if each is not None]
+    """Older versions of torch cannot gather empty shards of unequal shapes."""
+    given = [each for each in results if each is not None]
+    return [each.full_tensor() if each.numel() else each.to_local().new_empty(each.shape) for each in given]
 
 
 def exact(whole, k, temperature=1.0, mask=None):

@@ -35,11 +35,13 @@ def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits:
     if isinstance(rows, SplitRows):
         # The two gradients of a selected logit nearly cancel, so they must be added before they are rounded.
         shard = rows.keys.float() if rows.keys.requires_grad else rows.keys
+        # Ask the shard, because older versions of the compiler do not see that the joined values need a gradient.
+        varies = shard.requires_grad and torch.is_grad_enabled()
         values, columns, sums = best_of_shard(run, shard, {**own, "k": count})
         ids = (columns + rows.shards.start).where(columns >= 0, -1).int()
         values, ids, *sums = rows.shards.joined(values, ids, *sums)
         values, places = select(values, k, nans="last")[:2]
-        results = log_softmax_of(values, ids.gather(-1, places).long(), sums, own["temperature"])
+        results = log_softmax_of(values, ids.gather(-1, places).long(), sums, own["temperature"], varies=varies)
     else:
         results = run("log_softmax_topk", rows.keys, own)
     return [rows.joined(results[0]), rows.joined(results[1]), rows.joined(results[2], has_items=False)]
@@ -56,13 +58,16 @@ def best_of_shard(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[T
     return values, columns, [values[..., :1], log_probabilities[..., :1]]
 
 
-def log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any) -> Results:
-    """The results for the tokens with these logits and ids. `sums` are those of `best_of_shard`, joined."""
-    results: Results = in_default_float_mode(_log_softmax_of, values, ids, sums, temperature)
+def log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any, *, varies: bool) -> Results:
+    """The results for the tokens with these logits and ids, with derivatives if it `varies`.
+
+    `sums` are those of `best_of_shard`, joined.
+    """
+    results: Results = in_default_float_mode(_log_softmax_of, values, ids, sums, temperature, varies)
     return results
 
 
-def _log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any) -> Results:
+def _log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any, varies: bool) -> Results:
     bests, of_bests = sums
     temperature = temperatures(temperature, values)
     # A GPU does not check a tensor, and takes a negative or NaN temperature for 0.
@@ -80,7 +85,7 @@ def _log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature
     log_sum = terms.logsumexp(-1, keepdim=True).clamp(min=0)
     log_sum_exps = (best / divisor).where(best.isfinite() & (best != 0), best) + log_sum
     results = (exponents(values) - log_sum).float(), ids, log_sum_exps.squeeze(-1).float()
-    if not values.requires_grad:
+    if not varies:
         return results
     is_smooth, divisors = smooth_rows(temperature, results[2])
     of_terms = divided(variation(bests), divisors) - variation(of_bests)

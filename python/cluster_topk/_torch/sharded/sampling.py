@@ -93,4 +93,4 @@ def _log_probabilities(tokens: Tensor, keys: Tensor, ids: Tensor, sums: list[Ten
     """Those of the drawn tokens over the whole vocabulary. `keys` and `ids` are the candidates of all ranks."""
     tokens = tokens[..., None]
     drawn = keys.where((ids == tokens) & (tokens >= 0), -torch.inf).amax(-1, keepdim=True)
-    return log_softmax_of(drawn, tokens, sums, 1.0)[0].squeeze(-1)
+    return log_softmax_of(drawn, tokens, sums, 1.0, varies=False)[0].squeeze(-1)
