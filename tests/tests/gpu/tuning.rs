@@ -417,12 +417,15 @@ fn further_launches_compete_only_for_options_that_the_serving_kernel_lacks() {
     let mut best = gpu.stream().alloc_zeros::<u32>(ROWS * LENGTH).unwrap();
     let mut names = |k: usize| {
         let request = max_indices(Segments::rows(&call.keys, ROWS, LENGTH), k, &mut best).index_offsets(5);
-        Vec::from_iter(request.variants(&env).unwrap().iter().map(ToString::to_string))
+        [request.variants(&env), request.every_variant(&env)]
+            .map(|variants| Vec::from_iter(variants.unwrap().iter().map(ToString::to_string)))
     };
-    // That kernel takes up to 4,096 items.
-    let (served, beyond) = (names(4096), names(4097));
-    assert!(served.len() > 1 && !served.iter().any(|name| name.ends_with("-around")), "{served:?}");
-    assert!(beyond.len() > 1 && beyond.iter().all(|name| name.ends_with("-around")), "{beyond:?}");
+    let around = |names: &[String]| names.iter().filter(|name| name.ends_with("-around")).count();
+    // That kernel takes up to 4,096 items. Only the few launches whose estimates come near its own remain.
+    let ([served, of_served], [beyond, of_beyond]) = (names(4096), names(4097));
+    assert!(served.len() > 1 && around(&served[..1]) == 0, "{served:?}");
+    assert!(4 * around(&served) <= around(&of_served), "{served:?} of {of_served:?}");
+    assert!(beyond.len() > 1 && around(&beyond) == beyond.len() && beyond == of_beyond, "{beyond:?}");
 }
 
 fn untried_variants_that_are_gone_do_not_keep_a_class_open() {

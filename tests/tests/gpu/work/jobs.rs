@@ -35,9 +35,11 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let bytes = sampling.workspace_bytes(&env).unwrap();
     let mut workspace = stream.alloc_zeros::<u8>(bytes.max(1)).unwrap();
     let work = counted(stream, &logits, || sampling.workspace(&mut workspace).run(&env).unwrap());
+    // Each of a cluster's 8 blocks reads its share twice.
+    const OF_A_BLOCK: usize = 4 * (2 * 151_936 / 8 + 1024);
     // The race, and the check of its leader.
     assert!(bytes == 0 && work.read <= 4 * (2 * 151_936 + 1024), "{bytes} bytes, {work:?}");
-    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < 4 * 151_936 / 4, "{work:?}");
+    assert!(work.steps == ["draw_cluster_32_unsorted"] && work.most_read < OF_A_BLOCK, "{work:?}");
 
     let unfiltered = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
     assert_eq!(counted(stream, &logits, || unfiltered.run(&env).unwrap()).read, 4 * 151_936);
@@ -47,7 +49,7 @@ pub(super) fn a_draw_without_top_k_sorts_nothing() {
     let scored = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token);
     let scored = scored.log_probabilities(Among::Vocabulary, &mut log_probability);
     let work = counted(stream, &logits, || scored.run(&env).unwrap());
-    assert!(work.read == 4 * (2 * 151_936 + 1) && work.most_read < 4 * 151_936 / 4, "{work:?}");
+    assert!(work.read == 4 * (2 * 151_936 + 1) && work.most_read < OF_A_BLOCK, "{work:?}");
 
     let ids = stream.clone_htod(&Vec::from_iter(0..151_936i64)).unwrap();
     let with_ids = sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token).ids(&ids);
