@@ -24,7 +24,7 @@ CALLS = {
     "select": lambda x: select(x, 2, mask=x > 3)[:2],
     "sample": lambda x: sample(x, 3, seed=1, position=0, survivors=True),
     "filter_logits": lambda x: [filter_logits(x, 3, top_p=0.9)],
-    "log_softmax_topk": lambda x: log_softmax_topk(x, 3, temperature=x[:, 0] + 1, mask=x > 3),
+    "log_softmax_topk": lambda x: log_softmax_topk(x, 3, temperature=x.select(1, 0) + 1, mask=x > 3),
     "route": lambda x: route(x, 2, activation="sigmoid"),
 }
 
