@@ -196,15 +196,12 @@ def topk_transform_packed_v2(
 def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: int) -> Served:
     ends = row_ends.to(logits.device)
     if not torch.compiler.is_compiling() and _is_qwen_decoding.get():
-        return _new_indices(logits, topk, {"lengths": ends})
-    starts = row_starts.to(logits.device)
-    return _new_indices(logits, topk, {"starts": starts, "ends": ends, "max_length": _max_length(logits)})
-
-
-def _new_indices(scores: Tensor, k: int, options: dict[str, Any]) -> Served:
-    out = scores.new_empty((scores.shape[0], k), dtype=torch.int32)
-    select_into(out, scores, options)
-    return Served(out, lambda found: keys_at(scores, found, found, options.get("starts")))
+        options = {"lengths": ends}
+    else:
+        options = {"starts": row_starts.to(logits.device), "ends": ends, "max_length": _max_length(logits)}
+    out = logits.new_empty((logits.shape[0], topk), dtype=torch.int32)
+    select_into(out, logits, options)
+    return Served(out, lambda found: keys_at(logits, found, found, options.get("starts")))
 
 
 _ACTIVATIONS = {"sigmoid": "sigmoid", "sqrtsoftplus": "sqrt_softplus", "softmax": "softmax"}

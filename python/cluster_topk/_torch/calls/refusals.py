@@ -38,7 +38,7 @@ def refusing_gradient(name: str, x: Tensor, result: Tensor, results: str) -> Ten
     return _Refusal.apply(x, result, no_gradient_text(name, results))
 
 
-def _is_followed(x: Tensor) -> Any:
+def is_followed(x: Tensor) -> Any:
     """Whether autograd records what is computed from `x`."""
     # The compiler cannot trace what `needs_gradient` asks of the dispatcher.
     is_compiling = torch.compiler.is_dynamo_compiling()
@@ -47,7 +47,7 @@ def _is_followed(x: Tensor) -> Any:
 
 def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
     """Refuses at the call, and not only in `backward`, where the caller's tensor shows that it needs a gradient."""
-    if _is_followed(x):
+    if is_followed(x):
         raise TypeError(no_gradient_text(name, results))
 
 
@@ -84,7 +84,7 @@ def expect_constant(name: str, value: Any, results: str) -> None:
     for leaf in leaves_of(value):
         if not isinstance(leaf, Tensor):
             continue
-        if _is_followed(leaf):
+        if is_followed(leaf):
             raise TypeError(_no_derivative(name, results))
         if getattr(forward_ad, FORWARD_LEVEL) < 0:
             continue

@@ -9,6 +9,7 @@ from torch import Tensor
 from ..._arguments.float_mode import in_default_float_mode
 from ..._arguments.scalars import is_integer, plain_integer
 from ..calls.operands import from_front
+from ..calls.refusals import is_followed
 from ..calls.sampling import temperatures
 from ..derivatives.log_probabilities import Results, divided, smooth_rows, variation, varied
 from ..probes import holds, is_compiling
@@ -36,7 +37,7 @@ def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits:
         # The two gradients of a selected logit nearly cancel, so they must be added before they are rounded.
         shard = rows.keys.float() if rows.keys.requires_grad else rows.keys
         # Ask the shard, because older versions of the compiler do not see that the joined values need a gradient.
-        varies = shard.requires_grad and torch.is_grad_enabled()
+        varies = is_followed(shard)
         values, columns, sums = best_of_shard(run, shard, {**own, "k": count})
         ids = (columns + rows.shards.start).where(columns >= 0, -1).int()
         values, ids, *sums = rows.shards.joined(values, ids, *sums)
