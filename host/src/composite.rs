@@ -3,7 +3,7 @@
 use crate::call::{Call, Spec};
 use crate::env::Engine;
 use crate::error::Error;
-use crate::gpu::{DeviceMemory, Gpu};
+use crate::gpu::{DeviceMemory, Gpu, Search};
 use crate::key::Key;
 use crate::plan::{EnginePlan, Plan};
 use cluster_topk_abi::plan::KernelName;
@@ -14,6 +14,8 @@ pub(crate) struct Outline<'i, K: Key> {
     pub(crate) first: Call<'i, 'static, K, DeviceMemory>,
     pub(crate) later: Vec<Call<'i, 'static, K, DeviceMemory>>,
     pub(crate) kernels: [Option<KernelName>; 3],
+    /// The last launch of a job that computes log-probabilities.
+    pub(crate) log_softmax: Option<Search>,
     pub(crate) workspace_bytes: usize,
 }
 
@@ -22,6 +24,14 @@ impl<K: Key> Outline<'_, K> {
         let mut plan = Engine::plan(gpu, &self.first, &self.spec)?;
         if let EnginePlan::Gpu(of_gpu) = &mut plan.engine {
             of_gpu.further_kernels.extend(self.kernels.iter().flatten().map(|kernel| kernel.entry));
+            if let Some(log_softmax) = self.log_softmax {
+                log_softmax.add_to(of_gpu);
+            }
+            for call in &self.later {
+                if let EnginePlan::Gpu(later) = Engine::plan(gpu, call, &self.spec)?.engine {
+                    of_gpu.widest_cluster = of_gpu.widest_cluster.max(later.widest_cluster);
+                }
+            }
             of_gpu.workspace_bytes = self.workspace_bytes as u64;
         }
         Ok(plan)
@@ -32,7 +42,9 @@ impl<K: Key> Outline<'_, K> {
         for call in [&self.first].into_iter().chain(&self.later) {
             gpu.prepare_with_substitute(call, &self.spec)?;
         }
-        self.kernels.into_iter().flatten().try_for_each(|kernel| gpu.prepare_kernel(kernel))
+        let mut kernels =
+            self.kernels.into_iter().flatten().chain(self.log_softmax.map(|launch| launch.kernel));
+        kernels.try_for_each(|kernel| gpu.prepare_kernel(kernel))
     }
 }
 

@@ -11,7 +11,7 @@
 | get sparse or packed results | `sparsify`, `topk_packed` |
 | build a packed bitmask | `pack_mask`, `token_mask` |
 | replace `jax.lax.top_k` | `top_k` in the module `cluster_topk.jax` |
-| configure a GPU | `prepare`, `set_cooperative_share`, `set_dependent_launches`, `tuning` |
+| configure a GPU | `prepare`, `set_cooperative_share`, `set_max_cluster_width`, `set_dependent_launches`, `tuning` |
 
 Each function returns arrays of the same framework as its input, on the same device. The docstring of `topk` describes
 the options and exceptions that the functions share. Paths such as `docs/python/selection.md` refer to the manual in
@@ -34,7 +34,7 @@ from ._functions.filter_logits import filter_logits
 from ._functions.log_softmax_topk import log_softmax_topk
 from ._functions.masks import pack_mask, token_mask
 from ._functions.merge import merge
-from ._functions.prepare import prepare, set_cooperative_share, set_dependent_launches
+from ._functions.prepare import prepare, set_cooperative_share, set_dependent_launches, set_max_cluster_width
 from ._functions.route import route
 from ._functions.sample import sample
 from ._functions.sparsify import sparsify
@@ -63,6 +63,7 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
     "prepare",
     "set_cooperative_share",
     "set_dependent_launches",
+    "set_max_cluster_width",
     "tuning",
     "Options",
     "TopK",

@@ -2,10 +2,10 @@
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
-use crate::cooperation::Limit;
 use crate::dtype::{self, with_type};
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
+use crate::limits::Limits;
 use crate::tuning;
 use cluster_topk::cudarc::driver::{result, sys};
 use cluster_topk::env::Cpu;
@@ -25,7 +25,7 @@ type Gpus = BTreeMap<(usize, usize, bool), KeptGpu>;
 /// An engine, and the same under the limit of its latest call.
 struct KeptGpu {
     whole: Gpu,
-    limited: Option<(Limit, Arc<Gpu>)>,
+    limited: Option<(Limits, Arc<Gpu>)>,
 }
 
 impl KeptGpu {
@@ -34,10 +34,9 @@ impl KeptGpu {
     }
 
     /// A call that has begun keeps its own, and so the workspace that it has asked for.
-    fn under(&mut self, limit: Limit) -> Arc<Gpu> {
-        self.limited.take_if(|(latest, _)| *latest != limit);
-        let (_, gpu) =
-            self.limited.get_or_insert_with(|| (limit, limit.applied_to(self.whole.clone()).into()));
+    fn under(&mut self, limits: Limits) -> Arc<Gpu> {
+        self.limited.take_if(|(latest, _)| *latest != limits);
+        let (_, gpu) = self.limited.get_or_insert_with(|| (limits, limits.apply(self.whole.clone()).into()));
         gpu.clone()
     }
 }
@@ -86,14 +85,14 @@ impl Engine {
                 Ok(Self::Cpu(cpu(py).get_or_insert_with(|| Box::leak(new.into()))))
             }
             Device::Gpu(ordinal) => {
-                let limit = Limit::in_force()?;
-                if let Some(gpu) = kept_gpu(ordinal, stream, limit) {
+                let limits = Limits::current()?;
+                if let Some(gpu) = kept_gpu(ordinal, stream, limits) {
                     return Ok(Self::Gpu(gpu));
                 }
                 // Before anything is leaked.
                 tuning::table(py)?;
                 // SAFETY: it is the default stream, or the framework's current one.
-                py.detach(|| unsafe { new_gpu(ordinal, stream, limit) }).map(Self::Gpu).map_err(raised)
+                py.detach(|| unsafe { new_gpu(ordinal, stream, limits) }).map(Self::Gpu).map_err(raised)
             }
         }
     }
@@ -104,23 +103,23 @@ impl Engine {
 /// # Safety
 ///
 /// `stream` is 0, or a framework's current stream on that device.
-pub(crate) unsafe fn gpu_on(ordinal: usize, stream: usize, limit: Limit) -> Result<Arc<Gpu>, Error> {
+pub(crate) unsafe fn gpu_on(ordinal: usize, stream: usize, limits: Limits) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the caller's promise.
     let gpu =
-        kept_gpu(ordinal, stream, limit).map_or_else(|| unsafe { new_gpu(ordinal, stream, limit) }, Ok)?;
+        kept_gpu(ordinal, stream, limits).map_or_else(|| unsafe { new_gpu(ordinal, stream, limits) }, Ok)?;
     if is_of_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
 }
 
-fn kept_gpu(ordinal: usize, stream: usize, limit: Limit) -> Option<Arc<Gpu>> {
+fn kept_gpu(ordinal: usize, stream: usize, limits: Limits) -> Option<Arc<Gpu>> {
     gpus()
         .get_mut(&(ordinal, stream, DEPENDENT_LAUNCHES.load(Ordering::Relaxed)))
-        .map(|kept| kept.under(limit))
+        .map(|kept| kept.under(limits))
 }
 
 /// # Safety
 ///
 /// As for [`gpu_on`].
-unsafe fn new_gpu(ordinal: usize, stream: usize, limit: Limit) -> Result<Arc<Gpu>, Error> {
+unsafe fn new_gpu(ordinal: usize, stream: usize, limits: Limits) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and
     // is used only while a framework names this handle as a live stream of this device.
     let gpu = keeping_context(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
@@ -129,7 +128,7 @@ unsafe fn new_gpu(ordinal: usize, stream: usize, limit: Limit) -> Result<Arc<Gpu
     let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };
     // The table is read under the lock, so that `retune` finds the engine if another follows.
     let tuned = || KeptGpu::new(gpu.with_tuning(&tuning::current_table()));
-    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).under(limit))
+    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).under(limits))
 }
 
 /// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that

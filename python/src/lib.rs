@@ -30,7 +30,6 @@ mod argument;
 mod array;
 mod aten;
 mod buffer;
-mod cooperation;
 mod counters;
 mod dtype;
 mod engine;
@@ -41,6 +40,7 @@ mod framework;
 mod graph;
 mod inputs;
 mod jobs;
+mod limits;
 mod masks;
 mod numbers;
 mod outcome;
@@ -58,8 +58,6 @@ mod _native {
     #[pymodule_export]
     use crate::aten::{aten_counts, aten_register, aten_unregister};
     #[pymodule_export]
-    use crate::cooperation::set_cooperative_share;
-    #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]
     use crate::environment::is_switched_on;
@@ -72,6 +70,8 @@ mod _native {
     };
     #[pymodule_export]
     use crate::jobs::{log_softmax::log_softmax_topk, pack::topk_packed, sparsify::sparsify};
+    #[pymodule_export]
+    use crate::limits::{set_cooperative_share, set_max_cluster_width};
     #[pymodule_export]
     use crate::masks::{bytes_of_words, pack_mask, pack_mask_on_gpu, token_mask};
     #[pymodule_export]

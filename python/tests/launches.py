@@ -11,14 +11,16 @@ from typing import Any
 
 from process import run
 
-# The structure is the front of `CUlaunchConfig`.
+# The structures are `CUlaunchAttribute` and `CUlaunchConfig`.
 SOURCE = """
 #include <dlfcn.h>
 #include <string.h>
 
-struct launch { unsigned grid[3]; };
+struct attribute { int id; char padding[4]; unsigned value[16]; };
+struct launch { unsigned grid[3], block[3], shared_bytes; void *stream; struct attribute *attributes; unsigned count; };
+enum { CLUSTER_DIMENSION = 4 };
 
-unsigned cooperating_blocks;
+unsigned cooperating_blocks, widest_cluster;
 static void *cooperative[256];
 static unsigned count;
 
@@ -33,6 +35,9 @@ int cuLaunchKernelEx(struct launch *launch, void *function, void *parameters, vo
     for (unsigned i = 0; i < 256; i++)
         if (cooperative[i] == function && launch->grid[0] > 1 && launch->grid[0] > cooperating_blocks)
             cooperating_blocks = launch->grid[0];
+    for (unsigned i = 0; i < launch->count; i++)
+        if (launch->attributes[i].id == CLUSTER_DIMENSION && launch->attributes[i].value[0] > widest_cluster)
+            widest_cluster = launch->attributes[i].value[0];
     int (*real)(void *, void *, void *, void *) = dlsym(dlopen(DRIVER, RTLD_NOW), "cuLaunchKernelEx");
     return real(launch, function, parameters, extra);
 }
@@ -59,7 +64,15 @@ def cooperating_blocks(call: Callable[[], object]) -> int:
     return most.value
 
 
+def widest_cluster(call: Callable[[], object]) -> int:
+    """The number of blocks in the widest cluster that the call launches. It needs the watching library."""
+    widest = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "widest_cluster")
+    widest.value = 1
+    call()
+    return widest.value
+
+
 def seen_by(program: str, **variables: str) -> Any:
     """Runs a program in a process of its own, and returns what it leaves in `seen`."""
-    start = "import json\nfrom launches import K, LENGTH, cooperating_blocks\n"
+    start = "import json\nfrom launches import K, LENGTH, cooperating_blocks, widest_cluster\n"
     return json.loads(run(f"{start}{dedent(program)}\nprint(json.dumps(seen))", **variables).splitlines()[-1])

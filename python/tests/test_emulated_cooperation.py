@@ -123,8 +123,8 @@ def test_a_bad_share_changes_nothing(share: float, error: type[Exception]) -> No
 @pytest.mark.parametrize(
     ("share", "line"),
     [
-        (0.5, "\nlimit     a cooperative launch takes at most 4 multiprocessors"),
-        (0, "\nlimit     no cooperative launch"),
+        (0.5, "\nlimit     a grid-wide kernel takes at most 4 SMs"),
+        (0, "\nlimit     no grid-wide kernel"),
         (1, ""),
     ],
 )
@@ -199,7 +199,7 @@ def test_a_tuning_table_counts_under_a_limit(tmp_path: Path) -> None:
     assert f"kernel {kernel}" in limited
     assert "the tuning table names" in limited
     assert "passed over" not in limited
-    assert "at most 4 multiprocessors" in limited
+    assert "at most 4 SMs" in limited
 
 
 def test_no_cluster_has_more_than_8_blocks() -> None:

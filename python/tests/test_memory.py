@@ -259,3 +259,27 @@ for free in (stacks * 2**21 + more for stacks in (1, 2, 3, 4) for more in range(
 def test_the_threads_start_with_little_memory_free(kind):
     # The child of a fork would reuse the stacks of NumPy's threads.
     assert not run(STARTING_THREADS, RUST_BACKTRACE="0", RAYON_NUM_THREADS="2", OPENBLAS_NUM_THREADS="1")
+
+
+AFTER_A_LARGE_ARRAY = """
+import os, resource, numpy as np, cluster_topk
+keys = np.random.default_rng(0).standard_normal((2, 1_500_000), "float32")
+# Once glibc has freed a large block, it serves blocks up to that size from the main thread's heap, and keeps them.
+np.ones(31 << 20, "uint8")
+for free in range(20 << 20, 60 << 20, 2 << 20):
+    if os.fork() == 0:
+        now = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+        resource.setrlimit(resource.RLIMIT_AS, (now + free, resource.RLIM_INFINITY))
+        try:
+            cluster_topk.topk(keys, 200_000)
+        except MemoryError:
+            pass
+        os._exit(0)
+    if status := os.wait()[1]:
+        print(f"with {free} bytes free it ended with {status}")
+"""
+
+
+@pytest.mark.only("numpy")
+def test_worker_threads_get_the_memory_that_was_checked(kind):
+    assert not run(AFTER_A_LARGE_ARRAY, RUST_BACKTRACE="0", RAYON_NUM_THREADS="2", OPENBLAS_NUM_THREADS="1")

@@ -26,6 +26,7 @@ REQUIRED = {
     "token_mask": "tokens length allowed",
     "prepare": "dtype device",
     "set_cooperative_share": "share",
+    "set_max_cluster_width": "width",
     "set_dependent_launches": "enabled",
     "tuning": "path",
 }

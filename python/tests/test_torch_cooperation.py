@@ -82,3 +82,20 @@ def test_a_long_row_gets_the_whole_gpu_unless_a_share_is_set(seen: Any, way: str
 
 def test_the_patch_serves_every_call(seen: Any) -> None:
     assert seen["counts"] == [4, 0]
+
+
+def test_the_patch_obeys_the_limit_on_clusters(a100: dict[str, str]) -> None:
+    program = """
+    import torch
+    from emulated_cuda import kernels_on_cpu
+    kernels_on_cpu.install()
+    from cluster_topk import set_max_cluster_width
+    from cluster_topk.integrations.torch import patch
+    x, seen = torch.empty(16, 131_072, device="cuda"), []
+    with patch():
+        for width in (None, 8):
+            set_max_cluster_width(width)
+            seen.append(widest_cluster(lambda: x.topk(50)))
+    """
+    limited, unlimited = seen_by(program, **{**a100, "EMULATED_GPU": "H200"}, CLUSTER_TOPK_MAX_CLUSTER_WIDTH="2")
+    assert limited <= 2 < unlimited

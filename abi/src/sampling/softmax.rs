@@ -3,6 +3,9 @@
 //! Each term is rounded to a multiple of 2^−45 on its own, and the terms are added as integers. So the sum does
 //! not depend on how a row is divided among threads, blocks or vector lanes.
 //!
+//! A NaN among the logits usually means that the model has diverged, so it makes all results of its row NaN.
+//! Callers must therefore pass −∞, and not NaN, for the tokens that they exclude.
+//!
 //! # Error
 //!
 //! A log-probability is within 2e-6 of the exact one before its final rounding, for up to 2^26 logits:
@@ -31,8 +34,13 @@ pub struct Softmax<F> {
     multiply_add: F,
 }
 
-/// The most logits that [`Softmax::sum`] takes at once.
+/// The most logits that [`Softmax::accumulate`] takes at once.
 pub const MOST_TERMS: usize = 256;
+
+/// Set in the high half of a partial sum that has seen a NaN, so that the ordinary reduction of the sums carries
+/// this fact along. The terms of 2^31 − 1 logits add up to less, and the flags of a cluster's 2^14 threads add up
+/// to at most 2^58.
+const NAN_FLAG: u64 = 1 << 44;
 
 impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
     /// The softmax of a row whose largest logit is `best`. A negative or NaN temperature counts as 0.
@@ -43,21 +51,26 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         const REST_OF_LOG2_E: f32 = 1.925_963e-8;
         let temperature = if temperature > 0.0 { temperature } else { 0.0 };
         let rule = DrawRule { temperature, ..DrawRule::plain(best) };
-        // Under an unusual rule, `sum` has already divided each difference by the temperature.
+        // Under an unusual rule, `accumulate` has already divided each difference by the temperature.
         let divisor = if rule.is_usual() { temperature } else { 1.0 };
         let doublings_per_logit = divided([LOG2_E, REST_OF_LOG2_E], divisor, multiply_add);
         Self { rule, doublings_per_logit, least_difference: -40.0 * divisor, multiply_add }
     }
 
-    /// The sum of the terms of up to [`MOST_TERMS`] logits, in units of 2^−45. NaNs and −∞ add nothing.
+    /// Adds the terms of up to [`MOST_TERMS`] logits to one thread's `partial_sum`, in units of 2^−45.
+    ///
+    /// −∞ adds nothing. A NaN sets a flag in the sum, which [`with_total`](Self::with_total) recognises.
     #[must_use]
     #[inline(always)]
-    pub fn sum(self, logits: &[f32]) -> Mass {
-        if self.rule.is_usual() {
+    pub fn accumulate(self, partial_sum: Mass, logits: &[f32]) -> Mass {
+        let terms = if self.rule.is_usual() {
             self.sum_by(logits, |logit| logit - self.rule.best)
         } else {
             self.sum_by(logits, |logit| self.rule.exponent(logit))
-        }
+        };
+        let has_nan = logits.iter().fold(false, |has_nan, logit| has_nan | logit.is_nan());
+        let Mass([high, low]) = partial_sum.and(terms);
+        Mass([if has_nan { high | NAN_FLAG } else { high }, low])
     }
 
     #[inline(always)]
@@ -96,7 +109,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         Mass::of((u64::from(above(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
     }
 
-    /// The log-softmax of the row, given the [sum](Self::sum) of all its terms.
+    /// The log-softmax of the row, given the `total` of all [partial sums](Self::accumulate).
     #[must_use]
     #[inline(always)]
     pub fn with_total(self, total: Mass) -> LogSoftmax<F> {
@@ -104,7 +117,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         let sum = high as f32 / (1 << 13) as f32 + low as u32 as f32 / (1u64 << 45) as f32;
         let [of_exponent, of_fraction] = ln_in_parts(sum);
         let log_sum = exact_sum(of_exponent, of_fraction);
-        LogSoftmax { rule: self.rule, log_sum, multiply_add: self.multiply_add }
+        LogSoftmax { rule: self.rule, log_sum, has_nan: high >= NAN_FLAG, multiply_add: self.multiply_add }
     }
 }
 
@@ -114,11 +127,12 @@ pub struct LogSoftmax<F> {
     rule: DrawRule,
     /// The logarithm of the sum. The term of the best logit is 1.
     log_sum: Pair,
+    has_nan: bool,
     multiply_add: F,
 }
 
 impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
-    /// The log-probability of one of the row's logits; −∞ for a NaN.
+    /// The log-probability of one of the row's logits. If the row has a NaN, every log-probability is NaN.
     #[must_use]
     #[inline(always)]
     pub fn of(self, logit: f32) -> f32 {
@@ -126,16 +140,20 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
         let precise = self.scaled_plus(exact_sum(logit, -self.rule.best), [-high, -low]);
         // Infinities leave a NaN in the low half of a pair.
         let number = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
-        if is_possible(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY }
+        let number = if is_possible(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY };
+        if self.has_nan { f32::NAN } else { number }
     }
 
-    /// The logarithm of the sum of e^(logit / temperature). It is the best logit if that is infinite.
+    /// The logarithm of the sum of e^(logit / temperature). It is NaN if the row has a NaN, and otherwise
+    /// the best logit if that is infinite.
     #[must_use]
     #[inline(always)]
     pub fn log_sum_exp(self) -> f32 {
         let DrawRule { best, temperature, .. } = self.rule;
         let precise = self.scaled_plus([best, 0.0], self.log_sum);
-        if !best.is_finite() {
+        if self.has_nan {
+            f32::NAN
+        } else if !best.is_finite() {
             best
         } else if precise.is_nan() {
             (if best == 0.0 { 0.0 } else { best / temperature }) + self.log_sum[0]

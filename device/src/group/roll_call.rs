@@ -99,7 +99,59 @@ impl RollCall {
 
 #[cfg(test)]
 mod tests {
+    extern crate std;
+
     use super::*;
+    use cluster_topk_emulate::{Launch, Memory, Mode, Schedule, Use, launch};
+    use core::cell::RefCell;
+    use std::rc::Rc;
+    use std::vec::Vec;
+
+    /// Runs a roll call of three blocks, of which the last arrives after about `delay` polls of the first. Returns the
+    /// ranks and group sizes of the members, and whether the first block had to close the roll call.
+    fn with_a_late_block(delay: u32, seed: u64) -> (Vec<(u32, u32)>, bool) {
+        let mut memory = Memory::new();
+        let state = memory.add("roll call", Use::Scratch, &[0; 8]);
+        let address = memory.address(state);
+        let answers = Rc::new(RefCell::new(Vec::new()));
+        let recorded = answers.clone();
+        let kernel = move || {
+            // SAFETY: the buffer has two words, and outlives the launch.
+            let words = unsafe { Global::<u32>::new(address, 2) };
+            if cluster_topk_emulate::device::block_index() == 2 {
+                (0..delay).for_each(|_| _ = words.wait_until(1, |_| true));
+            }
+            let call = RollCall { expected: 3, cycles_alone: 0.0 };
+            // SAFETY: each block has one thread and one word of shared memory, and the state starts at zero.
+            let answer = unsafe { call.answer(words, Shared::carve(0, 1)) };
+            recorded.borrow_mut().extend(answer);
+        };
+        let shape = Launch { blocks: 3, threads: 1, cluster_width: 1, shared_bytes: 16 };
+        launch(&mut memory, shape, Schedule { mode: Mode::RoundRobin, seed }, kernel).unwrap();
+        let word = u32::from_le_bytes(memory.bytes(state)[..4].try_into().unwrap());
+        let mut answers = answers.take();
+        answers.sort_unstable();
+        (answers, word & CLOSED != 0)
+    }
+
+    /// A block that takes its ticket after the first block's last poll, but before the roll call is closed, is a member.
+    #[test]
+    fn a_block_that_arrives_while_the_roll_call_closes_is_counted() {
+        let mut outcomes = std::collections::BTreeSet::new();
+        // The emulator's clock advances by one cycle per poll, so these delays surround the timeout.
+        for (delay, seed) in (8180..8200).flat_map(|delay| (0..4).map(move |seed| (delay, seed))) {
+            let (answers, was_closed) = with_a_late_block(delay, seed);
+            let size = answers.len() as u32;
+            assert_eq!(
+                answers,
+                Vec::from_iter((0..size).map(|rank| (rank, size))),
+                "delay {delay}, seed {seed}"
+            );
+            outcomes.insert((size, was_closed));
+        }
+        // The late block was too late, in time, and just in time.
+        assert_eq!(Vec::from_iter(outcomes), [(2, true), (3, false), (3, true)]);
+    }
 
     #[test]
     fn the_wait_grows_with_what_the_missing_blocks_would_save() {

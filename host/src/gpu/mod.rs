@@ -197,8 +197,7 @@ impl Gpu {
             return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi: u32::MAX.into(), value: 0 });
         }
         self.planner.limits.multiprocessors = self.planner.limits.multiprocessors.min(multiprocessors);
-        self.planner.limits.max_cluster_width = self.planner.limits.max_cluster_width.min(multiprocessors);
-        Ok(self)
+        Ok(self.with_max_cluster_width(multiprocessors))
     }
 
     /// Limits the number of SMs that [cooperative kernels](crate::manual::streams#beside-other-kernels)
@@ -222,6 +221,15 @@ impl Gpu {
         if multiprocessors < limits.max_cooperative_blocks.unwrap_or(limits.multiprocessors) {
             limits.max_cooperative_blocks = Some(multiprocessors);
         }
+        self
+    }
+
+    /// Makes the engine plan as if the device could run no cluster of more than `width` blocks. Unlike
+    /// [`ClusterCaps`], this leaves all kernels eligible. It is for the Python package, and may change.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_max_cluster_width(mut self, width: u32) -> Self {
+        self.planner.limits.max_cluster_width = self.planner.limits.max_cluster_width.min(width.max(1));
         self
     }
 

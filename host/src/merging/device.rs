@@ -131,6 +131,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             None => (last, Vec::new()),
         };
         Ok(Outline {
+            log_softmax: None,
             spec: self.spec,
             first,
             later,

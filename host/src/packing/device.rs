@@ -40,7 +40,7 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         let classes = classes(gpu, contract, &self.whole, shape, &mut scratch)?;
         let mut later = Vec::from_iter(classes.into_iter().map(|(call, _)| call));
         let (first, spec) = (later.remove(0), spec(contract));
-        Ok(Outline { spec, first, later, kernels, workspace_bytes: scratch.used })
+        Ok(Outline { spec, first, later, kernels, log_softmax: None, workspace_bytes: scratch.used })
     }
 
     /// # Safety

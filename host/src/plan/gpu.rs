@@ -72,6 +72,9 @@ pub struct GpuPlan {
     /// The engine's limit on cooperative kernels, whether or not the call uses one.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) max_cooperative_blocks: Option<u32>,
+    /// The number of blocks in the widest cluster of any of the call's launches, or 1 if none uses clusters.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) widest_cluster: u32,
 }
 
 /// The launch that sorts the items after the cluster or grid backend has selected them.
@@ -215,10 +218,13 @@ impl fmt::Display for GpuPlan {
         if !self.further_kernels.is_empty() {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
+        if self.widest_cluster > 1 {
+            write!(f, "\nclusters  the widest of all launches has {}", blocks(self.widest_cluster))?;
+        }
         match self.max_cooperative_blocks {
             None => {}
-            Some(0 | 1) => f.write_str("\nlimit     no cooperative launch")?,
-            Some(most) => write!(f, "\nlimit     a cooperative launch takes at most {most} multiprocessors")?,
+            Some(0 | 1) => f.write_str("\nlimit     no grid-wide kernel")?,
+            Some(most) => write!(f, "\nlimit     a grid-wide kernel takes at most {most} SMs")?,
         }
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
@@ -229,7 +235,7 @@ impl fmt::Display for GpuPlan {
                 Backend::Baseline if !self.kernel.starts_with("serving") => {
                     "other kernels could select or sort the items"
                 }
-                _ => "all multiprocessors could work on a row",
+                _ => "all SMs could work on a row",
             };
             write!(f, "\nfaster    with a workspace of {bytes} bytes: {gain}")?;
         }
@@ -324,6 +330,7 @@ mod tests {
             wants_copy: false,
             estimates: None,
             max_cooperative_blocks: None,
+            widest_cluster: 1,
         }
     }
 

@@ -75,6 +75,7 @@ mod tests {
             wants_copy: false,
             estimates: None,
             max_cooperative_blocks: None,
+            widest_cluster: 16,
         };
         let grid = GridPlan {
             blocks_per_segment: 3,

@@ -135,9 +135,16 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
         let mut scratch = Scratch::NONE;
         let Sorting { marks, selection: first, .. } = self.sorting(gpu, shape, &mut scratch)?;
-        let log_softmax = self.log_softmax(gpu, shape).map(|sum| sum.kernel);
-        let kernels = [marks.map(|_| mark_kernel::<K>()), Some(Self::SORTED), log_softmax];
-        Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
+        let log_softmax = self.log_softmax(gpu, shape);
+        let kernels = [marks.map(|_| mark_kernel::<K>()), Some(Self::SORTED), None];
+        Ok(Outline {
+            spec: SPEC,
+            first,
+            later: Vec::new(),
+            kernels,
+            log_softmax,
+            workspace_bytes: scratch.used,
+        })
     }
 
     /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
@@ -147,7 +154,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             return self.outline(gpu, shape)?.plan(gpu);
         };
         let mut of_gpu = search.describe(gpu);
-        of_gpu.further_kernels.extend(self.log_softmax(gpu, shape).map(|sum| sum.kernel.entry));
+        if let Some(log_softmax) = self.log_softmax(gpu, shape) {
+            log_softmax.add_to(&mut of_gpu);
+        }
         if self.preferred_search(gpu, shape)?.is_none() {
             of_gpu.wanted_workspace = Some(self.outline(gpu, shape)?.workspace_bytes as u64);
         }

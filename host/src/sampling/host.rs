@@ -70,6 +70,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let marks = self.marks(shape)?;
         let [allowed, all] = self.with_marks(marks.as_ref());
         let best = self.best(shape, &rules)?.selected(engine, allowed, length)?;
+        // The log-softmax also reads the rows that the selection has skipped.
+        if self.wants_log_softmax() && rules.iter().any(|rule| rule.k == 0) {
+            all.check_every_row(rows)?;
+        }
 
         let reads_all = self.wants_log_softmax() || self.rule.needs_vocabulary();
         let work = if reads_all { (rows * length) as u64 } else { best.work(&rules, length) };
@@ -155,7 +159,17 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             RowRace { race: Race { first_id: self.ids.offset as u32, ..race }, ids }
         };
         let needs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0;
+        let in_vocabulary = |logit: f32| {
+            let best = self.candidates.mask.is_none().then_some(rule.best);
+            let mut log_probability = [logit];
+            all.row(number, length).log_softmax(best, 1.0, &mut log_probability);
+            log_probability[0]
+        };
         let Winner { token, logit, survivors } = match (k, best.sorted(number, k)) {
+            // A row without a token can still have NaNs, which its log-probability must show.
+            (0, _) if among == Some(Among::Vocabulary) => {
+                return Ok(Drawn { log_probability: in_vocabulary(f32::NEG_INFINITY), ..Drawn::NOTHING });
+            }
             (0, _) => return Ok(Drawn::NOTHING),
             (1, _) => Winner::best(best.place(number)),
             (_, Some(sorted)) if !needs_vocabulary => Winner::among(sorted, (rule, None), race(), scratch)?,
@@ -168,12 +182,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         };
         let log_probability = match among {
             Some(Among::Survivors) => rule.log_probability(logit, survivors.1),
-            Some(Among::Vocabulary) => {
-                let best = self.candidates.mask.is_none().then_some(rule.best);
-                let mut drawn = [logit];
-                all.row(number, length).log_softmax(best, 1.0, &mut drawn);
-                drawn[0]
-            }
+            Some(Among::Vocabulary) => in_vocabulary(logit),
             None => 0.0,
         };
         Ok(Drawn { token: self.ids.of(number, token), log_probability, survivors })

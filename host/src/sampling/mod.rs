@@ -163,7 +163,7 @@ pub enum Among {
     ///
     /// For top-p, the mask and the temperature still apply. A log-probability comes from the softmax of the
     /// raw logits, without mask or temperature. It is as accurate as the result of [`log_softmax_topk`], and
-    /// costs one extra pass over the row, or two with a mask or ids.
+    /// costs one extra pass over the row, or two with a mask or ids. It is NaN if any of the raw logits is NaN.
     Vocabulary,
 }
 
@@ -414,7 +414,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 
     /// Also writes the natural log-probability of each sampled token.
     ///
-    /// `among` chooses the distribution. A row that returns the token −1 gets −∞.
+    /// `among` chooses the distribution. A row that returns the token −1 gets −∞, except that a row with a
+    /// NaN always gets NaN with [`Among::Vocabulary`].
     pub fn log_probabilities(self, among: Among, out: impl Output<'o, Elem = f32, Memory = M>) -> Self {
         Self { log_probabilities: Some((among, out.into_view_mut())), ..self }
     }

@@ -34,7 +34,14 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         let (out, spec, kernels) =
             (outputs.take(shape.written), spec(contract), [Some(self.kernel()), None, None]);
         let (first, _) = selection((gpu, &spec), self.goal, self.inputs(), shape, out, &mut scratch)?;
-        Ok(Outline { spec, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
+        Ok(Outline {
+            spec,
+            first,
+            later: Vec::new(),
+            kernels,
+            log_softmax: None,
+            workspace_bytes: scratch.used,
+        })
     }
 
     /// # Safety

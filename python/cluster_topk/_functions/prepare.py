@@ -69,6 +69,31 @@ def set_cooperative_share(share: float | None) -> float | None:
     return _native.set_cooperative_share(share)
 
 
+def set_max_cluster_width(width: int | None) -> int | None:
+    """Limits the number of thread blocks in a cluster, and returns the previous setting.
+
+    A cluster starts only when one GPC has room for all of its blocks. If another kernel, such as an NCCL collective,
+    holds many SMs for a long time, a wide cluster can stall until that kernel ends. Narrower clusters need less room,
+    but make calls on a few long rows slower. With a width of 1, a block needs no more than one free SM.
+
+    >>> previous = set_max_cluster_width(4)
+    >>> set_max_cluster_width(previous)
+    4
+
+    The setting applies to the same calls as `set_cooperative_share`, and likewise does not affect results or captured
+    CUDA graphs. `plan` shows the widest cluster that a call launches.
+
+    Args:
+        width: An integer from 1 to 8. None restores the default, which is the value of
+            `CLUSTER_TOPK_MAX_CLUSTER_WIDTH`, or 8 if that variable is not set.
+
+    Raises:
+        ValueError, TypeError: `width` is invalid. An invalid `CLUSTER_TOPK_MAX_CLUSTER_WIDTH` makes GPU calls fail
+            instead.
+    """
+    return _native.set_max_cluster_width(width)
+
+
 def prepare(dtype: Any, device: Any) -> None:
     """Loads every kernel that a call with this dtype can need, for any shape and options.
 

@@ -2,8 +2,8 @@
 
 use super::interface::{Failed, Interface};
 use super::selection::Declined;
-use crate::cooperation::Limit;
 use crate::engine::gpu_on;
+use crate::limits::Limits;
 use cluster_topk::{Error, Gpu};
 use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,9 +49,9 @@ pub(super) fn gpu(torch: &Interface, index: i32, work: Work) -> Result<Gpu, Decl
     let mut stream = ptr::null_mut();
     // SAFETY: the place is there to be written.
     unsafe { current_stream(index, &raw mut stream) }.checked()?;
-    let limit = Limit::in_force().map_err(Error::from)?;
+    let limits = Limits::current().map_err(Error::from)?;
     // SAFETY: torch has just named it.
-    Ok(Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance(), limit) }?))
+    Ok(Gpu::clone(&*unsafe { gpu_on(index as usize, stream.expose_provenance(), limits) }?))
 }
 
 const MOST_ITEMS_ON_THE_FAST_PATH: usize = 4096;

@@ -7,8 +7,8 @@
 use super::abi::*;
 use super::frame::{Failure, Frame};
 use crate::buffer::{Addressed, Buffer};
-use crate::cooperation::Limit;
 use crate::dtype;
+use crate::limits::Limits;
 use cluster_topk::args::Argument;
 use cluster_topk::{Key, KeyType, NanOrder, Request, Segments, max_keys_and_indices};
 use smallvec::SmallVec;
@@ -34,7 +34,7 @@ pub(super) struct Shape {
     length: usize,
     k: usize,
     workspace_bytes: usize,
-    limit: Limit,
+    limits: Limits,
 }
 
 /// One of XLA's buffers, in row-major order.
@@ -104,10 +104,10 @@ impl Call {
         self.workspace
     }
 
-    pub(super) fn shape(&self, limit: Limit) -> Shape {
+    pub(super) fn shape(&self, limits: Limits) -> Shape {
         let Self { rows, length, k, .. } = *self;
         let workspace_bytes = self.workspace.map_or(0, |workspace| workspace.len);
-        Shape { key_type: self.key_type(), rows, length, k, workspace_bytes, limit }
+        Shape { key_type: self.key_type(), rows, length, k, workspace_bytes, limits }
     }
 
     /// Refuses what a slice must not be. The GPU engine checks the same itself.

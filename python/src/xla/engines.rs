@@ -5,9 +5,9 @@ use super::call::Call;
 use super::frame::{Failure, Frame};
 use super::gpus::Stream;
 use crate::buffer::Addressed;
-use crate::cooperation::Limit;
 use crate::dtype::with_type;
 use crate::engine::{is_capturing, keeping_context};
+use crate::limits::Limits;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::memory::HostMemory;
@@ -70,14 +70,14 @@ pub(super) unsafe fn on_cuda(frame: &Frame<'_>) -> Result<(), Failure> {
     Ok(keeping_context(|| {
         // SAFETY: XLA has just named the stream, and keeps it until the handler returns.
         let stream = unsafe { Stream::of(handle) }?;
-        let limit = Limit::in_force()?;
+        let limits = Limits::current()?;
         let do_it = || {
-            let gpu = limit.applied_to(stream.engine()?);
+            let gpu = limits.apply(stream.engine()?);
             // SAFETY: the caller's promise; `gpus` keeps the engine, and the buffer has chosen the type.
             with_type!(call.key_type(), K => unsafe { on_gpu::<K>(work, &call, gpu) })
         };
         match work {
-            Work::Load => stream.prepare_once(call.shape(limit), do_it),
+            Work::Load => stream.prepare_once(call.shape(limits), do_it),
             Work::Enqueue => do_it(),
         }
     })?)

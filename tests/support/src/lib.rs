@@ -14,6 +14,7 @@ pub mod cover;
 mod defaults;
 mod every_job;
 pub mod expected;
+pub mod floats;
 pub mod generators;
 pub mod harness;
 pub mod key;

@@ -1,5 +1,6 @@
 //! Calls of `log_softmax_topk`, and a reference in `f64` that sorts each row.
 
+use crate::floats::Floats;
 use crate::generators::{pick, rng};
 use crate::sampling::Case;
 use cluster_topk::Logit;
@@ -16,7 +17,7 @@ pub struct Scoring {
 }
 
 /// The log-probabilities, their indices, and the log-sum-exps.
-pub type Scored = (Vec<f32>, Vec<i64>, Vec<f32>);
+pub type Scored = (Floats, Vec<i64>, Floats);
 
 impl Scoring {
     /// Random rows with many ties, special values now and then, and temperatures from 0 to +∞.
@@ -25,7 +26,29 @@ impl Scoring {
         let random = &mut rng(seed);
         let choices = [0.0, 1e-30, 0.3, 0.7, 1.0, 1.0, 1.0, 5.0, 1e30, f32::INFINITY];
         let temperatures = (0..rows).map(|_| pick(random, &choices)).collect();
-        Self { rows: Case { temperatures, ..Case::random(seed, rows, length, length) }, k }
+        let mut case = Case { temperatures, ..Case::random(seed, rows, length, length) };
+        // A NaN decides all results of its row, so most rows must do without, or the other special values would
+        // go untested.
+        for row in case.logits.chunks_mut(length + 1) {
+            if !pick(random, &[true, false, false]) {
+                row.iter_mut().filter(|logit| logit.is_nan()).for_each(|logit| *logit = f32::NEG_INFINITY);
+            }
+        }
+        Self { rows: case, k }
+    }
+
+    /// Six rows with a mask. The first three have one allowed NaN each: at the start, in the middle and at the
+    /// end. The fourth has a masked NaN, the fifth has only NaNs, and the last is fully masked.
+    #[must_use]
+    pub fn with_single_nans(length: usize, k: usize) -> Self {
+        let mut logits = Vec::from_iter((0..6 * (length + 1)).map(|at| (at % 23) as f32 / 4.0));
+        for (row, token) in [0, length / 2, length - 1, length / 2].into_iter().enumerate() {
+            logits[row * (length + 1) + token] = f32::NAN;
+        }
+        logits[4 * (length + 1)..].fill(f32::NAN);
+        let allowed = (0..6 * length).map(|at| at != 3 * length + length / 2 && at < 5 * length).collect();
+        let (allowed, temperatures) = (Some(allowed), vec![1.0, 0.0, 0.7, 1.0, 1.0, 1.0]);
+        Self { rows: Case { logits, allowed, temperatures, ..Case::random(0, 6, length, length) }, k }
     }
 
     /// One row without a mask.
@@ -43,7 +66,7 @@ impl Scoring {
     #[must_use]
     pub fn unwritten(&self) -> Scored {
         let items = self.rows.rows * self.k;
-        (vec![7.0; items], vec![-7; items], vec![f32::NAN; self.rows.rows])
+        (Floats(vec![7.0; items]), vec![-7; items], Floats(vec![-777.0; self.rows.rows]))
     }
 
     /// What the CPU engine makes of logits of type `K`, [checked](Self::check).
@@ -56,41 +79,52 @@ impl Scoring {
         let call = log_softmax_topk(
             Segments::rows(&logits, rows, length).pitch(length + 1),
             self.k,
-            &mut out.0,
+            &mut *out.0,
             &mut out.1,
         )
         .temperature(DeferredSequence::new(&self.rows.temperatures))
-        .log_sum_exps(&mut out.2);
+        .log_sum_exps(&mut *out.2);
         let call = if let Some(mask) = &mask { call.mask(mask.mask()) } else { call };
         call.run(&Env::cpu()).expect("the call is valid");
         self.check(&out);
         out
     }
 
-    /// The possible tokens of a row with their logits, the best first.
-    fn sorted(&self, row: usize) -> Vec<(i64, f64)> {
+    /// The tokens of a row that the mask allows, with their logits.
+    fn allowed(&self, row: usize) -> Vec<(i64, f64)> {
         let Case { length, logits, allowed, .. } = &self.rows;
         let is_allowed =
             |&token: &usize| allowed.as_ref().is_none_or(|allowed| allowed[row * length + token]);
-        let tokens = (0..*length)
+        (0..*length)
             .filter(is_allowed)
-            .map(|token| (token as i64, f64::from(logits[row * (length + 1) + token])));
-        let mut tokens = Vec::from_iter(tokens.filter(|&(_, logit)| logit > f64::NEG_INFINITY));
+            .map(|token| (token as i64, f64::from(logits[row * (length + 1) + token])))
+            .collect()
+    }
+
+    /// The possible tokens of a row with their logits, the best first.
+    fn sorted(&self, row: usize) -> Vec<(i64, f64)> {
+        let mut tokens = self.allowed(row);
+        tokens.retain(|&(_, logit)| logit > f64::NEG_INFINITY);
         tokens.sort_by(|one, other| other.1.partial_cmp(&one.1).expect("NaNs are gone"));
         tokens
     }
 
-    /// Checks the indices, and that each number is within 2e-6 of the reference, plus its own rounding.
+    /// Checks the indices, and that each number is within 2e-6 of the reference, plus its own rounding. In a
+    /// row with an allowed NaN, each number must be NaN.
     ///
     /// # Panics
     ///
     /// If not.
     pub fn check(&self, (log_probabilities, indices, log_sum_exps): &Scored) {
-        let is_close = |found: f32, expected: f64| {
-            let rounding = f64::from(found.abs().next_up() - found.abs()) / 2.0;
-            found == expected as f32 || (f64::from(found) - expected).abs() <= 2e-6 + rounding
-        };
         for (row, &found) in log_sum_exps.iter().enumerate() {
+            let has_nan = self.allowed(row).iter().any(|(_, logit)| logit.is_nan());
+            let is_close = |found: f32, expected: f64| {
+                if has_nan {
+                    return found.is_nan();
+                }
+                let rounding = f64::from(found.abs().next_up() - found.abs()) / 2.0;
+                found == expected as f32 || (f64::from(found) - expected).abs() <= 2e-6 + rounding
+            };
             let (tokens, temperature) = (self.sorted(row), f64::from(self.rows.temperatures[row]));
             let best = tokens.first().map_or(f64::NEG_INFINITY, |first| first.1);
             let exponent = |logit: f64| match best {

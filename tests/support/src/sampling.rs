@@ -1,5 +1,6 @@
 //! Rows to be sampled from, and which tokens should survive.
 
+use crate::floats::Floats;
 use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample};
@@ -33,7 +34,7 @@ pub struct Case {
 }
 
 /// The tokens, the survivors, their probabilities, and the log-probabilities of the tokens.
-pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Vec<f32>);
+pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Floats);
 
 /// Seeds that give a token a variate below e^−25 times that of token 0, at the position 0; and these tokens.
 /// A search of 400 million seeds has found them.
@@ -189,7 +190,7 @@ impl Case {
     #[must_use]
     pub fn unwritten(&self) -> Drawn {
         let all = self.rows * self.max_k;
-        (vec![-7; self.rows], vec![-7; all], vec![-7.0; all], vec![7.0; self.rows])
+        (vec![-7; self.rows], vec![-7; all], vec![-7.0; all], Floats(vec![7.0; self.rows]))
     }
 
     /// What the CPU engine draws from logits of type `K`.
@@ -207,7 +208,7 @@ impl Case {
             .min_p(DeferredSequence::new(&self.min_ps))
             .top_p(DeferredSequence::new(&self.top_ps))
             .top_p_among(self.top_p_among)
-            .log_probabilities(self.among, &mut drawn.3)
+            .log_probabilities(self.among, &mut *drawn.3)
             .id_offset(self.id_offset);
         if let Some(ids) = &self.ids {
             sampling = sampling.id_rows(ids, self.length);
@@ -227,7 +228,7 @@ impl Case {
     }
 
     fn log_softmax(&self, row: usize, token: usize) -> f64 {
-        let logits = (0..self.length).map(|token| self.logit(row, token)).filter(|logit| !logit.is_nan());
+        let logits = (0..self.length).map(|token| self.logit(row, token));
         let best = logits.clone().max_by(f64::total_cmp).expect("the token has one");
         let below = |logit: f64| if logit == best { 0.0 } else { logit - best };
         below(self.logit(row, token)) - logits.map(|logit| below(logit).exp()).sum::<f64>().ln()
@@ -359,11 +360,15 @@ impl Case {
             let highest = candidates[..count].iter().map(score).max_by(f64::total_cmp);
             let own = rank.map(|rank| score(&candidates[rank]) * (1.0 + 2e-5));
             assert!(own >= highest, "row {row}: token {token} has not won");
+            let found = f64::from(log_probabilities[row]);
+            if self.among == Among::Vocabulary && (0..self.length).any(|at| self.logit(row, at).is_nan()) {
+                assert!(found.is_nan(), "row {row} has a NaN, but the log-probability {found}");
+                continue;
+            }
             let expected = rank.map_or(f64::NEG_INFINITY, |rank| match self.among {
                 Among::Survivors => (candidates[rank].1 / total).ln(),
                 _ => self.log_softmax(row, *token as usize),
             });
-            let found = f64::from(log_probabilities[row]);
             assert!(
                 found == expected || (found - expected).abs() < 1e-5,
                 "row {row}: {found} for {expected}"

@@ -55,9 +55,9 @@ fn no_launch_exceeds_the_limit() {
     let whole = Gpu::new(0).unwrap();
     let mut changed = 0;
     for (limit, line) in [
-        (0, "\nlimit     no cooperative launch"),
-        (7, "\nlimit     a cooperative launch takes at most 7 multiprocessors"),
-        (54, "\nlimit     a cooperative launch takes at most 54 multiprocessors"),
+        (0, "\nlimit     no grid-wide kernel"),
+        (7, "\nlimit     a grid-wide kernel takes at most 7 SMs"),
+        (54, "\nlimit     a grid-wide kernel takes at most 54 SMs"),
     ] {
         let limited = whole.clone().with_max_cooperative_multiprocessors(limit);
         for rows in [1, 2, 5, 20, 30, 50, 70, 200] {

@@ -134,8 +134,12 @@ pub(super) fn further_work(
     if launch.serving.is_some_and(|plan| plan.assignment == Assignment::Divided) {
         return Some(serving::work_of_division(launch, demand, limits));
     }
+    if launch.family != Family::SampledCooperative || !demand.has_options {
+        return None;
+    }
     // The grid's kernel for options lacks the plain one's single pass over the candidates, and may find the k-th key.
-    let model = if demand.has_only_orders { Model::MagnitudesOfGrid } else { Model::KthOfGrid };
-    let has_options = launch.family == Family::SampledCooperative && demand.has_options;
-    has_options.then(|| Work { model, ..sampled_grid::work(launch, rows, demand, limits) })
+    // A partition has no such pass to lose, so magnitudes cost it no more than the k-th key does.
+    let work = sampled_grid::work(launch, rows, demand, limits);
+    let loses_single_pass = demand.has_only_orders && work.model != Model::Partition;
+    Some(Work { model: if loses_single_pass { Model::MagnitudesOfGrid } else { Model::KthOfGrid }, ..work })
 }

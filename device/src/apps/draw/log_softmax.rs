@@ -22,7 +22,7 @@ use cluster_topk_abi::sampling::{Mass, Softmax};
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
     let [for_best, for_total, ..] = GroupSlot::all();
-    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16);
+    let logits = Logits::<K>::of(&params.vocabulary, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_ids([params.ids, params.id_pitch], group::row());
     let items = Items::of(params, &logits, group::row());
     let own = group::rank() * THREADS + thread::index();
@@ -40,7 +40,7 @@ pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
     let largest = best.unwrap_or_else(|| logits.extremes(for_best).of_row.largest);
     let softmax = items.softmax(largest);
     let mut total = Mass::default();
-    logits.visit_eagerly(|tile, _| total = total.and(softmax.sum(&tile)));
+    logits.visit_eagerly(|tile, _| total = softmax.accumulate(total, &tile));
     if best.is_some() {
         group::wait();
     }

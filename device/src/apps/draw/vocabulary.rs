@@ -42,6 +42,8 @@ pub(super) struct Logits<'p, K> {
     ids: Option<Global<u32>>,
     /// Whether the passes must load the ids to leave out the empty places.
     has_empty_places: bool,
+    /// Whether a token that is excluded, or past the end of the row, reads as NaN. Otherwise it reads as −∞.
+    is_absent_nan: bool,
 }
 
 impl<'p, K: Scalar> Logits<'p, K> {
@@ -76,7 +78,16 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let elements = Global::new(all.logits, all.elements).slice(first, all.elements - first);
         let mask = (all.mask != 0 && !has_none)
             .then(|| Global::new(all.mask + 4 * word, readable.div_ceil(32).into()));
-        Self { all, is_bf16: is_bf16 != 0, elements, readable, mask, ids: None, has_empty_places: false }
+        Self {
+            all,
+            is_bf16: is_bf16 != 0,
+            elements,
+            readable,
+            mask,
+            ids: None,
+            has_empty_places: false,
+            is_absent_nan: true,
+        }
     }
 
     /// The same with the ids of this `row`, given the address of all ids and their pitch.
@@ -98,6 +109,13 @@ impl<'p, K: Scalar> Logits<'p, K> {
     #[inline(always)]
     pub(super) unsafe fn with_ids(self, ids @ [address, _]: [u64; 2], row: u32) -> Self {
         if address == 0 { self } else { self.with_known_ids(ids, row) }
+    }
+
+    /// Makes absent tokens read as −∞, so that a pass can tell them from NaNs among the logits. This replaces the
+    /// NaNs that the other methods describe.
+    #[inline(always)]
+    pub(super) const fn with_absent_as_negative_infinity(self) -> Self {
+        Self { is_absent_nan: false, ..self }
     }
 
     /// The same row, for passes that need not look for empty places.
@@ -132,7 +150,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
     #[inline(always)]
     pub(super) fn at(&self, token: u32) -> f32 {
         let at = u64::from(token).wrapping_mul(self.all.stride);
-        self.widened([self.elements.load_once_below(at, token, self.readable, Self::absent())])[0]
+        self.widened([self.elements.load_once_below(at, token, self.readable, self.absent())])[0]
     }
 
     /// A row of the same length whose logits are all absent.
@@ -213,7 +231,7 @@ impl<'p, K: Scalar> Logits<'p, K> {
     pub(super) fn stream(&self, tiles: Tiles, mut each: impl FnMut(Tile, u32) -> Option<bool>) -> Tiles {
         let (mut wanted, mut next) = (0, Walk::new(tiles));
         // No `Option`: its undefined bits would hold registers throughout any loop around this pass.
-        let (mut loaded, mut is_loaded, mut own) = ([Self::absent(); TILE as usize], false, next);
+        let (mut loaded, mut is_loaded, mut own) = ([self.absent(); TILE as usize], false, next);
         loop {
             let (bits, was_loaded) = (loaded, is_loaded);
             is_loaded = next.first < self.readable;
@@ -329,8 +347,9 @@ impl<'p, K: Scalar> Logits<'p, K> {
         let [start, distance] = [first, step].map(|tokens| u64::from(tokens).wrapping_mul(self.all.stride));
         // Behind the row `next` is only an address, from which nothing is loaded.
         let (mut next, mut left) = (self.elements.slice(start, 1), self.readable as i32 - first as i32);
+        let absent = self.absent();
         move || {
-            let bits = if left > 0 { next.load(0) } else { Self::absent() };
+            let bits = if left > 0 { next.load(0) } else { absent };
             (next, left) = (next.slice(distance, 1), left - step as i32);
             bits
         }
@@ -349,16 +368,27 @@ impl<'p, K: Scalar> Logits<'p, K> {
             | (self.has_empty_places && self.id(token) == NO_TOKEN)
     }
 
-    /// In each type of logits these are the bits of a NaN.
+    /// The value of a token that is excluded, or past the end of the row.
     #[inline(always)]
-    fn absent() -> K {
-        K::truncate(u64::MAX)
+    pub(super) const fn absent_logit(&self) -> f32 {
+        if self.is_absent_nan { f32::NAN } else { f32::NEG_INFINITY }
+    }
+
+    /// The bits of [`absent_logit`](Self::absent_logit) in the type of the logits.
+    #[inline(always)]
+    fn absent(&self) -> K {
+        let negative_infinity = match (K::BYTES, self.is_bf16) {
+            (4, _) => 0xff80_0000,
+            (_, true) => 0xff80,
+            (_, false) => 0xfc00,
+        };
+        K::truncate(if self.is_absent_nan { u64::MAX } else { negative_infinity })
     }
 
     /// The bits of the tile that begins with the token `first`.
     #[inline(always)]
     fn tile(&self, first: u32) -> Tile<K> {
-        let (stride, absent) = (self.all.stride, Self::absent());
+        let (stride, absent) = (self.all.stride, self.absent());
         let left = self.readable.saturating_sub(first);
         // The mask comes first: beside the logits its words would have no registers. Without one the marks
         // are unused, but undefined ones would hold a register throughout any loop around the pass.

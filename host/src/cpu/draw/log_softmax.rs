@@ -40,13 +40,13 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
         // Clearing the room for a copy would take as long as the sum of a short row.
         if let Some(whole) = row.as_floats() {
             for terms in whole.chunks(MOST_TERMS) {
-                total = total.and(softmax.sum(terms));
+                total = softmax.accumulate(total, terms);
             }
         } else {
             let mut room = [0.0; BLOCK];
             for first in (0..row.length).step_by(BLOCK) {
                 for terms in row.block(first, &mut room).chunks(MOST_TERMS) {
-                    total = total.and(softmax.sum(terms));
+                    total = softmax.accumulate(total, terms);
                 }
             }
         }

@@ -69,7 +69,8 @@ fn route_by(selector: Selector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) 
     let tiles = routed.div_ceil(tokens_of_a_tile(shape));
     let of_thread = scratch_bytes_for(shape, routed.min(tokens_of_a_tile(shape)));
     let of_bias = size_of::<f32>() * row * (1 + 2 * LANES.min(tokens));
-    expect_free(of_thread * cpu.threads().min(tiles) as u64 + of_bias as u64)?;
+    let threads = cpu.threads().min(tiles);
+    expect_free(of_thread * threads as u64 + of_bias as u64, threads)?;
     let bias = call.bias.map_or_else(|| vec![0.0; row], |bias| bias[..row].to_vec());
     let has_bias = bias.iter().any(|&bias| bias != 0.0);
     let mut bias = bias.repeat(LANES.min(tokens));

@@ -85,5 +85,8 @@ pub(super) fn check<K: Key>(
     // A vector may have twice the capacity that it fills, and the threads that share a segment have such
     // vectors of their own.
     let of_thread = (filled + 2 * growing + positions).saturating_add(rows);
-    expect_free(of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.alignment())) as u64))
+    expect_free(
+        of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.alignment())) as u64),
+        threads,
+    )
 }

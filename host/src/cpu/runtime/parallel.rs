@@ -4,7 +4,7 @@
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
 use super::lent::Lent;
-use super::scratch::expect_free;
+use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
 use rayon::prelude::*;
 use std::error::Error as _;
@@ -25,9 +25,17 @@ static HAS_GLOBAL_POOL: LazyLock<bool> =
 /// process.
 pub(crate) fn start_thread(thread: rayon::ThreadBuilder) -> io::Result<()> {
     /// Rust's default stack, and as much again.
-    const BYTES: u64 = 4 << 20;
-    expect_free(BYTES).map_err(|_| io::ErrorKind::OutOfMemory)?;
+    const BYTES: usize = 4 << 20;
+    expect_mappable(BYTES).map_err(|_| io::ErrorKind::OutOfMemory)?;
     std::thread::Builder::new().spawn(|| thread.run()).map(drop)
+}
+
+/// Checks that the operating system would grant `bytes` more memory, and so that any thread can allocate them.
+///
+/// A trial allocation would not show that. glibc may serve it from the calling thread's heap, and keep it there
+/// after it is freed, where other threads cannot use it.
+pub(super) fn expect_mappable(bytes: usize) -> Result<(), Error> {
+    memmap2::MmapMut::map_anon(bytes).map(drop).map_err(|_| Error::OutOfMemory { bytes: bytes as u64 })
 }
 
 /// The threads that share a call.

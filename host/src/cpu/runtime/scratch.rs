@@ -1,5 +1,6 @@
 //! Scratch memory, kept by the worker thread that used it last.
 
+use super::parallel;
 use super::prefetch::LINE;
 use super::simd::Lane;
 use crate::error::Error;
@@ -109,12 +110,12 @@ macro_rules! pooled {
 }
 pooled!(u8 u16 u32 u64);
 
-/// Refuses a call unless so many `bytes` can be allocated.
+/// Rejects a call unless `bytes` of memory can be allocated, in total, by the `threads` that work on it.
 ///
-/// It is for vectors that grow while rows are written, so that a failure there could not leave the outputs as
-/// they were. Instead their upper bound is allocated here, and freed untouched.
+/// Some vectors grow while rows are being written, when a failure could no longer leave the outputs as they were.
+/// So their upper bound is allocated here instead, and freed untouched.
 #[inline]
-pub(crate) fn expect_free(bytes: u64) -> Result<(), Error> {
+pub(crate) fn expect_free(bytes: u64, threads: usize) -> Result<(), Error> {
     /// No program goes on without so little.
     const TAKEN_FOR_GRANTED: u64 = 16 << 10;
     /// An allocator may need more for several pieces than for one: glibc extends its heap by 128 KiB more
@@ -123,8 +124,12 @@ pub(crate) fn expect_free(bytes: u64) -> Result<(), Error> {
     if bytes <= TAKEN_FOR_GRANTED {
         return Ok(());
     }
+    let len = bytes.saturating_add(SLACK).try_into().unwrap_or(usize::MAX);
+    if threads > 1 {
+        return parallel::expect_mappable(len);
+    }
     let mut memory = Vec::<u8>::new();
-    reserve(&mut memory, bytes.saturating_add(SLACK).try_into().unwrap_or(usize::MAX))?;
+    reserve(&mut memory, len)?;
     // The compiler may leave out an allocation that nothing uses.
     core::hint::black_box(memory);
     Ok(())

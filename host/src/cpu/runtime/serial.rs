@@ -32,3 +32,8 @@ pub(crate) fn for_each_chunk<T>(items: &mut [T], len: usize, work: impl Fn(usize
 pub(crate) fn sort_descending<T: Ord>(items: &mut [T], _sort_part: Option<fn(&mut [T])>) {
     items.sort_unstable_by(|a, b| b.cmp(a));
 }
+
+/// Always succeeds, because there are no other threads that could lack memory.
+pub(super) const fn expect_mappable(_bytes: usize) -> Result<(), crate::error::Error> {
+    Ok(())
+}

@@ -73,6 +73,7 @@ impl Gpu {
             wants_copy: false,
             estimates: None,
             max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
+            widest_cluster: shape.cluster_width,
             code: self.modules.code(kernel.module),
             path: KernelPath::OfJob,
         }

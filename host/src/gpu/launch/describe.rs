@@ -91,6 +91,7 @@ impl Gpu {
             wants_copy: for_copy.is_some(),
             estimates: Some(Estimates::of(choice, next_best)),
             max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
+            widest_cluster: steps.launches().map(|(.., shape)| shape.cluster_width).max().unwrap_or(1),
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
         }

@@ -117,6 +117,12 @@ impl Search {
         GpuPlan { backend, cluster_width, ..gpu.describe_alone(self.kernel, self.shape, words, share) }
     }
 
+    /// Adds this launch to the plan of a job that runs it after its main kernel.
+    pub(crate) fn add_to(self, plan: &mut GpuPlan) {
+        plan.further_kernels.push(self.kernel.entry);
+        plan.widest_cluster = plan.widest_cluster.max(self.shape.cluster_width);
+    }
+
     /// Loads the kernels for short and for long rows. So after any first call a graph can capture all shapes.
     pub(crate) fn load(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.prepare_kernel(self.kernel)?;

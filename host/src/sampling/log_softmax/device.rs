@@ -38,8 +38,15 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         let indices = { Scratch::NONE }.take::<I>(rows * self.k);
         let mut scratch = Scratch::NONE;
         let first = scratch.serve(gpu, self.candidates.tokens(self.k, indices.view_mut()), &SPEC)?;
-        let kernels = [Some(summation::<K>(gpu, dimensions).kernel), None, None];
-        Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
+        let log_softmax = Some(summation::<K>(gpu, dimensions));
+        Ok(Outline {
+            spec: SPEC,
+            first,
+            later: Vec::new(),
+            kernels: [None; 3],
+            log_softmax,
+            workspace_bytes: scratch.used,
+        })
     }
 
     /// # Safety

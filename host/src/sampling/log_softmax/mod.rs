@@ -43,11 +43,13 @@ use crate::validate::{known_k, long_enough};
 ///
 /// # Special values
 ///
-/// Special values are treated as in [sampling](super), and ties go to the smaller index.
+/// Ties go to the smaller index. The rules below apply to the tokens that the mask allows, and a row never
+/// affects another.
 ///
 /// | case | result |
 /// | --- | --- |
-/// | a logit is −∞ or NaN | the token has probability 0, and is not returned |
+/// | a logit is NaN | the log-sum-exp and all `k` log-probabilities are NaN, whatever the other rules say. The token itself is not returned |
+/// | a logit is −∞ | the token has probability 0, and is not returned |
 /// | fewer than `k` tokens remain | the row is padded with −∞ and the index −1 (all bits set) |
 /// | no token remains | the whole row is padding, and the log-sum-exp is −∞ |
 /// | some logits are +∞ | those tokens share all the probability. The other tokens get −∞, and the log-sum-exp is +∞ |

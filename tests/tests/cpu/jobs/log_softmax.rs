@@ -5,8 +5,10 @@ use cluster_topk::env::Cpu;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, log_softmax_topk, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error, Mask};
+use cluster_topk_tests::floats::Floats;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::log_softmax::Scoring;
+use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
 use rand::RngExt;
 use std::assert_matches;
@@ -49,13 +51,33 @@ fn extreme_numbers_match_the_reference() {
 }
 
 #[test]
-fn special_rows_follow_the_rules_of_a_draw() {
-    let (none, infinite) = (f32::NEG_INFINITY, f32::INFINITY);
+fn special_values() {
+    let (none, infinite, nan) = (f32::NEG_INFINITY, f32::INFINITY, f32::NAN);
+    let results =
+        |best: [f32; 3], tokens: [i64; 3], sum| (Floats(best.into()), tokens.into(), Floats(vec![sum]));
     let scored = |logits: &[f32]| Scoring::of_row(logits, 1.0, 3).on_cpu(|logit| logit);
-    assert_eq!(scored(&[none, f32::NAN]), (vec![none; 3], vec![-1; 3], vec![none]));
-    assert_eq!(scored(&[f32::NAN, 5.0, none]), (vec![0.0, none, none], vec![1, -1, -1], vec![5.0]));
+    assert_eq!(scored(&[none, none]), results([none; 3], [-1; 3], none));
+    assert_eq!(scored(&[none, 5.0, none]), results([0.0, none, none], [1, -1, -1], 5.0));
+    assert_eq!(scored(&[none, nan]), results([nan; 3], [-1; 3], nan));
+    assert_eq!(scored(&[nan, 5.0, infinite]), results([nan; 3], [2, 1, -1], nan));
     let half = -std::f32::consts::LN_2;
-    assert_eq!(scored(&[1.0, infinite, infinite]), (vec![half, half, none], vec![1, 2, 0], vec![infinite]));
+    assert_eq!(scored(&[1.0, infinite, infinite]), results([half, half, none], [1, 2, 0], infinite));
+}
+
+#[test]
+fn one_allowed_nan_makes_its_row_nan() {
+    for (length, k) in [(1, 1), (3, 0), (5, 2), (300, 20), (9000, 3)] {
+        let call = Scoring::with_single_nans(length, k);
+        let (_, _, log_sum_exps) = call.on_cpu(bf16::from_f32);
+        let are_nan = Vec::from_iter(log_sum_exps.iter().map(|sum| sum.is_nan()));
+        assert_eq!(are_nan, [true, true, true, false, true, false]);
+
+        // Sampling takes its log-probabilities from the raw logits, so a masked NaN shows there too.
+        let sampling = Case { among: Among::Vocabulary, ..call.rows };
+        let drawn = sampling.on_cpu(|logit| logit);
+        assert!(drawn.3.iter().all(|log_probability| log_probability.is_nan()));
+        assert_eq!(drawn.0, Case { among: Among::Survivors, ..sampling }.on_cpu(|logit| logit).0);
+    }
 }
 
 #[test]

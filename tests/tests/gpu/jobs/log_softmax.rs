@@ -8,6 +8,7 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::log_softmax_topk;
 use cluster_topk::{Gpu, Logit};
+use cluster_topk_tests::floats::Floats;
 use cluster_topk_tests::log_softmax::Scoring;
 use half::{bf16, f16};
 
@@ -15,6 +16,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::log_softmax_of_short_rows", |device| short_rows(device.runner.gpu()));
     tests.add("small::log_softmax_of_long_rows", |device| log_softmax_of_long_rows(device.runner.gpu()));
     tests.add("small::log_softmax_of_extreme_numbers", |device| extreme_numbers(device.runner.gpu()));
+    tests.add("small::log_softmax_of_nans", |device| single_nans(device.runner.gpu()));
     tests.add("small::log_softmax_in_a_graph", |device| in_a_graph(device.runner.gpu()));
 }
 
@@ -31,7 +33,7 @@ fn check<K: Logit + DeviceRepr + Default>(gpu: &Gpu, call: &Scoring, convert: fn
     let job = if let Some((words, mask)) = &mask { job.mask(mask.mask_in(words)) } else { job };
     let mut workspace = workspace(gpu, job.workspace_bytes(&env(gpu)));
     job.workspace(&mut workspace).run(&env(gpu)).unwrap();
-    let found = (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2));
+    let found = (Floats(download(gpu, &out.0)), download(gpu, &out.1), Floats(download(gpu, &out.2)));
     if !are_changing() {
         call.check(&found);
         assert!(found == call.on_cpu(convert), "other bits than the CPU's for rows of {}", case.length);
@@ -59,6 +61,14 @@ pub(crate) fn log_softmax_of_long_rows(gpu: &Gpu) {
     (0..9).for_each(|seed| check_random(&engines[seed / 3], seed as u64, shapes[(seed + seed / 3) % 3]));
 }
 
+/// Every thread of the widest team sees a NaN in rows of 8,192. The longest rows take a block or a cluster.
+fn single_nans(gpu: &Gpu) {
+    check(gpu, &Scoring::with_single_nans(1, 1), |logit| logit);
+    check(gpu, &Scoring::with_single_nans(37, 0), f16::from_f32);
+    check(gpu, &Scoring::with_single_nans(8192, 2), bf16::from_f32);
+    check(gpu, &Scoring::with_single_nans(8300, 2), f16::from_f32);
+}
+
 fn extreme_numbers(gpu: &Gpu) {
     let logits = [f32::MAX, 2e38, 77.7, 1e-44, 0.0, -1e-9, -200.3, f32::MIN];
     for (first, temperature) in [(0, 1e38), (0, 1.0), (2, 1e-40), (2, 0.7), (3, 1e-6), (4, 0.0), (7, 1e7)] {
@@ -81,7 +91,7 @@ fn in_a_graph(gpu: &Gpu) {
         gpu.stream().memcpy_htod(&[given, 0.0], &mut temperature).unwrap();
         graph.launch().unwrap();
         let expected = Scoring::of_row(&host, meant, 3).on_cpu(|logit| logit);
-        assert_eq!(download(gpu, &best), expected.0);
+        assert_eq!(download(gpu, &best), *expected.0);
         assert_eq!(Vec::from_iter(download(gpu, &tokens).into_iter().map(i64::from)), expected.1);
     }
 }

@@ -8,6 +8,7 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
+use cluster_topk_tests::floats::Floats;
 use cluster_topk_tests::sampling;
 use half::{bf16, f16};
 use std::assert_matches;
@@ -139,7 +140,7 @@ fn from_scattered_rows(gpu: &Gpu, length: usize) {
     }
     let mut out = (vec![-7; 3], vec![7.0; 3]);
     sampling!(&scattered, &starts, &words, &map, &case.seeds, &case.positions, out).run(&Env::cpu()).unwrap();
-    assert_eq!(out, (expected.0, expected.3));
+    assert_eq!(out, (expected.0, expected.3.0));
 
     let (logits, words) = (upload(gpu, &scattered), gpu.stream().clone_htod(&words).unwrap());
     let [starts, map] = [starts, map].map(|each| upload(gpu, &each));
@@ -211,7 +212,7 @@ fn drawn_with<K: Logit + DeviceRepr + Default>(
     let mut workspace = workspace(gpu, Ok(bytes));
     if has_workspace { sampling.workspace(&mut workspace) } else { sampling }.run(&env(gpu)).unwrap();
     let [tokens, survivors] = [&out.0, &out.1].map(|out| download(gpu, out));
-    ((tokens, survivors, download(gpu, &out.2), download(gpu, &log_probabilities)), bytes > 0)
+    ((tokens, survivors, download(gpu, &out.2), Floats(download(gpu, &log_probabilities))), bytes > 0)
 }
 
 /// In rows for a team, and in rows for a block.

@@ -122,7 +122,7 @@ pub unsafe fn filter<K: Scalar>(ShortParams { call: params, teams }: &ShortFilte
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(ShortParams { call: params, teams }: &ShortLogSoftmaxParams) {
     let team = Team::new(*teams);
-    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16);
+    let logits = logits_of::<K>(&team, &params.vocabulary, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_ids([params.ids, params.id_pitch], team.row());
     let (row, items) = (Row::load(&team, &logits), Items::of(params, &logits, team.row()));
     // A team without a row gets a rank behind all items.

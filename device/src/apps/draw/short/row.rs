@@ -56,7 +56,7 @@ pub(super) struct Row<'t> {
     pub(super) length: u32,
     /// The most items that a thread has. It is the same for all, so that they skip the same chunks.
     items: u32,
-    /// NaNs for the tokens that the mask excludes, or that lie behind the row.
+    /// [`Logits::absent_logit`] for the tokens that the mask excludes, or that are past the end of the row.
     logits: [f32; ITEMS],
     /// 0 unless the row [is weighed](Self::weigh).
     weights: [f32; ITEMS],
@@ -69,7 +69,7 @@ impl<'t> Row<'t> {
         let items = team.most_items();
         // Hidden, or the compiler would set all that remain anew before each chunk.
         let all = |number: f32| -> [f32; ITEMS] { from_fn(|_| f32::from_bits(opaque(number.to_bits()))) };
-        let (mut logits, mut next) = (all(f32::NAN), from.every(team.token(0), team.threads()));
+        let (mut logits, mut next) = (all(from.absent_logit()), from.every(team.token(0), team.threads()));
         // All loads begin before the first logit is used.
         for_items!(heavy, items, |item| logits[item] = f32::from_bits(next().widen() as u32));
         if K::BYTES < 4 {
@@ -81,7 +81,8 @@ impl<'t> Row<'t> {
         }
         if from.may_exclude() {
             for_items!(heavy, items, |item| {
-                logits[item] = if from.excludes(team.token(item as u32)) { f32::NAN } else { logits[item] }
+                logits[item] =
+                    if from.excludes(team.token(item as u32)) { from.absent_logit() } else { logits[item] }
             });
         }
         Self { team, length: from.length(), items, logits, weights: all(0.0), is_weighed: false }
@@ -193,7 +194,7 @@ impl<'t> Row<'t> {
     pub(super) unsafe fn total(&self, softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>) -> Mass {
         let mut own = Mass::default();
         for_chunks!(heavy, self.items, |first| own =
-            own.and(softmax.sum(&self.logits[first..first + CHUNK])));
+            softmax.accumulate(own, &self.logits[first..first + CHUNK]));
         self.team.mass(own)
     }
 

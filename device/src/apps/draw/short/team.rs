@@ -156,8 +156,9 @@ impl Team {
     /// See [`Team`].
     #[inline(always)]
     pub(super) unsafe fn mass(&self, Mass([high, low]): Mass) -> Mass {
-        // Each half of the units has up to 37 bits. It is added in two parts, whose sums fit a word.
-        const BITS: u32 = 20;
+        // Each half has up to 45 bits, including a softmax's flag for NaNs. It is added in two parts, so that the
+        // sums of up to 256 threads fit a word.
+        const BITS: u32 = 22;
         let upper = |half: u64| (half >> BITS) as u32;
         let lower = |half: u64| half as u32 % (1 << BITS);
         let joined = |upper: u32, lower: u32| (u64::from(upper) << BITS) + u64::from(lower);

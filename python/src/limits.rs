@@ -1,0 +1,150 @@
+//! The process-wide limits on how much of a GPU a launch may need at once: the fraction of the SMs for a grid
+//! kernel, and the width of a cluster.
+//!
+//! There is no lock, because torch's and XLA's threads read the limits without the GIL, and a fork may come at
+//! any time.
+
+use crate::argument::{Argument, Object};
+use crate::topk;
+use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use std::env;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+static SM_FRACTION: Setting = Setting::new(
+    "CLUSTER_TOPK_COOPERATIVE_SHARE",
+    "a number from 0 to 1",
+    |text| text.parse().ok().and_then(encode_fraction),
+    1f64.to_bits(),
+);
+
+static CLUSTER_WIDTH: Setting = Setting::new(
+    "CLUSTER_TOPK_MAX_CLUSTER_WIDTH",
+    "an integer from 1 to 8",
+    |text| text.parse().ok().and_then(encode_width),
+    MAX_PORTABLE_CLUSTER_WIDTH as u64,
+);
+
+fn encode_fraction(fraction: f64) -> Option<u64> {
+    (0.0..=1.0).contains(&fraction).then_some(fraction.to_bits())
+}
+
+fn encode_width(width: i128) -> Option<u64> {
+    (1..=MAX_PORTABLE_CLUSTER_WIDTH.into()).contains(&width).then_some(width as u64)
+}
+
+/// The limits that apply to one call.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Limits {
+    /// The bits of an `f64`, which can be hashed.
+    sm_fraction: u64,
+    cluster_width: u32,
+}
+
+impl Limits {
+    pub(crate) fn current() -> Result<Self, BadVariable> {
+        Ok(Self { sm_fraction: SM_FRACTION.current()?, cluster_width: CLUSTER_WIDTH.current()? as u32 })
+    }
+
+    /// Restricts an engine that has no limits yet.
+    pub(crate) fn apply(self, gpu: Gpu) -> Gpu {
+        let max_sms = f64::from_bits(self.sm_fraction) * f64::from(gpu.multiprocessors());
+        gpu.with_max_cooperative_multiprocessors(max_sms as u32).with_max_cluster_width(self.cluster_width)
+    }
+}
+
+/// A value, encoded in 64 bits, that comes from a setter function, or else from an environment variable, or else
+/// is the default.
+struct Setting {
+    variable: &'static str,
+    /// What the error message says that the variable must be.
+    requirement: &'static str,
+    parse: fn(&str) -> Option<u64>,
+    default: u64,
+    from_setter: AtomicU64,
+    /// The variable is read on first use, so that a bad value cannot fail an import.
+    from_variable: OnceLock<Result<u64, BadVariable>>,
+}
+
+impl Setting {
+    /// No valid value has this encoding.
+    const NOT_SET: u64 = u64::MAX;
+
+    const fn new(
+        variable: &'static str,
+        requirement: &'static str,
+        parse: fn(&str) -> Option<u64>,
+        default: u64,
+    ) -> Self {
+        let from_setter = AtomicU64::new(Self::NOT_SET);
+        Self { variable, requirement, parse, default, from_setter, from_variable: OnceLock::new() }
+    }
+
+    fn current(&self) -> Result<u64, BadVariable> {
+        match self.from_setter.load(Ordering::Relaxed) {
+            Self::NOT_SET => self.from_variable.get_or_init(|| self.read_variable()).clone(),
+            value => Ok(value),
+        }
+    }
+
+    fn read_variable(&self) -> Result<u64, BadVariable> {
+        let Self { variable, requirement, parse, default, .. } = *self;
+        let Some(text) = env::var_os(variable).filter(|text| !text.is_empty()) else { return Ok(default) };
+        let text = text.to_string_lossy();
+        parse(text.trim())
+            .ok_or_else(|| BadVariable(format!("{variable} is '{text}': it must be {requirement}")))
+    }
+
+    /// Stores the setter's value, and returns its previous one.
+    fn replace(&self, py: Python<'_>, value: Option<u64>) -> Option<u64> {
+        let previous = self.from_setter.swap(value.unwrap_or(Self::NOT_SET), Ordering::Relaxed);
+        let previous = (previous != Self::NOT_SET).then_some(previous);
+        if previous != value {
+            // Under another limit, the prepared calls may need other kernels.
+            topk::prepare_again(py);
+        }
+        previous
+    }
+}
+
+/// The message for an environment variable with an invalid value.
+#[derive(Clone)]
+pub(crate) struct BadVariable(String);
+
+impl From<BadVariable> for PyErr {
+    fn from(BadVariable(text): BadVariable) -> Self {
+        PyValueError::new_err(text)
+    }
+}
+
+/// For the callers without the GIL, which pass the library's errors on.
+impl From<BadVariable> for Error {
+    fn from(BadVariable(reason): BadVariable) -> Self {
+        Self::Unsupported { reason }
+    }
+}
+
+/// Implements the public function of the same name.
+#[pyfunction]
+pub(crate) fn set_cooperative_share(py: Python<'_>, share: Option<Object<'_>>) -> PyResult<Option<f64>> {
+    let encode = |share| {
+        let share = Argument::new("share", share).float()?;
+        encode_fraction(share)
+            .ok_or_else(|| PyValueError::new_err(format!("share is {share}: it must be from 0 to 1")))
+    };
+    Ok(SM_FRACTION.replace(py, share.map(encode).transpose()?).map(f64::from_bits))
+}
+
+/// Implements the public function of the same name.
+#[pyfunction]
+pub(crate) fn set_max_cluster_width(py: Python<'_>, width: Option<Object<'_>>) -> PyResult<Option<u64>> {
+    let encode = |width| {
+        let width = Argument::new("width", width).integer()?;
+        encode_width(width)
+            .ok_or_else(|| PyValueError::new_err(format!("width is {width}: it must be from 1 to 8")))
+    };
+    Ok(CLUSTER_WIDTH.replace(py, width.map(encode).transpose()?))
+}
