@@ -38,7 +38,7 @@ pub(crate) const fn max(a: u64, b: u64) -> u64 {
 /// A number whose highest bits depend on all of `number`'s.
 #[must_use]
 #[inline(always)]
-pub const fn scrambled(number: u32) -> u32 {
+pub const fn hash_u32(number: u32) -> u32 {
     let once = (number ^ number >> 16).wrapping_mul(0x9E37_79B1);
     (once ^ once >> 15).wrapping_mul(0x85EB_CA6B)
 }

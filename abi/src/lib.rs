@@ -37,7 +37,7 @@
 
 pub mod arch;
 mod arith;
-pub use arith::scrambled;
+pub use arith::hash_u32;
 pub mod key_order;
 pub mod layout;
 pub mod logits;

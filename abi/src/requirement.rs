@@ -44,7 +44,7 @@ pub enum OutputOrdering {
     SortedByIndex = 3,
 }
 
-macro_rules! words {
+macro_rules! impl_variant_names {
     ($type:ident: $count:literal { $($variant:ident => $word:literal),* $(,)? }) => {
         impl $type {
             /// All variants of this enum.
@@ -67,13 +67,13 @@ macro_rules! words {
     };
 }
 
-words!(Determinism: 3 { NotGuaranteed => "not_guaranteed", RunToRun => "run_to_run", GpuToGpu => "gpu_to_gpu" });
-words!(TieBreak: 3 {
+impl_variant_names!(Determinism: 3 { NotGuaranteed => "not_guaranteed", RunToRun => "run_to_run", GpuToGpu => "gpu_to_gpu" });
+impl_variant_names!(TieBreak: 3 {
     Unspecified => "unspecified",
     PreferSmallerIndex => "prefer_smaller_index",
     PreferLargerIndex => "prefer_larger_index",
 });
-words!(OutputOrdering: 4 {
+impl_variant_names!(OutputOrdering: 4 {
     Unsorted => "unsorted",
     Sorted => "sorted",
     StableSorted => "stable_sorted",
@@ -177,7 +177,7 @@ mod tests {
     use std::string::ToString;
     use std::vec::Vec;
 
-    fn all() -> Vec<Contract> {
+    fn all_contracts() -> Vec<Contract> {
         let mut contracts = Vec::new();
         for determinism in Determinism::ALL {
             for tie_break in TieBreak::ALL {
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn five_pairs_times_four_orderings_are_legal() {
-        let legal: Vec<_> = all().into_iter().filter(|contract| contract.is_legal()).collect();
+        let legal: Vec<_> = all_contracts().into_iter().filter(|contract| contract.is_legal()).collect();
         assert_eq!(legal.len(), 20);
         let pairs: Vec<_> = legal
             .iter()
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn only_the_weakest_pair_needs_no_deterministic_set() {
-        for contract in all().into_iter().filter(|contract| contract.is_legal()) {
+        for contract in all_contracts().into_iter().filter(|contract| contract.is_legal()) {
             let weakest = contract.determinism == Determinism::NotGuaranteed;
             assert_eq!(contract.needs_deterministic_set(), !weakest, "{contract}");
             assert_eq!(contract.effective_tie_break() == TieBreak::Unspecified, weakest, "{contract}");

@@ -47,7 +47,7 @@ impl SegmentRange {
 /// `value` cut to the declared upper bound of `source`; 0 for a negative value. At most 2^31 − 1 even where
 /// the bound is not.
 #[must_use]
-pub const fn cut_to_bound(source: &ScalarSource, value: i64) -> u32 {
+pub const fn clamp_to_bound(source: &ScalarSource, value: i64) -> u32 {
     let value = if value > source.max { source.max } else { value };
     if value < 0 {
         0
@@ -62,7 +62,7 @@ pub const fn cut_to_bound(source: &ScalarSource, value: i64) -> u32 {
 ///
 /// A stride of 0, which no valid call has, counts as 1.
 #[must_use]
-pub const fn keys_from(buffer_len: u64, first: u64, stride: u64) -> u64 {
+pub const fn keys_remaining(buffer_len: u64, first: u64, stride: u64) -> u64 {
     let elements = buffer_len.saturating_sub(first);
     // The common case without a 64-bit division, which costs a GPU about a hundred instructions.
     if stride <= 1 { elements } else { arith::div_ceil(elements, stride) }
@@ -77,8 +77,8 @@ pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, sta
     if start > 0 {
         first = first.saturating_add((start as u64).saturating_mul(stride));
     }
-    let size = cut_to_bound(&params.size, size) as u64;
-    range(first, stride, arith::min(size, keys_from(params.keys_len, first, stride)))
+    let size = clamp_to_bound(&params.size, size) as u64;
+    range_or_empty(first, stride, arith::min(size, keys_remaining(params.keys_len, first, stride)))
 }
 
 /// The keys of a segment of a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its begin and
@@ -86,12 +86,12 @@ pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, sta
 #[must_use]
 pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);
-    let keys = keys_from(params.keys_len, 0, stride);
+    let keys = keys_remaining(params.keys_len, 0, stride);
     let begin = arith::min(non_negative(begin), keys);
     let end = arith::min(non_negative(end), keys);
-    let len = arith::min(end.saturating_sub(begin), cut_to_bound(&params.size, i64::MAX) as u64);
+    let len = arith::min(end.saturating_sub(begin), clamp_to_bound(&params.size, i64::MAX) as u64);
     // In range: `begin` is at most `keys`, and the last key lies inside the buffer.
-    range(begin.wrapping_mul(stride), stride, len)
+    range_or_empty(begin.wrapping_mul(stride), stride, len)
 }
 
 /// The keys of segment `segment`, given what was read for it: `size` and `begin` for
@@ -112,16 +112,16 @@ pub const fn segment_range(
 
 /// The length of a segment's output row, given its k as read: k cut to its bound and the output pitch.
 ///
-/// Of these items, [`selected`] are keys of the segment; the rest are filled on request, else left alone.
+/// Of these items, [`selected_count`] are keys of the segment; the rest are filled on request, else left alone.
 #[must_use]
-pub const fn row_len(params: &KernelParams, k: i64) -> u32 {
-    let k = cut_to_bound(&params.k, k);
+pub const fn output_row_len(params: &KernelParams, k: i64) -> u32 {
+    let k = clamp_to_bound(&params.k, k);
     arith::min(k as u64, params.output_pitch) as u32
 }
 
 /// How many keys of a segment of `len` keys are selected into a row of `row_len` items.
 #[must_use]
-pub const fn selected(row_len: u32, len: u32) -> u32 {
+pub const fn selected_count(row_len: u32, len: u32) -> u32 {
     if row_len < len { row_len } else { len }
 }
 
@@ -129,7 +129,7 @@ const fn non_negative(value: i64) -> u64 {
     if value < 0 { 0 } else { value as u64 }
 }
 
-const fn range(first: u64, stride: u64, len: u64) -> SegmentRange {
+const fn range_or_empty(first: u64, stride: u64, len: u64) -> SegmentRange {
     if len == 0 {
         SegmentRange::EMPTY
     } else {

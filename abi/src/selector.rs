@@ -54,7 +54,7 @@ pub enum BackendOverride {
 /// Why no backend serves a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Unsupported {
+pub enum UnsupportedRequest {
     /// No backend takes segments longer than [`MAX_SEGMENT_SIZE`].
     SegmentTooLong {
         /// The upper bound of their length, in keys.
@@ -72,7 +72,7 @@ pub enum Unsupported {
     },
 }
 
-impl fmt::Display for Unsupported {
+impl fmt::Display for UnsupportedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const FIRST: ComputeCapability = ComputeCapability::FIRST_WITH_CLUSTERS;
         match *self {
@@ -91,7 +91,7 @@ impl fmt::Display for Unsupported {
     }
 }
 
-impl core::error::Error for Unsupported {}
+impl core::error::Error for UnsupportedRequest {}
 
 /// The backend for segments of up to `max_segment_size` keys on a GPU of compute capability `cc`:
 ///
@@ -110,22 +110,22 @@ impl core::error::Error for Unsupported {}
 /// # Errors
 ///
 /// If no backend serves the request there.
-pub const fn select(
+pub const fn select_backend(
     cc: ComputeCapability,
     max_segment_size: u64,
     backend: BackendOverride,
-) -> Result<Backend, Unsupported> {
+) -> Result<Backend, UnsupportedRequest> {
     let baseline_covers = max_segment_size <= BASELINE_MAX_SEGMENT_SIZE;
     if max_segment_size > MAX_SEGMENT_SIZE {
-        return Err(Unsupported::SegmentTooLong { max_segment_size });
+        return Err(UnsupportedRequest::SegmentTooLong { max_segment_size });
     }
     match backend {
         BackendOverride::Automatic | BackendOverride::ForceBaseline if baseline_covers => {
             Ok(Backend::Baseline)
         }
-        BackendOverride::ForceBaseline => Err(Unsupported::BaselineTooSmall { max_segment_size }),
+        BackendOverride::ForceBaseline => Err(UnsupportedRequest::BaselineTooSmall { max_segment_size }),
         BackendOverride::ForceCluster if !cc.cluster_capable() => {
-            Err(Unsupported::ForcedClusterNeedsClusters { cc })
+            Err(UnsupportedRequest::ForcedClusterNeedsClusters { cc })
         }
         BackendOverride::Automatic if !cc.cluster_capable() => Ok(Backend::Grid),
         BackendOverride::ForceGrid => Ok(Backend::Grid),
@@ -138,17 +138,17 @@ pub const fn select(
 /// # Errors
 ///
 /// The reason of the first GPU that does not.
-pub const fn select_all(
+pub const fn check_all_supported(
     ccs: &[ComputeCapability],
     max_segment_size: u64,
     backend: BackendOverride,
-) -> Result<(), Unsupported> {
+) -> Result<(), UnsupportedRequest> {
     if max_segment_size > MAX_SEGMENT_SIZE {
-        return Err(Unsupported::SegmentTooLong { max_segment_size });
+        return Err(UnsupportedRequest::SegmentTooLong { max_segment_size });
     }
     let mut rest = ccs;
     while let [cc, tail @ ..] = rest {
-        if let Err(reason) = select(*cc, max_segment_size, backend) {
+        if let Err(reason) = select_backend(*cc, max_segment_size, backend) {
             return Err(reason);
         }
         rest = tail;

@@ -15,7 +15,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::tuning::Table;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
-use cluster_topk_abi::plan::{Demand, DeviceLimits, plan_cluster};
+use cluster_topk_abi::plan::{DeviceLimits, Problem, plan_cluster_radix};
 use cluster_topk_abi::policy::ClusterPolicy;
 use criterion::Criterion;
 use emulated_driver::place;
@@ -65,11 +65,11 @@ fn arithmetic(criterion: &mut Criterion) {
         });
     });
     let limits = DeviceLimits::H200;
-    let demand = Demand::rows(KeyWidth::W32, 64, 131_072, 2048);
+    let demand = Problem::for_plain_rows(KeyWidth::W32, 64, 131_072, 2048);
     criterion.bench_function("search for a cluster", |bencher| {
         bencher.iter(|| {
-            plan_cluster(&policy, black_box(&demand), &limits, |shape| {
-                limits.multiprocessors / shape.cluster_width
+            plan_cluster_radix(&policy, black_box(&demand), &limits, |shape| {
+                limits.sm_count / shape.cluster_width
             })
         });
     });

@@ -107,7 +107,7 @@ pub const fn hash(mut x: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// As printed by `length_of` in `peers/keys.cuh`: both sides select from segments of the same lengths.
+    /// As printed by `length_index_and_deficit` in `peers/keys.cuh`: both sides select from segments of the same lengths.
     #[test]
     fn lengths_are_those_of_the_peers() {
         let shape: Shape = "f32,64,131072,64".parse().unwrap();

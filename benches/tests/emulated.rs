@@ -2,7 +2,7 @@
 #![cfg(unix)]
 
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner};
+use cluster_topk_abi::plan::{DeviceLimits, Planner, Problem};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use cluster_topk_benches::fit::Case;
 use cluster_topk_benches::results;
@@ -191,7 +191,7 @@ fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
     // The wide clusters of an H200 would take the emulator minutes.
     let capability = ComputeCapability::new(8, 0);
     let smem_per_block_optin_bytes = capability.limits().unwrap().smem_per_block_optin_bytes;
-    let limits = DeviceLimits { smem_per_block_optin_bytes, multiprocessors: 108, ..DeviceLimits::H200 };
+    let limits = DeviceLimits { smem_per_block_optin_bytes, sm_count: 108, ..DeviceLimits::H200 };
     let a100 = Planner { capability, limits, ..Planner::H200 };
 
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("random-calls.csv");
@@ -201,17 +201,15 @@ fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
     let cases = Case::all(&results::read(File::open(file).unwrap()).unwrap());
     for Case { demand, measured, .. } in &cases {
         let timed = BTreeSet::from_iter(measured.iter().map(|(variant, _)| variant.to_string()));
-        let listed = a100.variants(demand, Automatic).map(|choice| choice.variant.to_string());
+        let listed = a100.supported_variants(demand, Automatic).map(|choice| choice.variant.to_string());
         assert_eq!(timed, BTreeSet::from_iter(listed), "{demand:?}");
         assert_eq!(a100.choose(demand, Automatic, u64::MAX).unwrap().variant, measured[0].0, "{demand:?}");
     }
-    let count = |has: fn(&Demand) -> bool| cases.iter().filter(|case| has(&case.demand)).count();
-    let with_lengths = count(|demand| demand.lengths_vary);
+    let count = |has: fn(&Problem) -> bool| cases.iter().filter(|case| has(&case.demand)).count();
+    let with_lengths = count(|demand| demand.has_device_lengths);
     assert!(with_lengths > 0 && cases.len() == 5 + with_lengths / 2, "{cases:?}");
-    assert!(count(|demand| demand.by_magnitude) > 0 && count(|demand| demand.has_absent_keys) > 0);
-    assert!(
-        cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.options_in_other_launches)
-    );
+    assert!(count(|demand| demand.is_by_magnitude) > 0 && count(|demand| demand.has_absent_keys) > 0);
+    assert!(cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.uses_auxiliary_launches));
 }
 
 #[test]

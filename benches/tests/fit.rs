@@ -2,7 +2,7 @@
 //!
 //! These tests hold for any timings that the cost model can follow. What it chooses is in `abi/plans.txt`.
 
-use cluster_topk_abi::plan::{Costs, Demand, Model, Planner, Rule, Term};
+use cluster_topk_abi::plan::{Costs, Model, Planner, Problem, PruningRule, Term};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use cluster_topk_benches::fit::{
     Case, Coverage, ENOUGH_CALLS, ENOUGH_TIMINGS, FixedCalls, Slowdowns, Source, barred_by, cases, contests,
@@ -132,7 +132,7 @@ fn the_first_random_calls_serve_every_model() {
 fn a_run_begins_with_the_model_that_has_the_fewest_timings() {
     let reaches = |case: &Case, model| models_of(case).any(|one| one == model);
     let earlier = run_of(1, 60, Costs::H200);
-    for (seed, model) in zip(2.., [Model::KthOfGrid, Model::Network, Model::Subwarp]) {
+    for (seed, model) in zip(2.., [Model::GridKthKey, Model::Network, Model::Subwarp]) {
         let coverage = Coverage::of(earlier.iter().filter(|case| !reaches(case, model)));
         let fewest = Model::ALL.iter().copied().min_by_key(|&one| coverage.timings(one)).unwrap();
         let first = scheduled_calls(seed, MOST_KEYS, coverage).next().unwrap();
@@ -319,9 +319,9 @@ fn a_launch_that_a_rule_bars_is_in_no_contest() {
 fn a_rule_costs_the_time_of_the_choice_over_that_of_the_launch_which_it_bars() {
     let mut case = cases_of(WITH_A_BARRED_LAUNCH).remove(0);
     case.measured[1].0 = case.chosen(Costs::H200).unwrap();
-    for rule in Rule::ALL {
+    for rule in PruningRule::ALL {
         let costs = Vec::from_iter(barred_by(rule, &[&case], Costs::H200).iter().map(|one| one.slowdown()));
-        assert_eq!(costs, if rule == Rule::OnlyPrefills { &[3.0][..] } else { &[] }, "{rule:?}");
+        assert_eq!(costs, if rule == PruningRule::NotPrefillShaped { &[3.0][..] } else { &[] }, "{rule:?}");
     }
 }
 
@@ -331,7 +331,7 @@ fn a_rule_bars_each_launch_that_is_no_rival() {
     for case in run_of(1, 60, Costs::H200) {
         let rivals = Vec::from_iter(case.rivals().map(|(variant, _)| variant));
         for &(variant, _) in &case.measured {
-            let rule = Planner::H200.rule_against(variant, &case.demand);
+            let rule = Planner::H200.pruning_rule(variant, &case.demand);
             assert_eq!(rule.is_none(), rivals.contains(&variant), "{variant}: {case:?}");
         }
     }
@@ -423,7 +423,7 @@ fn measurements_can_be_repeated() {
         .map(|number| number as u64)
     };
     let shapes = Vec::from_iter(fixed_shapes().into_iter().map(numbers));
-    for Demand { num_segments, max_segment_size, max_k, key_width, .. } in
+    for Problem { num_segments, max_segment_size, max_k, key_width, .. } in
         cases.iter().map(|case| case.demand)
     {
         assert!(shapes.contains(&[num_segments, max_segment_size, max_k, key_width.bits().into()]));

@@ -149,7 +149,7 @@ impl<'m> Batch<'m> {
     }
 
     /// Returns whether a single sampler applies to all rows.
-    fn is_single(&self) -> bool {
+    fn is_single_block(&self) -> bool {
         self.ks.len() == 1
     }
 
@@ -157,7 +157,7 @@ impl<'m> Batch<'m> {
         &self,
         numbers: impl Input<'i, Elem = T, Memory = M>,
     ) -> Parameter<'i, T, M> {
-        if self.is_single() {
+        if self.is_single_block() {
             Deferred::new(numbers).into_parameter()
         } else {
             DeferredSequence::new(numbers).into_parameter()
@@ -177,7 +177,7 @@ impl<'m> Batch<'m> {
     ) -> Sampling<'i, 'o, K, M> {
         let ([seed, position], [temperature, min_p, top_p]) =
             (integers.map(|each| self.parameter(each)), floats.map(|each| self.parameter(each)));
-        let k = if self.is_single() {
+        let k = if self.is_single_block() {
             self.max_k.lower()
         } else {
             DeferredSequence::new(ks).bounds(1..=self.max_k.max(1)).lower()

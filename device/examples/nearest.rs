@@ -4,10 +4,10 @@
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_device::arch::global::Global;
-use cluster_topk_device::arch::thread::{self, WARP};
+use cluster_topk_device::arch::thread::{self, WARP_SIZE};
 use cluster_topk_device::arch::warp;
 use cluster_topk_device::primitives::ordered_key::KeyOrder;
-use cluster_topk_device::primitives::{strided, warps};
+use cluster_topk_device::primitives::{strided, warps_per_block};
 use cluster_topk_device::top_k::BlockTopK;
 
 /// The parameters of the kernel. Vectors are `f32`, one behind the other.
@@ -61,11 +61,11 @@ pub unsafe fn run<const THREADS: u32>(params: &NearestParams) {
         // A warp reads 32 vectors, one after the other, and each lane keeps the score of one.
         let own = first + thread::index();
         let mut score = 0.0;
-        for nth in 0..WARP {
+        for nth in 0..WARP_SIZE {
             let vector = own - thread::lane() + nth;
             let mut sum = 0.0;
             if vector < params.count {
-                for at in strided(thread::lane(), dimensions, WARP) {
+                for at in strided(thread::lane(), dimensions, WARP_SIZE) {
                     let (one, other) =
                         (vectors.load(of(vector) + u64::from(at)), queries.load(of(query) + u64::from(at)));
                     sum += f32::from_bits(one) * f32::from_bits(other);
@@ -78,7 +78,7 @@ pub unsafe fn run<const THREADS: u32>(params: &NearestParams) {
         let item = (own < params.count).then(|| (order.ordered(score.to_bits()), own));
         // SAFETY: as above.
         unsafe { best.insert(item) };
-        first += const { WARP * warps(THREADS) };
+        first += const { WARP_SIZE * warps_per_block(THREADS) };
     }
     // SAFETY: the launch's promise.
     let out = unsafe { Global::<u32>::new(params.out, u64::from(params.queries) * u64::from(params.k)) };
@@ -94,10 +94,10 @@ pub unsafe fn run<const THREADS: u32>(params: &NearestParams) {
 /// All 32 lanes call it together.
 #[inline(always)]
 unsafe fn sum_of_warp(mut sum: f32) -> f32 {
-    let mut lanes = WARP / 2;
+    let mut lanes = WARP_SIZE / 2;
     while lanes > 0 {
         // SAFETY: the caller's promise; the trip count is a constant.
-        sum += f32::from_bits(unsafe { warp::shuffle_xor(warp::ALL, sum.to_bits(), lanes) });
+        sum += f32::from_bits(unsafe { warp::shuffle_xor(warp::FULL_MASK, sum.to_bits(), lanes) });
         lanes /= 2;
     }
     sum

@@ -4,9 +4,9 @@
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
 use crate::apps::compact::{collect, kth, transpose, write_items};
-use crate::apps::{draw, join_lists, map_indices, pack_mask, place, route, shard_candidates};
+use crate::apps::{join_lists, map_indices, pack_mask, route, sampling, scatter_and_pack, shard_candidates};
 #[cfg(feature = "cluster")]
-use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
+use crate::select::cluster_radix::{self, DefaultTuning, LargeKTuning, RingTuning};
 use crate::select::{gather, network, warp};
 #[cfg(target_arch = "nvptx64")]
 use crate::select::{prefill, serving};
@@ -24,7 +24,7 @@ pub struct Kernel {
     /// The greatest number of threads of a block (`.maxntid`).
     pub max_threads: u32,
     /// How many blocks fit a multiprocessor at once, as far as registers go (`.minnctapersm`).
-    pub min_blocks: u32,
+    pub min_blocks_per_sm: u32,
     /// Whether it is a kernel of one of the planner's families, or a sort that follows these.
     pub selects_or_sorts: bool,
     /// Whether it needs sm_90. It is then compiled for sm_90, every other kernel for sm_80 alone.
@@ -70,7 +70,7 @@ macro_rules! kernels {
             entry: concat!($module, $suffix),
             module: $module,
             max_threads: $threads,
-            min_blocks: $blocks,
+            min_blocks_per_sm: $blocks,
             selects_or_sorts: kernels!(@selects_or_sorts $params),
             needs_cluster: kernels!(@is_cluster $target),
             has_options: kernels!(@has_options $form),
@@ -82,8 +82,8 @@ macro_rules! kernels {
     (@selects_or_sorts KernelParams) => { true };
     (@selects_or_sorts ServingParams) => { true };
     (@selects_or_sorts PrefillParams) => { true };
-    (@selects_or_sorts OrderParams) => { true };
-    (@selects_or_sorts GroupOrderParams) => { true };
+    (@selects_or_sorts SortParams) => { true };
+    (@selects_or_sorts GridSortParams) => { true };
     (@selects_or_sorts $params:ident) => { false };
     (@has_options options) => { true };
     (@has_options $form:ident) => { false };
@@ -95,7 +95,7 @@ macro_rules! kernels {
     (@is_prefill $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
-    (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::of_kernel!($name) }};
+    (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::kernel_parameter!($name) }};
     (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
@@ -126,7 +126,7 @@ macro_rules! kernels {
 }
 
 /// [`kernels`] with the lines of the table of tiles in front.
-macro_rules! tiles_and {
+macro_rules! kernels_with_tiles {
     ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
         $($bits:tt => $blocks:tt),+ $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*] $($others:tt)*) => {
         kernels! {
@@ -143,24 +143,24 @@ mod tiled {
     pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
 }
 
-cluster_topk_abi::with_tiles!(tiles_and! {
+cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "network" "", 128: network::run::<K>[KernelParams], 8 => 8, 16 => 8, 32 => 8;
     any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
-        8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
-    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048, false>[KernelParams],
+        8 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 16 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 32 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 64 => SAMPLED_CLUSTER_BLOCKS_PER_SM;
+    any "sampled_cooperative" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, false>[KernelParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
     // It writes its items as a plain kernel does, so it is compiled without the feature `options`.
-    any "sampled_cooperative_options" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048, true>[KernelParams],
+    any "sampled_cooperative_options" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, true>[KernelParams],
         16 => 1, 32 => 1;
 
     cluster "radix_resident" "", RADIX_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
-        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
-    cluster "radix_ring" "", RADIX_THREADS: cluster_radix::run::<K, Streaming<DefaultTuning>>[KernelParams],
-        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
-    cluster "radix_large_k" "", RADIX_THREADS: cluster_radix::run::<K, LargeK<DefaultTuning>>[KernelParams],
-        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
+        8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
+    cluster "radix_ring" "", RADIX_THREADS: cluster_radix::run::<K, RingTuning<DefaultTuning>>[KernelParams],
+        8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
+    cluster "radix_large_k" "", RADIX_THREADS: cluster_radix::run::<K, LargeKTuning<DefaultTuning>>[KernelParams],
+        8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
 
     // The threads of a block.
     any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
@@ -178,22 +178,22 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
     any "prefill" "_t256", 256: prefill::run::<K, 256, 8>[PrefillParams], 16 => 4, 32 => 4;
 
-    any "sort_block" "", 1024: sort::block::run::<K, { sort::items::<K>() }>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, { sort::items::<K>() }, GRID_THREADS, 2048>[GroupOrderParams],
+    any "sort_block" "", 1024: sort::block::run::<K, { sort::items_per_thread::<K>() }>[SortParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items_per_thread::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, { sort::items_per_thread::<K>() }, GRID_THREADS, 2048>[GridSortParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "sort_grid" "_small", GRID_THREADS: sort::grid::run::<K, { sort::FEW_ITEMS }, GRID_THREADS, 2048>[GroupOrderParams],
+    any "sort_grid" "_small", GRID_THREADS: sort::grid::run::<K, { sort::SMALL_ITEMS_PER_THREAD }, GRID_THREADS, 2048>[GridSortParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
 
     any "compact" "_collect", 256: collect::run::<K, 256>[CollectParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_collect_t32", 32: collect::run::<K, 32>[CollectParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
     any "compact" "_transpose", 256: transpose::run::<K>[TransposeParams], 8 => 6, 16 => 6, 32 => 6, 64 => 4;
-    any "compact" "_find_kth", 256: kth::find::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "compact" "_find_kth_t32", 32: kth::find::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
-    any "compact" "_count_kth", 256: kth::count::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "compact" "_count_kth_t32", 32: kth::count::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
-    any "compact" "_write", 256: write_items::run::<K, 256>[WriteParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "shard_candidates" "", 256: shard_candidates::run::<K, 256>[CandidateParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "compact" "_find_kth", 256: kth::find_kth_key::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "compact" "_find_kth_t32", 32: kth::find_kth_key::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
+    any "compact" "_count_kth", 256: kth::count_better_and_ties::<K, 256>[KthParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "compact" "_count_kth_t32", 32: kth::count_better_and_ties::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
+    any "compact" "_write", 256: write_items::run::<K, 256>[WriteItemsParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "shard_candidates" "", 256: shard_candidates::run::<K, 256>[ShardCandidateParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // The experts of a lane. Each kernel serves logits of any width.
     any "route" "x4", 128: route::by_warp::run::<4>[RouteParams], 32 => 10;
     any "route" "x8", 128: route::by_warp::run::<8>[RouteParams], 32 => 8;
@@ -202,27 +202,27 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "route" "x32", 128: route::by_warp::run::<32>[RouteParams], 32 => 3;
     any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
     any "route" "_by_block", 512: route::by_block::run[RouteParams], 32 => 2;
-    any "draw" "_sorted", 1024: draw::sorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
-    any "draw" "_unsorted", 1024: draw::unsorted::run::<K, false>[DrawParams], 16 => 1, 32 => 1;
-    any "draw" "_unsorted_ids", 1024: draw::unsorted::run::<K, true>[DrawParams], 16 => 1, 32 => 1;
-    any "draw" "_log_softmax", 1024: draw::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
-    any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
-    any "draw" "_short", 256: draw::short::draw::<K, false>[ShortDrawParams], 16 => 2, 32 => 2;
-    any "draw" "_short_ids", 256: draw::short::draw::<K, true>[ShortDrawParams], 16 => 2, 32 => 2;
-    any "draw" "_short_log_softmax", 256: draw::short::log_softmax::<K>[ShortLogSoftmaxParams], 16 => 2, 32 => 2;
-    any "draw" "_short_filter", 256: draw::short::filter::<K>[ShortFilterParams], 16 => 2, 32 => 2;
-    cluster "draw_cluster" "_unsorted", 1024: draw::unsorted::run::<K, false>[DrawParams], 16 => 1, 32 => 1;
-    cluster "draw_cluster" "_unsorted_ids", 1024: draw::unsorted::run::<K, true>[DrawParams], 16 => 1, 32 => 1;
-    cluster "draw_cluster" "_log_softmax", 1024: draw::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
-    cluster "draw_cluster" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
+    any "draw" "_sorted", 1024: sampling::sorted::run::<K>[SamplingParams], 16 => 1, 32 => 1;
+    any "draw" "_unsorted", 1024: sampling::unsorted::run::<K, false>[SamplingParams], 16 => 1, 32 => 1;
+    any "draw" "_unsorted_ids", 1024: sampling::unsorted::run::<K, true>[SamplingParams], 16 => 1, 32 => 1;
+    any "draw" "_log_softmax", 1024: sampling::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
+    any "draw" "_filter", 1024: sampling::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
+    any "draw" "_short", 256: sampling::short_rows::sample::<K, false>[TeamSamplingParams], 16 => 2, 32 => 2;
+    any "draw" "_short_ids", 256: sampling::short_rows::sample::<K, true>[TeamSamplingParams], 16 => 2, 32 => 2;
+    any "draw" "_short_log_softmax", 256: sampling::short_rows::log_softmax::<K>[TeamLogSoftmaxParams], 16 => 2, 32 => 2;
+    any "draw" "_short_filter", 256: sampling::short_rows::filter::<K>[TeamFilterParams], 16 => 2, 32 => 2;
+    cluster "draw_cluster" "_unsorted", 1024: sampling::unsorted::run::<K, false>[SamplingParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_unsorted_ids", 1024: sampling::unsorted::run::<K, true>[SamplingParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_log_softmax", 1024: sampling::log_softmax::run::<K>[LogSoftmaxParams], 16 => 1, 32 => 1;
+    cluster "draw_cluster" "_filter", 1024: sampling::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 3, 16 => 3, 32 => 3, 64 => 3;
-    any "join_lists" "_mark", 256: join_lists::mark[MarkParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "place" "_scatter", 256: place::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "place" "_count", 256: place::count[CountParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "place" "_list", 1024: place::list[PackParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "place" "_pack", 256: place::pack::<K, 256>[PackParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "join_lists" "_mark", 256: join_lists::write_id_mask[IdMaskParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "place" "_scatter", 256: scatter_and_pack::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "place" "_count", 256: scatter_and_pack::count_items[CountItemsParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "place" "_list", 1024: scatter_and_pack::write_offsets_and_list[PackParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "place" "_pack", 256: scatter_and_pack::pack::<K, 256>[PackParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
-    any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;
+    any "map_indices" "", 256: map_indices::run::<256>[MapIndicesParams], 32 => 4;
     // Nor does this one.
     any "pack_mask" "", 256: pack_mask::run[PackMaskParams], 32 => 6;
 });

@@ -13,7 +13,7 @@ use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
 use crate::table::{Mask, PageTable, Stated};
 use cluster_topk_abi::key_order::{KeyKind, Magnitude};
-use cluster_topk_abi::params::{RouterRule, RouterShape};
+use cluster_topk_abi::params::{RouterConfig, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// The buffers and numbers of a request.
@@ -345,7 +345,7 @@ pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) bias: Option<M::View<'i, f32>>,
     pub(crate) experts: M::ViewMut<'o, u32>,
     pub(crate) weights: M::ViewMut<'o, f32>,
-    pub(crate) rule: RouterRule,
+    pub(crate) rule: RouterConfig,
     /// Its first number is that of the tokens before the padding.
     pub(crate) unpadded: Option<IntView<'i, M>>,
     /// Not 0 for each token that is padding.

@@ -1,7 +1,7 @@
 //! The types that logits may have.
 
 use crate::key::{Key, KeyType};
-use cluster_topk_abi::logits::widened;
+use cluster_topk_abi::logits::logit_from_bits;
 use half::slice::HalfFloatSliceExt;
 use half::{bf16, f16};
 
@@ -34,7 +34,7 @@ pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
         // That of `half` is not compiled for the caller's vector unit.
         KeyType::BF16 => {
             for (to, &bits) in to.iter_mut().zip(bytemuck::cast_slice::<_, u16>(logits)) {
-                *to = widened(bits.into(), 2, true);
+                *to = logit_from_bits(bits.into(), 2, true);
             }
         }
         _ => to.copy_from_slice(bytemuck::cast_slice(logits)),

@@ -61,7 +61,7 @@ use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::plan::Plan;
 use crate::requirement::{Contract, Requirements};
 use crate::validate::{long_enough, pitched_rows};
-use cluster_topk_abi::params::{RouterRule, RouterShape, Scaling, Scoring};
+use cluster_topk_abi::params::{RouterConfig, RouterShape, Scaling, Scoring};
 
 /// The function that converts router logits to scores. It is computed in `f32`.
 ///
@@ -122,7 +122,13 @@ impl GroupedRouter {
         experts_out: impl Output<'o, Elem = u32, Memory = M>,
         weights_out: impl Output<'o, Elem = f32, Memory = M>,
     ) -> Routing<'i, 'o, M> {
-        self.routing(scores, tokens, Scoring::Given, experts_out.into_view_mut(), weights_out.into_view_mut())
+        self.routing(
+            scores,
+            tokens,
+            Scoring::Precomputed,
+            experts_out.into_view_mut(),
+            weights_out.into_view_mut(),
+        )
     }
 
     /// Selects the experts for `tokens` tokens from the router's logits.
@@ -157,7 +163,7 @@ impl GroupedRouter {
             Activation::Softmax => Scoring::Softmax,
             Activation::Sigmoid => Scoring::Sigmoid,
             Activation::SqrtSoftplus => Scoring::SqrtSoftplus,
-            Activation::Identity => Scoring::Given,
+            Activation::Identity => Scoring::Precomputed,
         };
         let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
         self.routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
@@ -172,12 +178,12 @@ impl GroupedRouter {
         weights: M::ViewMut<'o, f32>,
     ) -> Routing<'i, 'o, M> {
         let (scores, score_type) = (M::bytes::<K>(scores.into_view()), K::TYPE);
-        let rule = RouterRule {
+        let rule = RouterConfig {
             scale: 1.0,
             scaling: Scaling::None,
             scoring,
-            is_by_best: false,
-            is_by_logits: false,
+            scores_groups_by_max: false,
+            selects_by_logits: false,
         };
         Routing {
             router: self,
@@ -209,10 +215,10 @@ impl GroupedRouter {
         if !experts.is_multiple_of(groups) {
             return Err(Error::UnequalGroups { experts, groups });
         }
-        let best_groups = within(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
-        let most = (experts / groups * best_groups).min(RouterShape::MAX_K);
+        let selected_groups = within(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
+        let most = (experts / groups * selected_groups).min(RouterShape::MAX_K);
         let k = within(ArgumentName::K, self.k, 0, most)?;
-        Ok(RouterShape { experts, groups, best_groups, k }.simplified())
+        Ok(RouterShape { experts, groups, selected_groups, k }.simplified())
     }
 }
 
@@ -226,7 +232,7 @@ pub struct Routing<'i, 'o, M: Memory> {
     bias: Option<M::View<'i, f32>>,
     experts: M::ViewMut<'o, u32>,
     weights: M::ViewMut<'o, f32>,
-    rule: RouterRule,
+    rule: RouterConfig,
     unpadded: Option<IntView<'i, M>>,
     padding: Option<M::View<'i, u8>>,
     pitch: Option<usize>,
@@ -254,19 +260,19 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Weights that add up to exactly 0, such as those for logits of −∞, are left unchanged. Weights with any
     /// other finite sum are normalised, even if the scores are too small to be represented in `f32`.
     pub fn weight_sum(self, sum: f32) -> Self {
-        Self { rule: RouterRule { scale: sum, scaling: Scaling::Sum, ..self.rule }, ..self }
+        Self { rule: RouterConfig { scale: sum, scaling: Scaling::Normalize, ..self.rule }, ..self }
     }
 
     /// Multiplies the weights by `factor`, without normalising them.
     ///
     /// If you call both this method and [`weight_sum`](Self::weight_sum), only the last call takes effect.
     pub fn weight_factor(self, factor: f32) -> Self {
-        Self { rule: RouterRule { scale: factor, scaling: Scaling::Factor, ..self.rule }, ..self }
+        Self { rule: RouterConfig { scale: factor, scaling: Scaling::Multiply, ..self.rule }, ..self }
     }
 
     /// Sets how the score of a group is computed.
     pub fn group_score(self, score: GroupScore) -> Self {
-        Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
+        Self { rule: RouterConfig { scores_groups_by_max: score == GroupScore::Best, ..self.rule }, ..self }
     }
 
     /// Selects groups and experts by their logits, and applies the activation only to the selected experts.
@@ -287,7 +293,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn select_by_logits(self) -> Self {
-        Self { rule: RouterRule { is_by_logits: true, ..self.rule }, ..self }
+        Self { rule: RouterConfig { selects_by_logits: true, ..self.rule }, ..self }
     }
 
     /// Routes only the first `count[0]` tokens, and treats the remaining tokens as padding.

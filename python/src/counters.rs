@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 /// Counters are made only outside a capture: each call there refills a stock of so many.
-const SPARE: usize = 5;
+const DISCARD_BINS: usize = 5;
 
 /// A stream, and the number of its capture if there is one.
 type Place = (usize, Option<u64>);
@@ -46,7 +46,7 @@ pub(crate) fn counting(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, 
         let OfDevice { used, spare } = all.entry(device).or_default();
         let place = (stream, capture.map(|capture| capture.id));
         let is_new = !used.contains_key(&place);
-        while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
+        while capture.is_none() && spare.len() < DISCARD_BINS + usize::from(is_new) {
             // The framework's cache may hold all memory.
             let Ok(counters) = Counters::new(gpu) else { break };
             spare.push(counters);

@@ -121,7 +121,7 @@ impl<'py> Import<'py> {
 }
 
 /// An array with the memory that the engine uses for it.
-pub(crate) struct Held<'py> {
+pub(crate) struct RegisterItem<'py> {
     pub(crate) array: Array<'py>,
     pub(crate) buffer: Buffer,
 }
@@ -283,7 +283,7 @@ impl<'py> Framework<'py> {
         shape: &[usize],
         dtype: KeyType,
         value: Option<&Bound<'py, PyAny>>,
-    ) -> PyResult<Held<'py>> {
+    ) -> PyResult<RegisterItem<'py>> {
         let py = self.py();
         let lengths = PyTuple::new(py, shape)?;
         let new = match (value, self.device, &self.import.export) {
@@ -301,7 +301,7 @@ impl<'py> Framework<'py> {
     }
 
     /// A contiguous copy.
-    pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<Held<'py>> {
+    pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<RegisterItem<'py>> {
         let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
         self.made(copy, &array.shape, array.dtype)
     }
@@ -312,9 +312,9 @@ impl<'py> Framework<'py> {
     }
 
     /// The array if it is contiguous, else a copy.
-    pub(crate) fn contiguous(&self, array: Array<'py>) -> PyResult<Held<'py>> {
+    pub(crate) fn contiguous(&self, array: Array<'py>) -> PyResult<RegisterItem<'py>> {
         match array.contiguous {
-            Some(buffer) => Ok(Held { array, buffer }),
+            Some(buffer) => Ok(RegisterItem { array, buffer }),
             None => self.copy(&array),
         }
     }
@@ -352,10 +352,10 @@ impl<'py> Framework<'py> {
 
     /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
     /// does.
-    fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<Held<'py>> {
+    fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<RegisterItem<'py>> {
         let array = self.output(NEW, object, shape, &[dtype])?;
         let buffer =
             array.contiguous.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;
-        Ok(Held { array, buffer })
+        Ok(RegisterItem { array, buffer })
     }
 }

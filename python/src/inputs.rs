@@ -5,7 +5,7 @@ use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{self, with_type};
-use crate::framework::{Framework, Held};
+use crate::framework::{Framework, RegisterItem};
 use cluster_topk::args::{Argument as _, DeferredSequence, LIMIT, Lowered};
 use cluster_topk::{KeyType, Mask, PageTable, filled};
 use pyo3::exceptions::PyValueError;
@@ -44,7 +44,7 @@ impl Elements {
     };
     /// Places in an array. Each further type would be compiled for each type of key, but uint64 would wrap
     /// around in a conversion.
-    pub(crate) const PLACES: Self =
+    pub(crate) const LIST_CAPACITY: Self =
         Self { read: &[KeyType::I64, KeyType::I32, KeyType::U64], ..Self::INTEGERS };
     pub(crate) const INDICES: Self = Self { given: dtype::INDICES, ..Self::INTEGERS };
     pub(crate) const FLOAT32: Self = Self { given: &KeyType::ALL, read: &[KeyType::F32], to: KeyType::F32 };
@@ -232,7 +232,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
     }
 
     pub(crate) fn contiguous(&mut self, array: Array<'py>) -> PyResult<Buffer> {
-        let Held { array, buffer } = self.framework.contiguous(array)?;
+        let RegisterItem { array, buffer } = self.framework.contiguous(array)?;
         self.keep(array);
         Ok(buffer)
     }

@@ -3,7 +3,7 @@
 use crate::argument::Object;
 use crate::array::Array;
 use crate::buffer::Buffer;
-use crate::framework::{Framework, Held};
+use crate::framework::{Framework, RegisterItem};
 use crate::inputs::Inputs;
 use cluster_topk::KeyType;
 use pyo3::exceptions::PyValueError;
@@ -81,7 +81,7 @@ impl<'py> Outcome<'py> {
         let framework = inputs.framework;
         let array = match target {
             Target::New if moved.is_none() && among.is_none() => {
-                let Held { array, buffer } = framework.allocate(shape, dtype, ahead)?;
+                let RegisterItem { array, buffer } = framework.allocate(shape, dtype, ahead)?;
                 return Ok(Self { array, buffer, temporary: None });
             }
             Target::New => framework.allocate(shape, dtype, None)?.array,

@@ -38,7 +38,7 @@ pub trait KeyBits: sealed::Sealed + Copy + Ord + Hash + Debug + Send + Sync + 's
     fn to_u64(self) -> u64;
 }
 
-macro_rules! key_bits {
+macro_rules! impl_key_bits {
     ($($unsigned:ident => $width:ident;)*) => {$(
         impl KeyBits for $unsigned {
             const WIDTH: KeyWidth = KeyWidth::$width;
@@ -74,7 +74,7 @@ macro_rules! key_bits {
     )*};
 }
 
-key_bits! {
+impl_key_bits! {
     u8 => W8;
     u16 => W16;
     u32 => W32;

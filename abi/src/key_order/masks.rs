@@ -13,7 +13,7 @@ pub struct KeyMasks<U> {
     pub negative_zero: U,
 }
 
-macro_rules! masks_of_width {
+macro_rules! impl_key_masks {
     ($($unsigned:ident, $signed:ident;)*) => {$(
         impl KeyMasks<$unsigned> {
             /// The low bits of 64-bit masks.
@@ -47,7 +47,7 @@ macro_rules! masks_of_width {
     )*};
 }
 
-masks_of_width! {
+impl_key_masks! {
     u8, i8;
     u16, i16;
     u32, i32;

@@ -51,15 +51,16 @@ impl FixedRegion {
             None => 0,
         };
         let barriers = 0;
-        let state = after(barriers, policy.pipeline_stages.saturating_mul(16));
-        let histogram = after(state, Self::STATE_BYTES);
-        let head_edge = after(histogram, buckets.saturating_add(Self::DISCARD_BINS).saturating_mul(4));
-        let tail_edge = after(head_edge, policy.load_align_bytes);
-        let scan = after(tail_edge, policy.load_align_bytes);
-        let candidate_indices = after(scan, (policy.threads_per_block >> 5).saturating_mul(8));
-        let candidate_keys = after(candidate_indices, policy.list_capacity.saturating_mul(4));
-        let scratch = after(candidate_keys, policy.list_capacity.saturating_mul(width.bytes()));
-        let bytes = after(scratch, scratch_bytes);
+        let state = next_aligned_offset(barriers, policy.pipeline_stages.saturating_mul(16));
+        let histogram = next_aligned_offset(state, Self::STATE_BYTES);
+        let head_edge =
+            next_aligned_offset(histogram, buckets.saturating_add(Self::DISCARD_BINS).saturating_mul(4));
+        let tail_edge = next_aligned_offset(head_edge, policy.load_align_bytes);
+        let scan = next_aligned_offset(tail_edge, policy.load_align_bytes);
+        let candidate_indices = next_aligned_offset(scan, (policy.threads_per_block >> 5).saturating_mul(8));
+        let candidate_keys = next_aligned_offset(candidate_indices, policy.list_capacity.saturating_mul(4));
+        let scratch = next_aligned_offset(candidate_keys, policy.list_capacity.saturating_mul(width.bytes()));
+        let bytes = next_aligned_offset(scratch, scratch_bytes);
         Self {
             barriers,
             state,
@@ -76,6 +77,6 @@ impl FixedRegion {
 }
 
 /// The first multiple of 16 that is at least `size` bytes after `offset`.
-const fn after(offset: u32, size: u32) -> u32 {
+const fn next_aligned_offset(offset: u32, size: u32) -> u32 {
     offset.saturating_add(size).saturating_add(15) & !15
 }

@@ -1,7 +1,7 @@
 //! Calls in which not every key may be selected: the eligible keys are collected first, another call selects
 //! from the collected keys, and a last kernel writes the items.
 
-use super::{Axis, KernelParams, TableRows};
+use super::{AxisStrides, KernelParams, TableRows};
 use crate::key_order::Magnitude;
 
 /// Which keys of a segment may be selected.
@@ -17,34 +17,41 @@ pub struct Eligibility {
     /// Its rows. A segment whose row is negative has no mask.
     pub rows: TableRows,
     /// Words of a row. Keys beyond them may not be selected.
-    pub words: u32,
+    pub words_per_row: u32,
     /// The number of keys at the front of a segment that are always selected.
-    pub first: u32,
+    pub forced_first: u32,
     /// The same at its end.
-    pub last: u32,
+    pub forced_last: u32,
     /// Zero.
     pub reserved: u32,
 }
 
 impl Eligibility {
     /// Every key may be selected.
-    pub const ALL: Self = Self { mask: 0, rows: TableRows::SHARED, words: 0, first: 0, last: 0, reserved: 0 };
+    pub const ALL: Self = Self {
+        mask: 0,
+        rows: TableRows::SHARED,
+        words_per_row: 0,
+        forced_first: 0,
+        forced_last: 0,
+        reserved: 0,
+    };
 
     /// How many keys at the front and at the end of a segment of `len` keys are always selected. Together at
     /// most `len`.
     #[must_use]
     #[inline(always)]
-    pub const fn ends(self, len: u32) -> (u32, u32) {
-        let first = if self.first < len { self.first } else { len };
+    pub const fn forced_counts(self, len: u32) -> (u32, u32) {
+        let first = if self.forced_first < len { self.forced_first } else { len };
         let left = len - first;
-        (first, if self.last < left { self.last } else { left })
+        (first, if self.forced_last < left { self.forced_last } else { left })
     }
 
     /// The bits of the mask's word `word`, as `bits` has them, that stand for keys from `first` on and below
     /// `end`.
     #[must_use]
     #[inline(always)]
-    pub const fn within(bits: u32, word: u32, first: u32, end: u32) -> u32 {
+    pub const fn clip_mask_word(bits: u32, word: u32, first: u32, end: u32) -> u32 {
         let start = word << 5;
         let (before, through) = (first.saturating_sub(start), end.saturating_sub(start));
         let from_first = if before < 32 { u32::MAX << before } else { 0 };
@@ -55,10 +62,10 @@ impl Eligibility {
 
 /// Where the eligible keys of all segments are collected. 40 bytes.
 ///
-/// Keys are [rewritten](super::Rewrite) if the call asks for it, and stay in the order of their indices.
+/// Keys are [rewritten](super::KeyRewrite) if the call asks for it, and stay in the order of their indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
-pub struct Collected {
+pub struct CollectedKeys {
     /// Device address of the keys.
     pub keys: u64,
     /// Device address of their indices, a `u32` beside each key; 0 if each key lies at its index.
@@ -75,9 +82,9 @@ pub struct Collected {
     pub pitch: u64,
 }
 
-impl Collected {
+impl CollectedKeys {
     /// Nothing is collected: the other call has selected from the keys themselves.
-    pub const NOTHING: Self = Self { keys: 0, indices: 0, spans: 0, ks: 0, pitch: 0 };
+    pub const NONE: Self = Self { keys: 0, indices: 0, spans: 0, ks: 0, pitch: 0 };
 }
 
 /// Parameters of the kernel `collect`, which compacts the eligible keys.
@@ -87,9 +94,9 @@ pub struct CollectParams {
     /// The call.
     pub call: KernelParams,
     /// How its segments lie, if along an axis.
-    pub axis: Axis,
+    pub axis: AxisStrides,
     /// Where they go.
-    pub to: Collected,
+    pub destination: CollectedKeys,
     /// What becomes of each key before it is rewritten.
     pub magnitude: Magnitude,
     /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0
@@ -98,19 +105,19 @@ pub struct CollectParams {
     /// Blocks for each segment, at least 1. Each takes a part of the segment.
     pub blocks_per_segment: u32,
     /// 1 if the launch only writes the counts, else 0.
-    pub only_counts: u32,
+    pub is_count_only: u32,
 }
 
 /// Parameters of the kernel `write_items`, which writes the items that another call has selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
-pub struct WriteParams {
+pub struct WriteItemsParams {
     /// The call.
     pub call: KernelParams,
     /// How its segments lie, if along an axis.
-    pub axis: Axis,
+    pub axis: AxisStrides,
     /// Where they were collected.
-    pub from: Collected,
+    pub collected: CollectedKeys,
     /// Device address of the selected items' places among the collected keys of their segment, a `u32` each.
     pub selected: u64,
     /// Items from a segment's row there to the next.
@@ -119,23 +126,23 @@ pub struct WriteParams {
     pub threads_log2: u32,
     /// Neighbouring threads take so many neighbouring segments: two to this power. Along an axis the items
     /// of these lie side by side.
-    pub side_by_side_log2: u32,
+    pub interleaved_segments_log2: u32,
     /// What becomes of each key before it is sorted.
     pub magnitude: Magnitude,
     /// 1 if no launch has selected, and each block sorts its segments itself. A segment then has at most two
     /// keys for each of its threads, and those side by side are all of a block.
-    pub sorts: u32,
+    pub sorts_in_block: u32,
     /// Zero.
     pub reserved: u32,
 }
 
-impl WriteParams {
+impl WriteItemsParams {
     /// Threads of a block.
     pub const THREADS: u32 = 256;
-    /// The places for keys in a block that [`sorts`](Self::sorts).
-    pub const SORTED_PLACES: u32 = 2 * Self::THREADS;
+    /// The places for keys in a block that [`sorts_in_block`](Self::sorts_in_block).
+    pub const SORT_SLOTS: u32 = 2 * Self::THREADS;
     /// Its dynamic shared memory: a `u64` for each place, and behind these a `u16` for each.
-    pub const SORTING_BYTES: u32 = 10 * Self::SORTED_PLACES;
+    pub const SORT_SHARED_BYTES: u32 = 10 * Self::SORT_SLOTS;
 }
 
 #[cfg(test)]
@@ -147,16 +154,18 @@ mod tests {
         for (word, first, end) in
             (0..3).flat_map(|w| (0..70).flat_map(move |f| (0..99).map(move |e| (w, f, e))))
         {
-            let found = Eligibility::within(u32::MAX, word, first, end);
+            let found = Eligibility::clip_mask_word(u32::MAX, word, first, end);
             let expected = (0..32).filter(|bit| (first..end).contains(&(32 * word + bit)));
             assert_eq!(found, expected.fold(0, |bits, bit| bits | 1 << bit), "{word} {first} {end}");
         }
-        assert_eq!(Eligibility::within(0b1010, 0, 2, 9), 0b1000);
+        assert_eq!(Eligibility::clip_mask_word(0b1010, 0, 2, 9), 0b1000);
     }
 
     #[test]
     fn ends_share_the_keys() {
-        let of = |first, last, len| Eligibility { first, last, ..Eligibility::ALL }.ends(len);
+        let of = |first, forced_last, len| {
+            Eligibility { forced_first: first, forced_last, ..Eligibility::ALL }.forced_counts(len)
+        };
         assert_eq!([of(2, 3, 9), of(2, 3, 4), of(2, 3, 1), of(2, 3, 0)], [(2, 3), (2, 2), (1, 0), (0, 0)]);
         assert_eq!(of(u32::MAX, u32::MAX, 7), (7, 0));
     }

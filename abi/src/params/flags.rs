@@ -26,17 +26,17 @@ bitflags! {
         /// The host knows every size and k and has checked them: the segments are strided rows that lie
         /// within the key buffer, all of the immediate size, and the immediate k is at most the output pitch.
         /// Nothing is left to [sanitize](crate::sanitize).
-        const CHECKED = 1 << 7;
+        const HOST_CHECKED = 1 << 7;
         /// The same but for the sizes, a sequence of 32-bit integers: a row of the greatest size lies within the key buffer.
-        const PADDED = 1 << 8;
+        const PADDED_ROWS = 1 << 8;
         /// Items are written by ascending index. Not together with `SORTED`; of the plain selecting kernels only the network heeds it.
         const BY_INDEX = 1 << 9;
         /// The selecting kernel serves the [options](super::Options).
-        const OPTIONS = 1 << 10;
+        const FUSED_OPTIONS = 1 << 10;
         /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
-        const ENDS = 1 << 11;
+        const LENGTHS_ARE_ENDS = 1 << 11;
         /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the network, the grid and
-        /// the serving kernel are told so, the last by its [`WordOrder`](super::WordOrder).
+        /// the serving kernel are told so, the last by its [`WordKeyOrder`](super::WordKeyOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }
@@ -44,7 +44,7 @@ bitflags! {
 impl Flags {
     /// The flags of a contract and a direction; those on the output are left clear.
     #[must_use]
-    pub const fn of(contract: Contract, direction: Direction) -> Self {
+    pub const fn from_contract(contract: Contract, direction: Direction) -> Self {
         let mut flags = Self::empty();
         if matches!(direction, Direction::Largest) {
             flags = flags.union(Self::LARGEST);

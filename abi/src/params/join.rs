@@ -8,16 +8,16 @@ use super::{Eligibility, ScalarSource, ScalarType};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinParams {
-    /// Device address of the keys that come before all lists: `held` for each query.
-    pub held_keys: u64,
+    /// Device address of the keys that come before all lists: `prior_len` for each query.
+    pub prior_keys: u64,
     /// Device address of their ids, as many `i64`.
-    pub held_ids: u64,
-    /// Device address of the lists' keys, of shape [`parts`, `queries`, `length`].
+    pub prior_ids: u64,
+    /// Device address of the lists' keys, of shape [`list_count`, `queries`, `length`].
     pub keys: u64,
     /// Device address of their ids, as many of `id_type`.
     pub ids: u64,
     /// The id of an empty place in these lists.
-    pub no_id: i64,
+    pub empty_id: i64,
     /// Device address of `table_len` `i64` for each query, in which the lists' ids are looked up; 0 if they
     /// are not.
     pub table: u64,
@@ -27,7 +27,7 @@ pub struct JoinParams {
     pub table_pitch: u64,
     /// Without a table: what is added to the ids of each part.
     pub offsets: ScalarSource,
-    /// Device address of the rows' keys: `held` + `parts` × `length` for each query, which is at most 2^31 −
+    /// Device address of the rows' keys: `prior_len` + `list_count` × `length` for each query, which is at most 2^31 −
     /// 1.
     pub row_keys: u64,
     /// Device address of their ids, as many `i64`.
@@ -38,14 +38,14 @@ pub struct JoinParams {
     pub span_lengths: u64,
     /// How the places are divided among threads.
     pub teams: JoinTeams,
-    /// See `held_keys`.
-    pub held: u32,
+    /// See `prior_keys`.
+    pub prior_len: u32,
     /// See `keys`.
-    pub parts: u32,
+    pub list_count: u32,
     /// See `keys`.
     pub queries: u32,
     /// See `keys`.
-    pub length: u32,
+    pub list_len: u32,
     /// See `ids`.
     pub id_type: ScalarType,
     /// 1 in the second launch, else 0.
@@ -72,48 +72,48 @@ pub struct JoinTeams {
     /// The spans of a query, at least 1.
     pub spans: u32,
     /// The places of a span. The last one may have fewer.
-    pub span_places: u32,
+    pub slots_per_span: u32,
     /// The places that a thread takes at a time: 1 or
-    /// [`MOST_PLACES_OF_THREAD`](Self::MOST_PLACES_OF_THREAD).
-    pub places_of_thread: u32,
+    /// [`MAX_SLOTS_PER_THREAD`](Self::MAX_SLOTS_PER_THREAD).
+    pub slots_per_thread: u32,
 }
 
 impl JoinTeams {
     /// The loads of so many places are in flight together.
-    pub const MOST_PLACES_OF_THREAD: u32 = 4;
+    pub const MAX_SLOTS_PER_THREAD: u32 = 4;
     /// The places that a block takes at a time.
-    const TILE: u32 = Self::MOST_PLACES_OF_THREAD * JoinParams::THREADS;
+    const TILE_SLOTS: u32 = Self::MAX_SLOTS_PER_THREAD * JoinParams::THREADS;
     /// A block takes about as long for a further tile as a second launch does.
-    const MOST_UNDIVIDED_TILES: u32 = 2;
+    const MAX_SINGLE_SPAN_TILES: u32 = 2;
     /// The blocks that the kernel's registers allow a multiprocessor.
-    const RESIDENT_BLOCKS: u32 = 3;
+    const MAX_BLOCKS_PER_SM: u32 = 3;
 
     /// Those for `queries` queries of so many `places`: as many spans as the device runs at once.
     #[must_use]
-    pub fn of(queries: u32, places: u32, multiprocessors: u32) -> Self {
-        let at_once = Self::RESIDENT_BLOCKS * multiprocessors;
+    pub fn new(queries: u32, places: u32, multiprocessors: u32) -> Self {
+        let at_once = Self::MAX_BLOCKS_PER_SM * multiprocessors;
         // A thread for each place is done soonest, as long as all threads run at once.
-        let thin = Self::undivided(places, 1);
+        let thin = Self::with_single_span(places, 1);
         if places <= JoinParams::THREADS && thin.blocks(queries) <= at_once {
             return thin;
         }
-        let whole = Self::undivided(places, Self::MOST_PLACES_OF_THREAD);
-        let (tiles, most_spans) = (places.div_ceil(Self::TILE), at_once / queries.max(1));
-        if tiles <= Self::MOST_UNDIVIDED_TILES || most_spans <= 1 {
+        let whole = Self::with_single_span(places, Self::MAX_SLOTS_PER_THREAD);
+        let (tiles, most_spans) = (places.div_ceil(Self::TILE_SLOTS), at_once / queries.max(1));
+        if tiles <= Self::MAX_SINGLE_SPAN_TILES || most_spans <= 1 {
             return whole;
         }
-        let span_places = tiles.div_ceil(most_spans) * Self::TILE;
-        Self { spans: places.div_ceil(span_places), span_places, ..whole }
+        let slots_per_span = tiles.div_ceil(most_spans) * Self::TILE_SLOTS;
+        Self { spans: places.div_ceil(slots_per_span), slots_per_span, ..whole }
     }
 
     /// A team for each query.
-    fn undivided(places: u32, places_of_thread: u32) -> Self {
-        let threads = places.div_ceil(places_of_thread).clamp(1, JoinParams::THREADS);
+    fn with_single_span(places: u32, slots_per_thread: u32) -> Self {
+        let threads = places.div_ceil(slots_per_thread).clamp(1, JoinParams::THREADS);
         Self {
             threads_log2: threads.next_power_of_two().ilog2(),
             spans: 1,
-            span_places: places,
-            places_of_thread,
+            slots_per_span: places,
+            slots_per_thread,
         }
     }
 
@@ -129,15 +129,15 @@ impl JoinTeams {
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
-pub struct MarkParams {
+pub struct IdMaskParams {
     /// Device address of the ids: `length` `i64` for each row.
     pub ids: u64,
     /// Elements from those of a row to the next one's.
     pub id_pitch: u64,
     /// The mask that the chunk has already.
-    pub given: Eligibility,
+    pub input_mask: Eligibility,
     /// Device address of the new mask: `length` / 32 words for each row, rounded up.
-    pub words: u64,
+    pub mask_out: u64,
     /// The number of rows.
     pub rows: u32,
     /// The keys of one.
@@ -155,8 +155,8 @@ mod tests {
     #[test]
     fn teams_fit_their_queries() {
         let of = |queries, places| {
-            let teams = JoinTeams::of(queries, places, 132);
-            (1 << teams.threads_log2, teams.spans, teams.span_places, teams.blocks(queries))
+            let teams = JoinTeams::new(queries, places, 132);
+            (1 << teams.threads_log2, teams.spans, teams.slots_per_span, teams.blocks(queries))
         };
         assert_eq!(of(3, 0), (1, 1, 0, 1));
         assert_eq!(of(64, 8), (8, 1, 8, 2));

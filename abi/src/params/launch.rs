@@ -9,20 +9,20 @@ pub struct LaunchParams {
     /// Blocks that are launched for a group, at least 1. Fewer may run at the same time and take part.
     pub members: u32,
     /// Candidates that the list of a block has room for.
-    pub candidates: u32,
+    pub candidate_capacity: u32,
     /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
     /// if it does neither.
-    pub listed: u32,
+    pub list_capacity: u32,
     /// Threads of a block, for the sorting kernels, which are compiled for any number.
     pub threads: u32,
     /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
     /// [lists](crate::policy::ClusterLists) of a cluster.
-    pub selecting_bytes: u32,
+    pub selection_smem_bytes: u32,
     /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
-    pub warp_bytes: u32,
+    pub smem_bytes_per_warp: u32,
     /// The grid kernel: 1 if it partitions each segment at once, and 0 if it tries a filter first. Either
     /// serves every call, since a partition also follows a filter that has failed.
-    pub partitions: u32,
+    pub always_partitions: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,
     /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
@@ -37,12 +37,12 @@ impl LaunchParams {
         workspace: 0,
         groups: 0,
         members: 1,
-        candidates: 0,
-        listed: 0,
+        candidate_capacity: 0,
+        list_capacity: 0,
         threads: 0,
-        selecting_bytes: 0,
-        warp_bytes: 0,
-        partitions: 0,
+        selection_smem_bytes: 0,
+        smem_bytes_per_warp: 0,
+        always_partitions: 0,
         stages: 0,
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,

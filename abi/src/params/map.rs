@@ -14,21 +14,26 @@ pub struct PageTable {
     /// Keys of a page; 0 if there is no table.
     pub page_size: u32,
     /// Type of the entries.
-    pub scalar: ScalarType,
+    pub entry_type: ScalarType,
     /// Zero.
     pub reserved: [u8; 3],
 }
 
 impl PageTable {
     /// No table: indices stay as they are.
-    pub const NONE: Self =
-        Self { address: 0, rows: TableRows::SHARED, page_size: 0, scalar: ScalarType::U8, reserved: [0; 3] };
+    pub const NONE: Self = Self {
+        address: 0,
+        rows: TableRows::SHARED,
+        page_size: 0,
+        entry_type: ScalarType::U8,
+        reserved: [0; 3],
+    };
 
     /// The page of the key with index `index`, in a row of `pages` entries, and its place in the page. No
     /// entry outside the row is named.
     #[must_use]
     #[inline(always)]
-    pub fn place(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
+    pub fn page_and_offset(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
         let (index, size) = (index.max(0) as u64, u64::from(page_size.max(1)));
         // A division of 64 bits costs a GPU about a hundred instructions.
         let page = if size.is_power_of_two() { index >> size.trailing_zeros() } else { index / size };
@@ -42,7 +47,7 @@ impl PageTable {
     #[must_use]
     #[inline(always)]
     pub fn translate(pages: u64, page_size: u32, index: i64, entry: impl FnOnce(u64) -> i64) -> i64 {
-        let (page, within) = Self::place(pages, page_size, index);
+        let (page, within) = Self::page_and_offset(pages, page_size, index);
         entry(page).wrapping_mul(page_size.max(1).into()).wrapping_add(within.into())
     }
 }
@@ -64,7 +69,7 @@ impl IndexMap {
     /// Whether indices stay as they are.
     #[must_use]
     #[inline(always)]
-    pub const fn is_none(&self) -> bool {
+    pub const fn is_identity(&self) -> bool {
         let adds = !matches!(self.offset.form, ScalarForm::Immediate) || self.offset.immediate != 0;
         !adds && self.pages.page_size == 0
     }
@@ -73,7 +78,7 @@ impl IndexMap {
 /// Parameters of the kernel `map_indices`, which rewrites the indices that another kernel has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
-pub struct MapParams {
+pub struct MapIndicesParams {
     /// The call, whose output holds indices.
     pub call: KernelParams,
     /// The threads that share a segment: two to this power.

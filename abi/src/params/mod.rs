@@ -1,7 +1,7 @@
 //! The kernel parameter block: one call, as a kernel receives it.
 //!
 //! Most kernels take one [`KernelParams`] by value, alone or as the first field of a larger block such as
-//! [`OrderParams`]. It holds no array that a kernel indexes at run time, since such an array is copied to
+//! [`SortParams`]. It holds no array that a kernel indexes at run time, since such an array is copied to
 //! local memory. Device addresses are plain integers, since neither side may dereference the other's
 //! pointers.
 //!
@@ -18,11 +18,10 @@
 //! rows is `Strided` with an immediate size, a padded batch is `Strided` with a sequence of sizes, a ragged
 //! batch is `Offsets`, segments by begin and end are `Windows`.
 //!
-//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`Axis`] describes
+//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`AxisStrides`] describes
 //! segments along an axis.
 
 mod axis;
-mod draw;
 mod eligible;
 mod fast;
 mod flags;
@@ -30,49 +29,50 @@ mod join;
 mod kth;
 mod launch;
 mod map;
-mod numbers;
 mod options;
-mod order;
 mod pack_mask;
-mod place;
 mod prefill;
+mod regular_samples;
 mod route;
-mod samples;
+mod sampling;
 mod scalar;
+mod scalar_array;
+mod scatter_pack;
 mod serving;
-mod spans;
+mod serving_spans;
+mod sort;
 mod teams;
 mod transpose;
 mod value;
 mod word_order;
 
-pub use axis::Axis;
-pub use draw::{
-    DrawParams, FilterParams, HandedOver, LogSoftmaxParams, RowParameter, SearchMemory, Vocabulary,
-};
-pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
-pub use fast::{FastFlags, FastRows, LongRows};
+pub use axis::AxisStrides;
+pub use eligible::{CollectParams, CollectedKeys, Eligibility, WriteItemsParams};
+pub use fast::{FastPathFlags, FastPathParams, LongRowParams};
 pub use flags::Flags;
-pub use join::{JoinParams, JoinTeams, MarkParams};
+pub use join::{IdMaskParams, JoinParams, JoinTeams};
 pub use kth::KthParams;
 pub use launch::LaunchParams;
-pub use map::{IndexMap, MapParams, PageTable};
-pub use numbers::NumberArray;
-pub use options::{Options, Rewrite, TableRows};
-pub use order::{GroupOrderParams, OrderParams};
+pub use map::{IndexMap, MapIndicesParams, PageTable};
+pub use options::{KeyRewrite, Options, TableRows};
 pub use pack_mask::PackMaskParams;
-pub use place::{CountParams, PackParams, ScatterParams};
-pub use prefill::{MapForm, PrefillMap, PrefillParams, PrefillRows};
-pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
-pub use samples::{CandidateParams, Samples};
+pub use prefill::{IndexMapForm, PrefillIndexMap, PrefillParams, PrefillRowParams};
+pub use regular_samples::{RegularSamples, ShardCandidateParams};
+pub use route::{RouteParams, RouterConfig, RouterShape, Scaling, Scoring};
+pub use sampling::{
+    CutoffSearchLayout, FilterParams, LogSoftmaxParams, LogitRows, PassedLogit, RowParameter, SamplingParams,
+};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
-pub use serving::{Assignment, Handover, Sample, ServingParams, ServingPlan, Start};
-pub use spans::{GeneralSpans, LongSpans, ShortSpans, Span};
+pub use scalar_array::ScalarArray;
+pub use scatter_pack::{CountItemsParams, PackParams, ScatterParams};
+pub use serving::{KeySamplePlan, RowAssignment, ServingParams, ServingPlan, SplitRowExchange, StartMode};
+pub use serving_spans::{GeneralPathSpans, LongRowSpans, ShortRowSpans, SmemSpan};
+pub use sort::{GridSortParams, SortParams};
 use static_assertions::{assert_impl_all, const_assert_eq};
-pub use teams::{ShortDrawParams, ShortFilterParams, ShortLogSoftmaxParams, ShortParams, Teams};
+pub use teams::{TeamFilterParams, TeamLayout, TeamLogSoftmaxParams, TeamParams, TeamSamplingParams};
 pub use transpose::TransposeParams;
 pub use value::ValueKind;
-pub use word_order::WordOrder;
+pub use word_order::WordKeyOrder;
 
 use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder, Ranking};
 use crate::requirement::Contract;
@@ -155,7 +155,7 @@ pub struct KernelParams {
     pub value_kind: ValueKind,
     /// How segments are laid out.
     pub segment_form: SegmentForm,
-    /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordOrder`].
+    /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordKeyOrder`].
     pub key_type: KeyType,
     /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key
     /// more than the one before. At least 1. Plain selecting kernels ignore it.
@@ -190,7 +190,7 @@ impl KernelParams {
             k: ScalarSource::immediate(0),
             offsets: ScalarSource::immediate(0),
             num_segments: 0,
-            flags: Flags::of(contract, direction),
+            flags: Flags::from_contract(contract, direction),
             payload_bytes: 0,
             value_kind: ValueKind::None,
             segment_form: SegmentForm::Strided,
@@ -205,11 +205,11 @@ impl KernelParams {
     pub const fn set_order(&mut self, nans: NanOrder, skipped: u64) {
         let (key_type, direction) = (self.key_type, self.flags.direction());
         self.key_shift = Ranking::of(key_type, direction, nans).shift;
-        self.options.rewrite = Rewrite::of(key_type, direction, self.key_shift, skipped);
+        self.options.rewrite = KeyRewrite::new(key_type, direction, self.key_shift, skipped);
     }
 
     /// Lets keys compare by their magnitudes.
-    pub const fn set_magnitudes(&mut self) {
+    pub const fn set_by_magnitude(&mut self) {
         self.flags = self.flags.union(Flags::BY_MAGNITUDE);
         self.key_masks = self.key_type.of_magnitudes().masks();
     }
@@ -218,8 +218,8 @@ impl KernelParams {
     /// least of unsigned integers.
     #[must_use]
     pub const fn with_options(mut self) -> Self {
-        self.flags = self.flags.union(Flags::OPTIONS);
-        if !self.options.rewrite.is_none() {
+        self.flags = self.flags.union(Flags::FUSED_OPTIONS);
+        if !self.options.rewrite.is_identity() {
             (self.flags, self.key_masks, self.key_shift) =
                 (self.flags.difference(Flags::LARGEST), KeyType::U64.masks(), 0);
         }

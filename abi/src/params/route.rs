@@ -1,5 +1,5 @@
 use super::ScalarSource;
-use crate::logits::{TAIL, is_possible};
+use crate::logits::{EXPONENTIAL_TAIL_LOGIT, is_above_neg_infinity};
 
 /// How the experts of a mixture lie in groups, and how many of them serve a token. 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,8 +10,8 @@ pub struct RouterShape {
     /// Their groups, 1 to [`MAX_GROUPS`](Self::MAX_GROUPS), which divide the experts evenly.
     pub groups: u32,
     /// Groups that serve a token, 1 to `groups`.
-    pub best_groups: u32,
-    /// Experts that serve a token, at most [`MAX_K`](Self::MAX_K) and the experts of `best_groups` groups.
+    pub selected_groups: u32,
+    /// Experts that serve a token, at most [`MAX_K`](Self::MAX_K) and the experts of `selected_groups` groups.
     pub k: u32,
 }
 
@@ -35,14 +35,18 @@ impl RouterShape {
     /// The same router, with one group if all serve a token.
     #[must_use]
     pub const fn simplified(self) -> Self {
-        if self.best_groups == self.groups { Self { groups: 1, best_groups: 1, ..self } } else { self }
+        if self.selected_groups == self.groups {
+            Self { groups: 1, selected_groups: 1, ..self }
+        } else {
+            self
+        }
     }
 
     /// The sum of two scores, by which experts and groups are selected: −∞ if it is not a number.
     #[must_use]
     #[inline(always)]
     #[allow(clippy::disallowed_methods, reason = "a NaN is to be lost")]
-    pub const fn sum(one: f32, other: f32) -> f32 {
+    pub const fn add_scores(one: f32, other: f32) -> f32 {
         (one + other).max(f32::NEG_INFINITY)
     }
 }
@@ -52,7 +56,7 @@ impl RouterShape {
 #[repr(u8)]
 pub enum Scoring {
     /// They are the scores.
-    Given,
+    Precomputed,
     /// By a softmax over all experts.
     Softmax,
     /// By a sigmoid.
@@ -67,16 +71,16 @@ pub enum Scoring {
 pub enum Scaling {
     /// They are the weights.
     None,
-    /// They are multiplied by [`RouterRule::scale`].
-    Factor,
+    /// They are multiplied by [`RouterConfig::scale`].
+    Multiply,
     /// They are scaled so that this is their sum.
-    Sum,
+    Normalize,
 }
 
 /// How a router computes scores and weights. 8 bytes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
-pub struct RouterRule {
+pub struct RouterConfig {
     /// See [`Scaling`].
     pub scale: f32,
     /// How weights are made.
@@ -84,21 +88,21 @@ pub struct RouterRule {
     /// How scores are made.
     pub scoring: Scoring,
     /// Whether the score of a group is that of its best expert, and not the sum of two.
-    pub is_by_best: bool,
+    pub scores_groups_by_max: bool,
     /// Whether experts are selected by their logits, and only the selected ones get scores.
-    pub is_by_logits: bool,
+    pub selects_by_logits: bool,
 }
 
-impl RouterRule {
-    /// A little more than the largest [lifted](Self::lifted) score, e^([`TAIL`] / 2).
-    pub const FAINT: f32 = 5e-5;
+impl RouterConfig {
+    /// A little more than the largest [lifted](Self::shifted_logit) score, e^([`EXPONENTIAL_TAIL_LOGIT`] / 2).
+    pub const TINY_SCORE: f32 = 5e-5;
 
-    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](TAIL),
-    /// and so can be [lifted](Self::lifted).
+    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](EXPONENTIAL_TAIL_LOGIT),
+    /// and so can be [lifted](Self::shifted_logit).
     #[must_use]
     #[inline(always)]
-    pub const fn can_lift(best: f32) -> bool {
-        best < TAIL && is_possible(best)
+    pub const fn can_shift_logits(best: f32) -> bool {
+        best < EXPONENTIAL_TAIL_LOGIT && is_above_neg_infinity(best)
     }
 
     /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out
@@ -107,20 +111,20 @@ impl RouterRule {
     /// That changes neither a selection without a bias, nor weights that are scaled to a sum.
     #[must_use]
     #[inline(always)]
-    pub const fn lifted(logit: f32, best: f32) -> f32 {
-        logit - best + TAIL
+    pub const fn shifted_logit(logit: f32, best: f32) -> f32 {
+        logit - best + EXPONENTIAL_TAIL_LOGIT
     }
 
-    /// Whether selected scores that are all below [`FAINT`](Self::FAINT) are made again from their logits:
+    /// Whether selected scores that are all below [`TINY_SCORE`](Self::TINY_SCORE) are made again from their logits:
     /// they may have been lifted, or have underflowed.
     ///
     /// If a logit of +∞ `takes_all` of a softmax, the zeros of the others are exact.
     #[must_use]
     #[inline(always)]
-    pub const fn remakes_faint(self, takes_all: bool) -> bool {
+    pub const fn recomputes_tiny_scores(self, takes_all: bool) -> bool {
         match self.scoring {
-            Scoring::Given => false,
-            Scoring::Softmax => matches!(self.scaling, Scaling::Sum) && !takes_all,
+            Scoring::Precomputed => false,
+            Scoring::Softmax => matches!(self.scaling, Scaling::Normalize) && !takes_all,
             Scoring::Sigmoid | Scoring::SqrtSoftplus => true,
         }
     }
@@ -131,9 +135,9 @@ impl RouterRule {
     #[inline(always)]
     pub const fn weight(self, score: f32, sum: f32) -> f32 {
         match self.scaling {
-            Scaling::Factor => score * self.scale,
-            Scaling::Sum if sum != 0.0 => score / sum * self.scale,
-            Scaling::Sum | Scaling::None => score,
+            Scaling::Multiply => score * self.scale,
+            Scaling::Normalize if sum != 0.0 => score / sum * self.scale,
+            Scaling::Normalize | Scaling::None => score,
         }
     }
 }
@@ -148,27 +152,27 @@ pub struct RouteParams {
     /// nothing.
     pub bias: u64,
     /// Device address of the numbers of the selected experts, `k` `u32` for each token.
-    pub experts: u64,
+    pub experts_out: u64,
     /// Device address of their weights, as many `f32`.
-    pub weights: u64,
+    pub weights_out: u64,
     /// Groups and experts.
     pub shape: RouterShape,
     /// Scores and weights.
-    pub rule: RouterRule,
+    pub rule: RouterConfig,
     /// The tokens from this one on are padding.
-    pub unpadded: ScalarSource,
+    pub unpadded_tokens: ScalarSource,
     /// Device address of a byte for each token, which is not 0 if it is padding, too; 0 without such flags.
-    pub padding: u64,
+    pub padding_flags: u64,
     /// Elements from a token's experts, and weights, to the next one's.
-    pub pitch: u64,
+    pub output_pitch: u64,
     /// The number of tokens.
     pub tokens: u32,
     /// The [experts of a group](RouterShape::group_size).
     pub group_size: u32,
     /// The lanes that hold a group are 2 to this power.
-    pub lanes_log2: u32,
+    pub lanes_per_group_log2: u32,
     /// The bytes of a score or logit.
-    pub bytes: u32,
+    pub score_bytes: u32,
     /// Whether those of 16 bits are `bf16` and not `f16`, 0 or 1.
     pub is_bf16: u32,
     /// Whether each group's scores and biases are aligned to four of them, 0 or 1.
@@ -192,5 +196,5 @@ impl RouteParams {
 const _: () = {
     use core::mem::{align_of, offset_of, size_of};
     assert!(size_of::<RouteParams>() == 136 && align_of::<RouteParams>() == 8);
-    assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, unpadded) == 56);
+    assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, unpadded_tokens) == 56);
 };

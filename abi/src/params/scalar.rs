@@ -49,7 +49,7 @@ impl ScalarType {
     /// The value of an element whose bits are the low [`bytes`](Self::bytes) of `bits`; what lies above is
     /// ignored. A `u64` above `i64::MAX` saturates: nothing that is measured here is as large.
     #[must_use]
-    pub const fn value(self, bits: u64) -> i64 {
+    pub const fn value_from_bits(self, bits: u64) -> i64 {
         match self {
             Self::U8 => bits as u8 as i64,
             Self::I8 => bits as i8 as i64,
@@ -109,7 +109,7 @@ pub struct ScalarSource {
     /// The declared upper bound, inclusive, 0 to 2^31 − 1.
     pub max: i64,
     /// Type of the buffer's elements; otherwise unused.
-    pub scalar: ScalarType,
+    pub element_type: ScalarType,
     /// Where the value comes from.
     pub form: ScalarForm,
     /// Zero.
@@ -127,7 +127,7 @@ impl ScalarSource {
             len: 0,
             immediate: value,
             max: if value > 0 { value } else { 0 },
-            scalar: ScalarType::I64,
+            element_type: ScalarType::I64,
             form: ScalarForm::Immediate,
             reserved_16: 0,
             reserved_32: 0,
@@ -136,13 +136,13 @@ impl ScalarSource {
 
     /// One value for every segment, at `address`.
     #[must_use]
-    pub const fn deferred(address: u64, scalar: ScalarType, max: i64) -> Self {
+    pub const fn deferred(address: u64, element_type: ScalarType, max: i64) -> Self {
         Self {
             address,
             len: 1,
             immediate: 0,
             max,
-            scalar,
+            element_type,
             form: ScalarForm::Deferred,
             reserved_16: 0,
             reserved_32: 0,
@@ -151,13 +151,13 @@ impl ScalarSource {
 
     /// One value per segment, in a buffer of `len` elements at `address`.
     #[must_use]
-    pub const fn deferred_sequence(address: u64, len: u64, scalar: ScalarType, max: i64) -> Self {
+    pub const fn deferred_sequence(address: u64, len: u64, element_type: ScalarType, max: i64) -> Self {
         Self {
             address,
             len,
             immediate: 0,
             max,
-            scalar,
+            element_type,
             form: ScalarForm::DeferredSequence,
             reserved_16: 0,
             reserved_32: 0,
@@ -166,7 +166,7 @@ impl ScalarSource {
 
     /// The device address to read for segment `segment`, or `None` where nothing is to be read: the value is
     /// an immediate, or the element lies outside the buffer (and then counts as 0, see
-    /// [`unread_value`](Self::unread_value)).
+    /// [`fallback_value`](Self::fallback_value)).
     #[must_use]
     pub const fn address_of(&self, segment: u64) -> Option<u64> {
         let element = match self.form {
@@ -175,7 +175,7 @@ impl ScalarSource {
             ScalarForm::DeferredSequence => segment,
         };
         if element < self.len {
-            Some(self.address.wrapping_add(element.wrapping_mul(self.scalar.bytes() as u64)))
+            Some(self.address.wrapping_add(element.wrapping_mul(self.element_type.bytes() as u64)))
         } else {
             None
         }
@@ -183,7 +183,7 @@ impl ScalarSource {
 
     /// The value where [`address_of`](Self::address_of) gives no address: the immediate, else 0.
     #[must_use]
-    pub const fn unread_value(&self) -> i64 {
+    pub const fn fallback_value(&self) -> i64 {
         match self.form {
             ScalarForm::Immediate => self.immediate,
             ScalarForm::Deferred | ScalarForm::DeferredSequence => 0,
@@ -198,6 +198,6 @@ const _: () = {
     assert!(offset_of!(ScalarSource, len) == 8);
     assert!(offset_of!(ScalarSource, immediate) == 16);
     assert!(offset_of!(ScalarSource, max) == 24);
-    assert!(offset_of!(ScalarSource, scalar) == 32);
+    assert!(offset_of!(ScalarSource, element_type) == 32);
     assert!(offset_of!(ScalarSource, form) == 33);
 };

@@ -1,4 +1,4 @@
-use super::Axis;
+use super::AxisStrides;
 use crate::key_order::Magnitude;
 use crate::policy::TransposeTile;
 
@@ -11,11 +11,11 @@ pub struct TransposeParams {
     /// Elements from a key of a segment to the next.
     pub key_stride: u64,
     /// Where each segment begins.
-    pub axis: Axis,
+    pub axis: AxisStrides,
     /// What becomes of each key.
     pub magnitude: Magnitude,
     /// Device address of the rows, which lie one behind the other.
-    pub rows: u64,
+    pub rows_out: u64,
     /// The number of segments.
     pub segments: u32,
     /// The keys of each, at least 1.

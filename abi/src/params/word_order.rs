@@ -7,22 +7,22 @@ use crate::key_order::{Direction, KeyKind, KeyType, Magnitude, Ranking};
 /// place of NaNs. The best key is the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
-pub struct WordOrder {
+pub struct WordKeyOrder {
     /// The bits that are flipped in a negative key: a float's magnitude, or those that make it positive.
-    magnitude: u32,
+    flip_mask: u32,
     /// 1 or −1, for the direction.
-    factor: u32,
+    direction_factor: u32,
     /// Minus `factor` where the flip is to be a negation. Otherwise 0.
-    carry: u32,
+    negation_carry: u32,
     /// The ordered key of zero.
-    pub zero: u32,
+    pub ordered_zero: u32,
     /// Added to an ordered key, it makes the worst infinity and all that is worse wrap around.
-    pub bias: u32,
+    pub infinity_wrap_bias: u32,
     /// How many ordered keys make the eight highest powers of two of a float's magnitude; all for an
     /// integer.
-    pub kept_around_zero: u32,
+    pub top_octaves_span: u32,
     /// The bits of the key that is absent, −∞; 0 if none is.
-    pub skipped: u32,
+    pub skipped_key: u32,
     /// Not 0 if the best keys are no interval of bit patterns: the NaNs of one sign have moved to the other
     /// end, or magnitudes count.
     shift: u32,
@@ -30,10 +30,10 @@ pub struct WordOrder {
     are_nans_first: u32,
 }
 
-impl WordOrder {
+impl WordKeyOrder {
     /// That of a call.
     #[must_use]
-    pub fn of(call: &KernelParams) -> Self {
+    pub fn from_call(call: &KernelParams) -> Self {
         let unused = 32u32.saturating_sub(call.key_type.width().bits());
         if !call.flags.contains(Flags::BY_MAGNITUDE) {
             return Self::by_value(call, call.key_type, unused);
@@ -41,10 +41,10 @@ impl WordOrder {
         let (Magnitude { flipped, carry }, order) =
             (Magnitude::of(call.key_type), Self::by_value(call, call.key_type.of_magnitudes(), unused));
         // The unused bits of an integer are flipped too, so that the carry passes them.
-        let magnitude = if carry == 0 { (flipped as u32) << unused } else { u32::MAX };
+        let flip_mask = if carry == 0 { (flipped as u32) << unused } else { u32::MAX };
         Self {
-            magnitude,
-            carry: order.factor.wrapping_neg() * carry as u32,
+            flip_mask,
+            negation_carry: order.direction_factor.wrapping_neg() * carry as u32,
             shift: 1,
             are_nans_first: 0,
             ..order
@@ -53,24 +53,25 @@ impl WordOrder {
 
     fn by_value(call: &KernelParams, key_type: KeyType, unused: u32) -> Self {
         let is_largest = call.flags.direction() == Direction::Largest;
-        let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
+        let (is_float, direction_factor) =
+            (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
         let zero = Ranking { key_type, direction: call.flags.direction(), shift: call.key_shift }.zero();
-        let zero = (zero as u32) << unused;
+        let ordered_zero = (zero as u32) << unused;
         let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
-        let worst = zero.wrapping_add(middle.wrapping_sub(power_of_two));
+        let worst = ordered_zero.wrapping_add(middle.wrapping_sub(power_of_two));
         let order = Self {
-            magnitude: if is_float { u32::MAX >> 1 } else { 0 },
-            factor,
-            carry: if is_float { factor.wrapping_neg() } else { 0 },
-            zero,
-            bias: if is_float { worst.wrapping_neg() } else { 1 },
-            kept_around_zero: if is_float { power_of_two.saturating_mul(8) - 1 } else { u32::MAX },
-            skipped: (call.options.rewrite.skipped as u32) << unused,
+            flip_mask: if is_float { u32::MAX >> 1 } else { 0 },
+            direction_factor,
+            negation_carry: if is_float { direction_factor.wrapping_neg() } else { 0 },
+            ordered_zero,
+            infinity_wrap_bias: if is_float { worst.wrapping_neg() } else { 1 },
+            top_octaves_span: if is_float { power_of_two.saturating_mul(8) - 1 } else { u32::MAX },
+            skipped_key: (call.options.rewrite.skipped_key as u32) << unused,
             shift: call.key_shift as u32,
             are_nans_first: 0,
         };
-        let is_first = |nan: u32| order.ordered(nan) < order.ordered(f32::INFINITY.to_bits());
+        let is_first = |nan: u32| order.ordered_key(nan) < order.ordered_key(f32::INFINITY.to_bits());
         let are_nans_first = matches!(key_type, KeyType::F32 | KeyType::BF16)
             && is_largest
             && is_first(0x7fc0_0000)
@@ -82,10 +83,12 @@ impl WordOrder {
     /// multiplications, which leave the integer unit free.
     #[must_use]
     #[inline(always)]
-    pub const fn ordered(&self, key: u32) -> u32 {
+    pub const fn ordered_key(&self, key: u32) -> u32 {
         let sign = (key as i32 >> 31) as u32;
-        let flipped = key ^ sign & self.magnitude;
-        flipped.wrapping_mul(self.factor).wrapping_add(sign.wrapping_mul(self.carry).wrapping_add(self.zero))
+        let flipped = key ^ sign & self.flip_mask;
+        flipped
+            .wrapping_mul(self.direction_factor)
+            .wrapping_add(sign.wrapping_mul(self.negation_carry).wrapping_add(self.ordered_zero))
     }
 
     /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its
@@ -93,19 +96,24 @@ impl WordOrder {
     /// would pass.
     #[must_use]
     #[inline(always)]
-    pub fn within(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
+    pub fn affine_bound_test(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
         // The bits of the better half of the floats, from zero on, are followed by those of the worse half.
-        let (better, distance) = (!self.factor & 1 << 31, (greatest & !unused).abs_diff(self.zero));
-        let is_before_all = self.magnitude != 0 && greatest < self.zero && distance > self.magnitude;
-        let distance = distance.min(self.magnitude & !unused);
-        let (first, span) = if greatest < self.zero {
-            (better.wrapping_add(distance), self.magnitude - distance)
+        let (better, distance) =
+            (!self.direction_factor & 1 << 31, (greatest & !unused).abs_diff(self.ordered_zero));
+        let is_before_all = self.flip_mask != 0 && greatest < self.ordered_zero && distance > self.flip_mask;
+        let distance = distance.min(self.flip_mask & !unused);
+        let (first, span) = if greatest < self.ordered_zero {
+            (better.wrapping_add(distance), self.flip_mask - distance)
         } else {
             (better, distance.wrapping_add(1 << 31))
         };
-        let of_integers = [self.factor, self.zero | self.factor >> 1 & unused, greatest | unused];
+        let of_integers = [
+            self.direction_factor,
+            self.ordered_zero | self.direction_factor >> 1 & unused,
+            greatest | unused,
+        ];
         let is_simple = self.shift == 0 && self.drops_absent_keys(greatest);
-        (is_simple && !is_before_all).then_some(if self.magnitude == 0 {
+        (is_simple && !is_before_all).then_some(if self.flip_mask == 0 {
             of_integers
         } else {
             [1, first.wrapping_neg(), span | unused]
@@ -117,24 +125,24 @@ impl WordOrder {
     /// pass, or if an absent key would pass.
     #[must_use]
     #[inline(always)]
-    pub fn least_float(&self, greatest: u32) -> Option<f32> {
+    pub fn float_bound_test(&self, greatest: u32) -> Option<f32> {
         let infinity = f32::INFINITY.to_bits();
-        let distance = greatest.abs_diff(self.zero);
-        let is_among_nans = greatest < self.zero && distance > infinity;
-        let bits = if greatest <= self.zero { distance } else { distance.min(infinity) | 1 << 31 };
+        let distance = greatest.abs_diff(self.ordered_zero);
+        let is_among_nans = greatest < self.ordered_zero && distance > infinity;
+        let bits = if greatest <= self.ordered_zero { distance } else { distance.min(infinity) | 1 << 31 };
         (self.are_nans_first != 0 && !is_among_nans && self.drops_absent_keys(greatest))
             .then_some(f32::from_bits(bits))
     }
 
     #[inline(always)]
     fn drops_absent_keys(&self, greatest: u32) -> bool {
-        self.skipped == 0 || self.ordered(self.skipped) > greatest
+        self.skipped_key == 0 || self.ordered_key(self.skipped_key) > greatest
     }
 
     /// Whether the key is absent.
     #[must_use]
     #[inline(always)]
-    pub const fn skips(&self, key: u32) -> bool {
-        self.skipped != 0 && key == self.skipped
+    pub const fn is_skipped(&self, key: u32) -> bool {
+        self.skipped_key != 0 && key == self.skipped_key
     }
 }

@@ -20,7 +20,7 @@ impl ScanOrder {
     /// Ascending if ties go to the smaller index. Otherwise descending, so that the leader is rank 0 whatever
     /// the effective width.
     #[must_use]
-    pub const fn of(contract: Contract) -> Self {
+    pub const fn from_contract(contract: Contract) -> Self {
         match contract.effective_tie_break() {
             TieBreak::PreferSmallerIndex => Self::Ascending,
             TieBreak::PreferLargerIndex | TieBreak::Unspecified => Self::Descending,
@@ -96,14 +96,14 @@ pub struct RankChunks {
     /// Number of chunks.
     pub chunks: u32,
     /// Whether the head edge is this rank's, which may hold no key.
-    pub head: bool,
+    pub owns_head: bool,
     /// Whether the tail edge is this rank's, which may hold no key.
-    pub tail: bool,
+    pub owns_tail: bool,
 }
 
 impl RankChunks {
     /// What an idle rank owns.
-    pub const IDLE: Self = Self { first_chunk: 0, chunks: 0, head: false, tail: false };
+    pub const IDLE: Self = Self { first_chunk: 0, chunks: 0, owns_head: false, owns_tail: false };
 }
 
 /// The chunks of a segment, divided among the ranks of a cluster.
@@ -116,8 +116,8 @@ pub struct ClusterPartition {
     /// The order of scans over the cluster.
     pub order: ScanOrder,
     // The chunks of every rank, and how many ranks take one more. Divided once, not per rank.
-    even_chunks: u32,
-    larger_ranks: u32,
+    base_chunks: u32,
+    ranks_with_extra_chunk: u32,
 }
 
 impl ClusterPartition {
@@ -131,19 +131,19 @@ impl ClusterPartition {
     ) -> Self {
         let chunks = split.chunks;
         let effective_width = effective_width(chunks, cluster_width, min_chunks_per_block);
-        let even_chunks = match chunks.checked_div(effective_width) {
+        let base_chunks = match chunks.checked_div(effective_width) {
             Some(share) => share,
             None => 0,
         };
-        let larger_ranks = chunks.wrapping_sub(even_chunks.wrapping_mul(effective_width));
-        Self { chunks, effective_width, order, even_chunks, larger_ranks }
+        let ranks_with_extra_chunk = chunks.wrapping_sub(base_chunks.wrapping_mul(effective_width));
+        Self { chunks, effective_width, order, base_chunks, ranks_with_extra_chunk }
     }
 
     /// The most chunks that a rank owns.
     #[must_use]
-    pub const fn most_chunks(&self) -> u32 {
+    pub const fn max_rank_chunks(&self) -> u32 {
         // At most the number of chunks.
-        self.even_chunks.wrapping_add((self.larger_ranks > 0) as u32)
+        self.base_chunks.wrapping_add((self.ranks_with_extra_chunk > 0) as u32)
     }
 
     /// Whether `rank` owns nothing.
@@ -165,14 +165,14 @@ impl ClusterPartition {
         if self.is_idle(rank) {
             return RankChunks::IDLE;
         }
-        let has_larger = rank < self.larger_ranks;
-        let larger_before = if has_larger { rank } else { self.larger_ranks };
+        let has_larger = rank < self.ranks_with_extra_chunk;
+        let larger_before = if has_larger { rank } else { self.ranks_with_extra_chunk };
         RankChunks {
             // At most `chunks`, since `rank` is below the effective width.
-            first_chunk: rank.wrapping_mul(self.even_chunks).wrapping_add(larger_before),
-            chunks: self.even_chunks.wrapping_add(has_larger as u32),
-            head: rank == 0,
-            tail: rank.wrapping_add(1) == self.effective_width,
+            first_chunk: rank.wrapping_mul(self.base_chunks).wrapping_add(larger_before),
+            chunks: self.base_chunks.wrapping_add(has_larger as u32),
+            owns_head: rank == 0,
+            owns_tail: rank.wrapping_add(1) == self.effective_width,
         }
     }
 }

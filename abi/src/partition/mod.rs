@@ -20,7 +20,7 @@ mod bound;
 mod cluster;
 mod split;
 
-pub use bound::{Bound, KeyGroups, group_keys};
+pub use bound::{BoundSource, DelegateGroups, keys_per_delegate};
 pub use cluster::{
     ClusterPartition, RankChunks, ScanOrder, effective_width, fits_single_block, max_chunks_per_rank,
 };

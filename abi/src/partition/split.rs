@@ -61,7 +61,7 @@ impl SegmentSplit {
     /// The split for plain loads, key by key: no edges, whatever the alignment. For keys that are not
     /// adjacent.
     #[must_use]
-    pub const fn generic(geometry: &TileGeometry, len: u32) -> Self {
+    pub const fn without_edges(geometry: &TileGeometry, len: u32) -> Self {
         let chunk_keys = geometry.chunk_keys();
         Self {
             head_keys: 0,

@@ -16,75 +16,75 @@ pub struct DeviceLimits {
     pub max_cluster_width: u32,
     /// How many clusters of 1, 2, 4, 8 and 16 blocks the driver runs at once: if a block fills a
     /// multiprocessor, and if two share one.
-    pub clusters: [[u32; 2]; 5],
+    pub max_active_clusters: [[u32; 2]; 5],
     /// Multiprocessors: at least 1.
-    pub multiprocessors: u32,
+    pub sm_count: u32,
     /// The caller's limit on the blocks of a cooperative kernel, whose blocks wait for each other outside a cluster.
-    pub max_cooperative_blocks: Option<u32>,
+    pub max_grid_kernel_blocks: Option<u32>,
 }
 
 impl DeviceLimits {
     /// The threads of 64 registers that a multiprocessor runs.
-    pub(super) const THREADS_AT_ONCE: u32 = 1024;
+    pub(super) const RESIDENT_THREADS_PER_SM: u32 = 1024;
 
     /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so
     /// wide ones leave some over.
-    pub(super) fn usable_by(&self, width: u32) -> u32 {
+    pub(super) fn usable_sms(&self, width: u32) -> u32 {
         let left_over = match width {
             ..4 => 0,
-            4..16 => self.multiprocessors / 11,
-            16.. => self.multiprocessors / 6,
+            4..16 => self.sm_count / 11,
+            16.. => self.sm_count / 6,
         };
-        self.multiprocessors - left_over
+        self.sm_count - left_over
     }
 
     /// Those of an H200.
     pub const H200: Self = Self {
         smem_per_block_optin_bytes: 227 << 10,
         max_cluster_width: MAX_CLUSTER_WIDTH,
-        clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
-        multiprocessors: 132,
-        max_cooperative_blocks: None,
+        max_active_clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
+        sm_count: 132,
+        max_grid_kernel_blocks: None,
     };
 
     /// The multiprocessors that a cooperative kernel may take.
-    pub(super) const fn cooperating_multiprocessors(&self) -> u32 {
-        match self.max_cooperative_blocks {
-            Some(most) if most < self.multiprocessors => most,
-            _ => self.multiprocessors,
+    pub(super) const fn grid_kernel_sms(&self) -> u32 {
+        match self.max_grid_kernel_blocks {
+            Some(most) if most < self.sm_count => most,
+            _ => self.sm_count,
         }
     }
 
     /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for
     /// each block: at least 1.
     #[must_use]
-    pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
-        let share = self.cooperating_multiprocessors() as u64 / arith::max(segments, 1);
+    pub const fn max_group_blocks(&self, segments: u64) -> u32 {
+        let share = self.grid_kernel_sms() as u64 / arith::max(segments, 1);
         arith::max(share, 1) as u32
     }
 
     /// How many clusters of a width run at once if a multiprocessor holds so many `blocks`: at least 1.
-    pub(super) fn clusters_of(&self, width: u32, blocks: u32) -> u32 {
-        let by_multiprocessors = self.multiprocessors * blocks / width;
+    pub(super) fn concurrent_clusters(&self, width: u32, blocks: u32) -> u32 {
+        let by_multiprocessors = self.sm_count * blocks / width;
         if width == 1 {
             return by_multiprocessors.max(1);
         }
-        by_multiprocessors.min(self.clusters_by_driver(width, blocks)).max(1)
+        by_multiprocessors.min(self.driver_cluster_limit(width, blocks)).max(1)
     }
 
     /// The same by the driver's answers, which are for one block and for two.
-    fn clusters_by_driver(&self, width: u32, blocks: u32) -> u32 {
-        let [alone, of_two] = self.clusters[width.ilog2() as usize];
+    fn driver_cluster_limit(&self, width: u32, blocks: u32) -> u32 {
+        let [alone, of_two] = self.max_active_clusters[width.ilog2() as usize];
         if blocks == 1 { alone } else { of_two * blocks / 2 }
     }
 
     /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a
     /// multiprocessor.
-    pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
+    pub fn concurrent_radix_clusters(&self, shape: ClusterShape) -> u32 {
         let width = shape.cluster_width;
-        let blocks = if self.have_room(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
-        // Unlike `clusters_of`, this is 0 if the driver runs none.
-        self.clusters_by_driver(width, blocks).min(self.clusters_of(width, blocks))
+        let blocks = if self.blocks_fit_in_sm(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
+        // Unlike `concurrent_clusters`, this is 0 if the driver runs none.
+        self.driver_cluster_limit(width, blocks).min(self.concurrent_clusters(width, blocks))
     }
 
     /// How many blocks with so many `bytes` of shared memory a multiprocessor runs at once, if their
@@ -97,7 +97,7 @@ impl DeviceLimits {
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic
     /// shared memory each.
     #[must_use]
-    pub const fn have_room(&self, blocks: u32, bytes: u32) -> bool {
+    pub const fn blocks_fit_in_sm(&self, blocks: u32, bytes: u32) -> bool {
         let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
         blocks * (bytes + SMEM_RESERVED_PER_BLOCK) <= all
     }

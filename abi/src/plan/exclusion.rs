@@ -2,49 +2,49 @@
 //! it.
 
 use crate::key_order::KeyWidth;
-use crate::plan::demand::Demand;
 use crate::plan::planner::Planner;
+use crate::plan::problem::Problem;
 use crate::policy::{ClusterPolicy, GridPolicy};
 use crate::selector::BackendOverride;
 
 /// Why the serving kernel does not compete for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exclusion {
+pub enum ServingExclusion {
     /// Keys of 8 and 64 bits are rare, and have no kernel that lists its items.
-    KeyWidth,
+    UnsupportedKeyWidth,
     /// A block cannot list so many items.
-    Items,
+    TooManyItems,
     /// A caller who chooses a backend asks for its plain kernels.
     ForcedBackend,
     /// So does one who shapes its clusters.
     ClusterCaps,
 }
 
-impl Demand {
+impl Problem {
     /// What rules out the kernels that list their items.
-    pub const fn exclusion(&self) -> Option<Exclusion> {
+    pub const fn serving_exclusion(&self) -> Option<ServingExclusion> {
         if !matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32) {
-            Some(Exclusion::KeyWidth)
-        } else if self.items() > GridPolicy::MAX_LISTED {
-            Some(Exclusion::Items)
+            Some(ServingExclusion::UnsupportedKeyWidth)
+        } else if self.max_items() > GridPolicy::MAX_LIST_ITEMS {
+            Some(ServingExclusion::TooManyItems)
         } else {
             None
         }
     }
 
     /// Whether the serving kernel and the forms with options take it: they list their items.
-    pub(super) const fn can_be_listed(&self) -> bool {
-        self.exclusion().is_none()
+    pub(super) const fn supports_item_list(&self) -> bool {
+        self.serving_exclusion().is_none()
     }
 }
 
 impl Planner {
     /// Which of the caller's settings keeps the serving kernel from plain calls.
-    pub fn exclusion(&self, wanted: BackendOverride) -> Option<Exclusion> {
+    pub fn serving_exclusion(&self, wanted: BackendOverride) -> Option<ServingExclusion> {
         if wanted != BackendOverride::Automatic {
-            Some(Exclusion::ForcedBackend)
+            Some(ServingExclusion::ForcedBackend)
         } else if self.policy != ClusterPolicy::DEFAULT {
-            Some(Exclusion::ClusterCaps)
+            Some(ServingExclusion::ClusterCaps)
         } else {
             None
         }

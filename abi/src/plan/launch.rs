@@ -32,7 +32,7 @@ macro_rules! kernel_for {
 }
 
 /// The kernel of a family that serves a demand: with options, or plain.
-macro_rules! kernel_of {
+macro_rules! kernel_for_problem {
     ($demand:expr, $family:literal $(, $suffix:literal)*) => {
         if $demand.has_options {
             kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*)
@@ -58,14 +58,14 @@ pub struct LaunchShape {
 
 impl LaunchShape {
     /// A launch without clusters.
-    pub const fn of(blocks: u32, threads: u32, shared_bytes: u32) -> Self {
+    pub const fn new(blocks: u32, threads: u32, shared_bytes: u32) -> Self {
         Self { blocks, threads, shared_bytes, cluster_width: 1 }
     }
 }
 
 /// What the search of cluster radix has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ClusterPlan {
+pub struct RadixPlan {
     /// Cluster width and dynamic shared memory per block.
     pub shape: ClusterShape,
     /// Stages of one block: at least 1.
@@ -75,11 +75,11 @@ pub struct ClusterPlan {
     /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
     /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
     /// global memory.
-    pub streams: bool,
+    pub is_streaming: bool,
     /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent
     /// keys, where k is too large for delegates to bound the k-th key and the selected items do not fit
     /// the candidate buffers. Short segments that one block takes alone are excepted.
-    pub large_k: bool,
+    pub uses_large_k_kernel: bool,
     /// The most chunks that a block owns of any segment.
     pub chunks_per_rank: u32,
     /// The waves in which the segments are served; unknown under
@@ -89,7 +89,7 @@ pub struct ClusterPlan {
     pub reason: WidthReason,
 }
 
-impl ClusterPlan {
+impl RadixPlan {
     /// Chunks that stay in shared memory, of the [`chunks_per_rank`](Self::chunks_per_rank).
     #[must_use]
     pub const fn resident_chunks_per_rank(&self) -> u32 {
@@ -113,7 +113,7 @@ impl ClusterPlan {
 
 /// How a family serves a demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Launch {
+pub struct SelectionLaunch {
     /// The family.
     pub family: Family,
     /// Its kernel.
@@ -124,22 +124,22 @@ pub struct Launch {
     pub params: LaunchParams,
     /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to
     /// itself.
-    pub block_keys: u32,
+    pub key_capacity: u32,
     /// Bytes of its workspace.
     pub workspace_bytes: u64,
     /// How many at the front of these must be zero when it starts.
     pub zeroed_bytes: u64,
     /// What the search of [`Family::ClusterRadix`] has found.
-    pub radix: Option<ClusterPlan>,
+    pub radix_plan: Option<RadixPlan>,
     /// What the serving kernel is told.
-    pub serving: Option<ServingPlan>,
+    pub serving_plan: Option<ServingPlan>,
     /// The shared memory of a block of the prefill kernel.
-    pub prefill: Option<PrefillMemory>,
+    pub prefill_memory: Option<PrefillMemory>,
 }
 
-impl Launch {
+impl SelectionLaunch {
     /// One ordinary launch without a workspace.
-    pub(super) const fn of(
+    pub(super) const fn new(
         family: Family,
         kernel: KernelName,
         shape: LaunchShape,
@@ -151,17 +151,17 @@ impl Launch {
             kernel,
             shape,
             params,
-            block_keys,
+            key_capacity: block_keys,
             workspace_bytes: 0,
             zeroed_bytes: 0,
-            radix: None,
-            serving: None,
-            prefill: None,
+            radix_plan: None,
+            serving_plan: None,
+            prefill_memory: None,
         }
     }
 
     /// Whether another launch of the family has this shape, and tells its kernel the same.
-    pub(super) fn is_same_work(&self, other: &Self) -> bool {
-        self.shape == other.shape && self.params == other.params && self.serving == other.serving
+    pub(super) fn is_equivalent_to(&self, other: &Self) -> bool {
+        self.shape == other.shape && self.params == other.params && self.serving_plan == other.serving_plan
     }
 }

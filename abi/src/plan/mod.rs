@@ -1,7 +1,7 @@
 //! The planner: which kernel serves a call, and how it is launched. Its functions are pure. The device build
 //! leaves it out, so it can change without a new build of the kernels.
 //!
-//! A [`Demand`] is a call as plain numbers. A [`Family`] is one way to select, and a [`Variant`] one of its
+//! A [`Problem`] is a call as plain numbers. A [`Family`] is one way to select, and a [`Variant`] one of its
 //! launches, such as `sampled-cluster-w8`, which has clusters of 8 blocks. [`Planner::choose`] takes three
 //! steps:
 //!
@@ -16,15 +16,15 @@
 //! | --- | --- |
 //! | what are the three steps | `choose.rs` |
 //! | which variants are there | `variant` |
-//! | does the caller allow a variant, and does it compete | `allowed.rs` |
+//! | does the caller allow a variant, and does it compete | `rules.rs` |
 //! | can its kernel serve the call, and what does its time depend on | its file in `family` |
-//! | which further launches does it take | `duties.rs`, `offer.rs`, `sort.rs` |
+//! | which further launches does it take | `fused_stages.rs`, `evaluate.rs`, `sort.rs` |
 //! | how long do they all take | `estimate.rs`, with the formula and the coefficients in `cost` |
-//! | which variants need no estimate | `shortlist.rs`, `bound.rs` |
+//! | which variants need no estimate | `shortlist.rs`, `lower_bound.rs` |
 //!
 //! `abi/plans.txt` shows the answers to thousands of calls, which `abi/tests/abi/map_of_plans.rs` builds.
 //! They have any workspace that they want. In a line with `ragged` the length is the mean, and the bound is
-//! the number of all keys; `Demand::usual_len` then sizes the launch.
+//! the number of all keys; `Problem::typical_len` then sizes the launch.
 //!
 //! # An example
 //!
@@ -53,34 +53,36 @@
 #[macro_use]
 mod launch;
 
-mod allowed;
-mod bound;
 mod choice;
 mod choose;
 mod cost;
-mod demand;
 mod device;
-mod duties;
 mod estimate;
+mod evaluate;
 mod exclusion;
 mod family;
-mod offer;
+mod fused_stages;
+mod lower_bound;
 mod planner;
+mod problem;
 mod report;
+mod rules;
 mod shortlist;
 mod sort;
 mod variant;
 
-pub use allowed::{RowLengths, Rule};
-pub use choice::{Choice, weighed_by_width};
-pub use cost::{Costs, Model, Term, Work};
-pub use demand::{Around, CallFlags, Demand, Loads};
+pub use choice::{Choice, with_width_penalty};
+pub use cost::{Costs, LaunchWork, Model, Term};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use estimate::Estimate;
-pub use exclusion::Exclusion;
-pub use family::{TILES, Tile, plan_cluster};
-pub use launch::{ClusterPlan, KernelName, Launch, LaunchShape};
+pub use exclusion::ServingExclusion;
+pub use family::{TILES, TileSpec, plan_cluster_radix};
+pub use launch::{KernelName, LaunchShape, RadixPlan, SelectionLaunch};
 pub use planner::{Planner, ServingMode};
-pub use report::{NoPlan, Waves, WidthReason};
-pub use sort::{SortLaunch, SortRest};
-pub use variant::{BlockSize, CLUSTER_WIDTHS, Family, FamilyWords, PrefillSize, Style, Variant};
+pub use problem::{AuxiliaryLaunches, CallFlags, LoadMethod, Problem};
+pub use report::{PlanError, Waves, WidthReason};
+pub use rules::{AssumedLengths, PruningRule};
+pub use sort::{SortLaunch, SortTailLaunch};
+pub use variant::{
+    CLUSTER_WIDTHS, Family, FamilyDescription, LaunchStyle, PrefillBlockSize, ServingBlockSize, Variant,
+};

@@ -1,8 +1,8 @@
 //! What a choice depends on, beside the call.
 
 use crate::arch::{ComputeCapability, MAX_PORTABLE_CLUSTER_WIDTH};
-use crate::plan::demand::Demand;
 use crate::plan::device::DeviceLimits;
+use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
 use crate::policy::ClusterPolicy;
 
@@ -11,15 +11,15 @@ use crate::policy::ClusterPolicy;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingMode {
     /// What the library does.
-    Usual,
+    Default,
     /// No key is loaded before the length of its row is known.
-    AfterLength,
+    LoadAfterLength,
     /// The general path as it is.
-    General,
+    GeneralPath,
     /// A block streams more than 8,192 keys, even if it could hold them.
-    Streams,
+    ForceStreaming,
     /// The same, with a sample that misleads in every other attempt. For tests.
-    Misled,
+    UnreliableSample,
 }
 
 /// A device and the caller's settings. It [chooses](Self::choose) the kernels of a call.
@@ -32,7 +32,7 @@ pub struct Planner {
     /// The caller's caps.
     pub policy: ClusterPolicy,
     /// A family that serves every call that it can: for measurements and tests.
-    pub forced: Option<Family>,
+    pub forced_family: Option<Family>,
     /// How the serving kernel reads its rows: for measurements and tests, too.
     pub serving_mode: ServingMode,
 }
@@ -43,21 +43,21 @@ impl Planner {
         capability: ComputeCapability::new(9, 0),
         limits: DeviceLimits::H200,
         policy: ClusterPolicy::DEFAULT,
-        forced: None,
-        serving_mode: ServingMode::Usual,
+        forced_family: None,
+        serving_mode: ServingMode::Default,
     };
 
     /// The widest cluster that the device and the caller allow.
-    pub fn widest_cluster(&self) -> u32 {
-        self.policy.widest_cluster().min(self.limits.max_cluster_width)
+    pub fn max_allowed_width(&self) -> u32 {
+        self.policy.max_allowed_width().min(self.limits.max_cluster_width)
     }
 
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
-    pub(super) fn gathering_width(&self, demand: &Demand) -> Option<u32> {
+    pub(super) fn max_gather_width(&self, demand: &Problem) -> Option<u32> {
         if !self.capability.cluster_capable() {
             return None;
         }
-        let within_caps = self.policy.read_once_width(demand.items().into())?;
+        let within_caps = self.policy.read_once_width(demand.max_items().into())?;
         Some(within_caps.min(self.limits.max_cluster_width))
     }
 }
@@ -65,7 +65,7 @@ impl Planner {
 impl ClusterPolicy {
     /// A cluster of more than 8 blocks needs nearly a whole GPC to be free, and would stall beside a communication
     /// kernel. So the caller must ask for it.
-    pub(super) fn widest_cluster(&self) -> u32 {
+    pub(super) fn max_allowed_width(&self) -> u32 {
         self.max_cluster_width.or(self.forced_width).unwrap_or(MAX_PORTABLE_CLUSTER_WIDTH)
     }
 }

@@ -1,6 +1,6 @@
 //! What a plan tells its user, and why there may be none.
 
-use crate::selector::Unsupported;
+use crate::selector::UnsupportedRequest;
 use core::fmt;
 
 /// The reason why the planner chose a cluster width.
@@ -42,7 +42,7 @@ pub struct Waves {
 /// Why there is no plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum NoPlan {
+pub enum PlanError {
     /// A block cannot have the shared memory of a single stage.
     TooLittleSharedMemory {
         /// What one stage needs, in bytes.
@@ -62,10 +62,10 @@ pub enum NoPlan {
     /// The occupancy query answered 0 for every width.
     NothingLaunchable,
     /// No backend serves the call, or not the one that was forced.
-    Unsupported(Unsupported),
+    Unsupported(UnsupportedRequest),
 }
 
-impl fmt::Display for NoPlan {
+impl fmt::Display for PlanError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::TooLittleSharedMemory { required, available } => write!(
@@ -82,4 +82,4 @@ impl fmt::Display for NoPlan {
     }
 }
 
-impl core::error::Error for NoPlan {}
+impl core::error::Error for PlanError {}

@@ -1,9 +1,9 @@
 //! The fastest of many variants, without pricing them all. A program may have another shape in each call.
 
-use crate::plan::allowed::Call;
-use crate::plan::bound::Bounds;
 use crate::plan::choice::Choice;
-use crate::plan::duties::Duties;
+use crate::plan::fused_stages::FusedStages;
+use crate::plan::lower_bound::TimeLowerBounds;
+use crate::plan::rules::PlanContext;
 use crate::plan::variant::Variant;
 
 /// Variants in the order of the lower bounds of their times.
@@ -15,19 +15,19 @@ pub(super) struct Shortlist {
 
 impl Shortlist {
     /// Of those that `compete`.
-    pub(super) fn of(call: &Call, compete: impl Fn(Variant) -> bool) -> Self {
-        let Call { planner, demand, lengths, .. } = *call;
+    pub(super) fn new(call: &PlanContext, compete: impl Fn(Variant) -> bool) -> Self {
+        let PlanContext { planner, problem, lengths, .. } = *call;
         let mut list = Self { entries: [(0, 0); _], len: 0 };
         let mut of_duties = [None, None, None];
-        let listed = Variant::all().take_while(|one| demand.has_options || !one.options_in_other_launches);
+        let listed = Variant::all().take_while(|one| problem.has_options || !one.uses_auxiliary_launches);
         for (place, variant) in (0..).zip(listed) {
-            if variant.may_serve(planner, demand)
+            if variant.may_support(planner, problem)
                 && compete(variant)
-                && let Some(duties) = Duties::of(variant, demand, planner)
+                && let Some(duties) = FusedStages::for_variant(variant, problem, planner)
             {
                 let bounds = of_duties[duties as usize]
-                    .get_or_insert_with(|| Bounds::of(duties, demand, lengths, planner));
-                let bound = bounds.least_time(variant).try_into().unwrap_or(u32::MAX);
+                    .get_or_insert_with(|| TimeLowerBounds::new(duties, problem, lengths, planner));
+                let bound = bounds.time_lower_bound(variant).try_into().unwrap_or(u32::MAX);
                 list.entries[list.len] = (bound, place);
                 list.len += 1;
             }
@@ -49,7 +49,7 @@ impl Shortlist {
                 break;
             }
             if let Some(rival) = &offer(Variant::ALL[usize::from(place)])
-                && rival.whole_workspace() <= workspace
+                && rival.total_workspace_bytes() <= workspace
                 && (rival.cost(), place) < to_beat
             {
                 (fastest, to_beat) = (Some(*rival), (rival.cost(), place));

@@ -1,7 +1,7 @@
 use core::fmt;
 
-use super::OrderPolicy;
-use super::tunables::{CHUNK_BYTES, RADIX_BLOCKS, RADIX_THREADS};
+use super::BucketSortPolicy;
+use super::tunables::{CHUNK_BYTES, RADIX_BLOCKS_PER_SM, RADIX_THREADS};
 
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::{MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH, PORTABLE_SMEM_BYTES};
@@ -71,7 +71,7 @@ impl ClusterPolicy {
         load_align_bytes: 128,
         bits_per_pass: 11,
         list_capacity: 1920,
-        min_blocks_per_sm: RADIX_BLOCKS,
+        min_blocks_per_sm: RADIX_BLOCKS_PER_SM,
         sizing: ClusterSizing::Searched,
         streaming: Streaming::Estimated,
         single_block_max_seg_size: 8192,
@@ -102,8 +102,8 @@ impl ClusterPolicy {
 
     /// How the leader of a cluster sorts: four items a thread.
     #[must_use]
-    pub const fn order(&self) -> OrderPolicy {
-        OrderPolicy { threads: self.threads_per_block, items_per_thread: 4 }
+    pub const fn order(&self) -> BucketSortPolicy {
+        BucketSortPolicy { threads: self.threads_per_block, items_per_thread: 4 }
     }
 
     /// Whether [`validate`](Self::validate) finds no fault.

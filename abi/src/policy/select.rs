@@ -14,13 +14,13 @@ pub struct SelectMemory {
 impl SelectMemory {
     /// The most candidates of one bucket that are ranked by counting. The list has room for so many more than
     /// are selected.
-    pub const COUNTED: u32 = 128;
+    pub const MAX_RANKED_CANDIDATES: u32 = 128;
 
     /// Bytes of a list of `listed` items. An ordered key of four bytes shares eight with its index; one of
     /// eight has `index_bytes` more.
     #[must_use]
     #[inline(always)]
     pub const fn list_bytes(word_bytes: u32, index_bytes: u32, listed: u32) -> u32 {
-        (listed + Self::COUNTED) * if word_bytes > 4 { 8 + index_bytes } else { 8 }
+        (listed + Self::MAX_RANKED_CANDIDATES) * if word_bytes > 4 { 8 + index_bytes } else { 8 }
     }
 }

@@ -6,13 +6,13 @@ use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 /// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel
 /// sorts more. In the portable launch of the cluster backend, which has no shared memory left for it, the
 /// threshold is 1.
-pub const CLUSTER_SORTS_UP_TO: u64 = 2048;
+pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 
 // These kernels are launched for any number of items up to that. The planner takes the others only for as
 // many as their blocks sort.
 const _: () = {
-    assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
-    assert!(GridPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
+    assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
+    assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
 };
 
 /// Which kernel sorts the selected items.
@@ -21,35 +21,35 @@ pub enum SortedBy {
     /// None: the output is unsorted, or a row has at most one item.
     NotSorted,
     /// The cluster or grid kernel that selects them, before it writes them.
-    SelectingKernel,
+    SelectionKernel,
     /// A second kernel. The selecting kernel leaves the items' indices in a workspace.
-    OrderKernel,
+    SortKernel,
 }
 
 impl SortedBy {
     /// The answer for rows of up to `items` items, the smaller of the largest k and the longest segment.
     #[must_use]
-    pub const fn of(sorted: bool, items: u64, sizing: ClusterSizing) -> Self {
+    pub const fn for_items(sorted: bool, items: u64, sizing: ClusterSizing) -> Self {
         if !sorted || items <= 1 {
             Self::NotSorted
-        } else if items > CLUSTER_SORTS_UP_TO || matches!(sizing, ClusterSizing::Portable) {
-            Self::OrderKernel
+        } else if items > MAX_FUSED_SORT_ITEMS || matches!(sizing, ClusterSizing::Portable) {
+            Self::SortKernel
         } else {
-            Self::SelectingKernel
+            Self::SelectionKernel
         }
     }
 }
 
 /// How a block sorts items in shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct OrderPolicy {
+pub struct BucketSortPolicy {
     /// Threads of a block, one block a segment: a power of two, 32 to 1,024.
     pub threads: u32,
     /// Items of a thread that are sorted in shared memory: a power of two.
     pub items_per_thread: u32,
 }
 
-impl OrderPolicy {
+impl BucketSortPolicy {
     /// The policy of the kernels.
     pub const DEFAULT: Self = Self { threads: 1024, items_per_thread: 4 };
 
@@ -74,11 +74,11 @@ impl OrderPolicy {
 /// each, an ordered key of four bytes above its index or an ordered key of eight, whose index of 32 bits then
 /// lies apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct OrderMemory {
+pub struct BucketSortLayout {
     /// Where the sums of the warps start.
     pub scratch: u32,
     /// Where the starts of the buckets lie.
-    pub counters: u32,
+    pub bucket_starts: u32,
     /// Where the items start; a multiple of 16.
     pub items: u32,
     /// Where the items' indices start, if ordered keys take eight bytes.
@@ -87,25 +87,25 @@ pub struct OrderMemory {
     pub bytes: u32,
 }
 
-impl OrderMemory {
+impl BucketSortLayout {
     /// Where the least and the greatest ordered key of each warp start.
-    pub const EXTREMES: u32 = 0;
+    pub const WARP_MIN_MAX_OFFSET: u32 = 0;
 
     /// The memory for segments that give up to `count` items, whose ordered keys take `word_bytes`, 4 or 8.
     /// More items never take less.
     #[must_use]
     #[inline(always)]
-    pub const fn of(policy: OrderPolicy, word_bytes: u32, count: u32) -> Self {
+    pub const fn new(policy: BucketSortPolicy, word_bytes: u32, count: u32) -> Self {
         let warps = policy.threads / 32;
         let capacity = policy.capacity();
         let in_shared = if count < capacity { count } else { capacity };
         let scratch = 2 * warps * word_bytes;
         // With a spare word, as in the kernels that were timed.
-        let counters = (scratch + 4 * warps + 4).next_multiple_of(16);
-        let items = (counters + 4 * (policy.buckets(in_shared) + 1)).next_multiple_of(16);
+        let bucket_starts = (scratch + 4 * warps + 4).next_multiple_of(16);
+        let items = (bucket_starts + 4 * (policy.buckets(in_shared) + 1)).next_multiple_of(16);
         let indices = items + 8 * in_shared;
         let bytes = indices + if word_bytes > 4 { 4 * in_shared } else { 0 };
-        Self { scratch, counters, items, indices, bytes }
+        Self { scratch, bucket_starts, items, indices, bytes }
     }
 }
 
@@ -116,30 +116,30 @@ impl OrderMemory {
 /// shared memory holds, a row has two halves between which records move: eight bytes for an
 /// ordered key and an index, and four more where the ordered key alone takes eight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Workspace {
+pub struct SortWorkspace {
     /// Items that a row has room for: the smaller of the largest k and the longest segment, at most 2^31 −
     /// 1.
-    pub items: u32,
+    pub row_capacity: u32,
     /// Distance between two rows, in bytes: a multiple of 4, and of 16 where there are halves.
     pub row_bytes: u64,
 }
 
-impl Workspace {
+impl SortWorkspace {
     /// What the address of a workspace must be a multiple of.
     pub const ALIGN: u64 = 16;
 
     /// The workspace whose rows hold only the indices of up to `items` items.
     #[must_use]
-    pub const fn of_indices(items: u32) -> Self {
-        Self { items, row_bytes: 4 * items as u64 }
+    pub const fn for_indices(row_capacity: u32) -> Self {
+        Self { row_capacity, row_bytes: 4 * row_capacity as u64 }
     }
 
     /// The workspace whose rows have two halves for up to `items` items, whose ordered keys take
     /// `word_bytes`, 4 or 8.
     #[must_use]
-    pub const fn with_halves(word_bytes: u32, items: u64) -> Self {
-        let items = arith::min(items, crate::MAX_SEGMENT_SIZE) as u32;
-        Self { items, row_bytes: 2 * Self::half_bytes(word_bytes, items) }
+    pub const fn double_buffered(word_bytes: u32, items: u64) -> Self {
+        let row_capacity = arith::min(items, crate::MAX_SEGMENT_SIZE) as u32;
+        Self { row_capacity, row_bytes: 2 * Self::half_bytes(word_bytes, row_capacity) }
     }
 
     /// The half of a row with two.
@@ -161,24 +161,21 @@ impl Workspace {
 mod tests {
     use super::*;
 
-    const POLICIES: [OrderPolicy; 3] = [
-        OrderPolicy::DEFAULT,
-        OrderPolicy { threads: 32, items_per_thread: 1 },
-        OrderPolicy { threads: 128, items_per_thread: 2 },
+    const POLICIES: [BucketSortPolicy; 3] = [
+        BucketSortPolicy::DEFAULT,
+        BucketSortPolicy { threads: 32, items_per_thread: 1 },
+        BucketSortPolicy { threads: 128, items_per_thread: 2 },
     ];
 
     #[test]
     fn one_threshold() {
-        let above = CLUSTER_SORTS_UP_TO + 1;
-        let of = |sorted, items| SortedBy::of(sorted, items, ClusterSizing::Searched);
-        let portable = |items| SortedBy::of(true, items, ClusterSizing::Portable);
-        assert_eq!(of(true, above), SortedBy::OrderKernel);
-        assert_eq!(of(true, crate::MAX_SEGMENT_SIZE), SortedBy::OrderKernel);
+        let above = MAX_FUSED_SORT_ITEMS + 1;
+        let of = |sorted, items| SortedBy::for_items(sorted, items, ClusterSizing::Searched);
+        let portable = |items| SortedBy::for_items(true, items, ClusterSizing::Portable);
+        assert_eq!(of(true, above), SortedBy::SortKernel);
+        assert_eq!(of(true, crate::MAX_SEGMENT_SIZE), SortedBy::SortKernel);
         for items in 2..above {
-            assert_eq!(
-                (of(true, items), portable(items)),
-                (SortedBy::SelectingKernel, SortedBy::OrderKernel)
-            );
+            assert_eq!((of(true, items), portable(items)), (SortedBy::SelectionKernel, SortedBy::SortKernel));
         }
         for items in [0, 1] {
             assert_eq!((of(true, items), portable(items)), (SortedBy::NotSorted, SortedBy::NotSorted));
@@ -210,9 +207,13 @@ mod tests {
             (POLICIES[1], 4, 32, [8, 16, 160, 416, 416]),
             (POLICIES[1], 4, 33, [8, 16, 160, 416, 416]),
         ] {
-            let OrderMemory { scratch, counters, items, indices, bytes } =
-                OrderMemory::of(policy, word, count);
-            assert_eq!([scratch, counters, items, indices, bytes], expected, "{policy:?} {word} {count}");
+            let BucketSortLayout { scratch, bucket_starts, items, indices, bytes } =
+                BucketSortLayout::new(policy, word, count);
+            assert_eq!(
+                [scratch, bucket_starts, items, indices, bytes],
+                expected,
+                "{policy:?} {word} {count}"
+            );
         }
     }
 
@@ -223,12 +224,12 @@ mod tests {
             for word in [4, 8] {
                 let mut last = 0;
                 for count in 1..=policy.capacity() + 3 {
-                    let memory = OrderMemory::of(policy, word, count);
+                    let memory = BucketSortLayout::new(policy, word, count);
                     let held = count.min(policy.capacity());
-                    assert!(memory.scratch >= OrderMemory::EXTREMES + 2 * warps * word);
-                    assert!(memory.counters >= memory.scratch + 4 * warps);
-                    assert_eq!((memory.counters % 4, memory.items % 16, memory.indices % 4), (0, 0, 0));
-                    assert!(memory.items >= memory.counters + 4 * (policy.buckets(held) + 1));
+                    assert!(memory.scratch >= BucketSortLayout::WARP_MIN_MAX_OFFSET + 2 * warps * word);
+                    assert!(memory.bucket_starts >= memory.scratch + 4 * warps);
+                    assert_eq!((memory.bucket_starts % 4, memory.items % 16, memory.indices % 4), (0, 0, 0));
+                    assert!(memory.items >= memory.bucket_starts + 4 * (policy.buckets(held) + 1));
                     assert!(memory.indices >= memory.items + 8 * held);
                     assert!(memory.bytes >= memory.indices + if word == 8 { 4 * held } else { 0 });
                     assert!(memory.bytes >= last, "a segment with fewer items takes no more");
@@ -237,24 +238,24 @@ mod tests {
             }
         }
         // The least that any supported GPU gives a block.
-        assert!(OrderMemory::of(OrderPolicy::DEFAULT, 8, u32::MAX).bytes <= 99 << 10);
+        assert!(BucketSortLayout::new(BucketSortPolicy::DEFAULT, 8, u32::MAX).bytes <= 99 << 10);
     }
 
     #[test]
     fn a_workspace_takes_a_few_bytes_an_item() {
-        assert_eq!((Workspace::half_bytes(4, 10), Workspace::half_bytes(8, 10)), (80, 128));
+        assert_eq!((SortWorkspace::half_bytes(4, 10), SortWorkspace::half_bytes(8, 10)), (80, 128));
         for items in [1, 2, 31, 32, 33, 4096, 4097, 100_001, (1 << 31) - 1] {
-            assert_eq!(Workspace::of_indices(items as u32).bytes(3), 3 * 4 * items);
+            assert_eq!(SortWorkspace::for_indices(items as u32).bytes(3), 3 * 4 * items);
             for word in [4, 8] {
-                let workspace = Workspace::with_halves(word, items);
-                assert_eq!(u64::from(workspace.items), items);
+                let workspace = SortWorkspace::double_buffered(word, items);
+                assert_eq!(u64::from(workspace.row_capacity), items);
                 assert!(workspace.row_bytes <= 24 * items + 30);
-                let half = Workspace::half_bytes(word, workspace.items);
+                let half = SortWorkspace::half_bytes(word, workspace.row_capacity);
                 assert!(half.is_multiple_of(16) && workspace.row_bytes == 2 * half);
                 assert!(half >= (word as u64 + 4) * items);
             }
         }
-        assert_eq!(Workspace::with_halves(8, u64::MAX).items, (1 << 31) - 1);
-        assert_eq!(Workspace::with_halves(8, u64::MAX).bytes(u64::MAX), u64::MAX);
+        assert_eq!(SortWorkspace::double_buffered(8, u64::MAX).row_capacity, (1 << 31) - 1);
+        assert_eq!(SortWorkspace::double_buffered(8, u64::MAX).bytes(u64::MAX), u64::MAX);
     }
 }

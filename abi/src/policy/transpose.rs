@@ -13,7 +13,7 @@ pub struct TransposeTile {
     /// The keys of each segment.
     pub height: u32,
     /// 2^31 / the height, rounded up.
-    pub reciprocal: u32,
+    pub height_reciprocal: u32,
     /// Words of shared memory from a segment to the next. A key has a word.
     pub pitch: u32,
 }
@@ -22,22 +22,22 @@ impl TransposeTile {
     /// The threads of a block.
     pub const THREADS: u32 = 256;
     /// The most keys of a thread. Their loads are all in flight together.
-    pub const KEYS_OF_THREAD: u32 = 16;
-    const KEYS: u32 = Self::THREADS * Self::KEYS_OF_THREAD;
+    pub const MAX_KEYS_PER_THREAD: u32 = 16;
+    const MAX_KEYS: u32 = Self::THREADS * Self::MAX_KEYS_PER_THREAD;
     /// The side of a square tile. So many keys of any width are whole sectors of 32 bytes.
-    const SIDE: u32 = Self::KEYS.isqrt();
+    const SQUARE_SIDE: u32 = Self::MAX_KEYS.isqrt();
 
     /// The tile for segments of `length` keys, at least 1, of which `inner` lie side by side.
     #[must_use]
-    pub fn of(length: u32, inner: u32) -> Self {
+    pub fn new(length: u32, inner: u32) -> Self {
         // Short segments are taken whole, so that a tile's rows are one run. Few segments get a tall tile.
-        let tallest = Self::KEYS / inner.min(Self::SIDE).next_power_of_two();
-        let height = if length <= 2 * Self::SIDE { length } else { length.min(tallest) };
-        let width_log2 = (Self::KEYS / height).min(Self::THREADS).ilog2();
+        let tallest = Self::MAX_KEYS / inner.min(Self::SQUARE_SIDE).next_power_of_two();
+        let height = if length <= 2 * Self::SQUARE_SIDE { length } else { length.min(tallest) };
+        let width_log2 = (Self::MAX_KEYS / height).min(Self::THREADS).ilog2();
         // The segments and keys that a warp has loaded then go to 32 different banks.
         let pitch =
             if width_log2 >= 5 { height | 1 } else { height.next_multiple_of(32) + (32 >> width_log2) };
-        Self { width_log2, height, reciprocal: (1u32 << 31).div_ceil(height), pitch }
+        Self { width_log2, height, height_reciprocal: (1u32 << 31).div_ceil(height), pitch }
     }
 
     /// Its segments.
@@ -51,13 +51,13 @@ impl TransposeTile {
     #[must_use]
     #[inline(always)]
     pub const fn segment_and_key(self, place: u32) -> (u32, u32) {
-        let segment = (((place << 1) as u64 * self.reciprocal as u64) >> 32) as u32;
+        let segment = (((place << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
         (segment, place - segment * self.height)
     }
 
     /// The dynamic shared memory of a block.
     #[must_use]
-    pub const fn bytes(self, keys: KeyWidth) -> u32 {
+    pub const fn shared_bytes(self, keys: KeyWidth) -> u32 {
         self.width() * self.pitch * word_bytes(keys)
     }
 }
@@ -71,11 +71,11 @@ mod tests {
         for (length, inner) in
             (1..=4200).flat_map(|length| [2, 3, 8, 17, 64, 5000].map(|inner| (length, inner)))
         {
-            let tile = TransposeTile::of(length, inner);
+            let tile = TransposeTile::new(length, inner);
             let (width, height) = (tile.width(), tile.height);
             assert!(width <= 256 && width * height <= 4096 && height <= length.min(tile.pitch), "{tile:?}");
             // Every GPU gives a block so much.
-            assert!(tile.bytes(KeyWidth::W64) <= 48 << 10, "{tile:?}");
+            assert!(tile.shared_bytes(KeyWidth::W64) <= 48 << 10, "{tile:?}");
             for place in [0, height - 1, height, width * height - 1, 4095] {
                 assert_eq!(tile.segment_and_key(place), (place / height, place % height), "{tile:?}");
             }
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn a_tile_fits_its_shape() {
         let sides = |length, inner| {
-            let tile = TransposeTile::of(length, inner);
+            let tile = TransposeTile::new(length, inner);
             (tile.width(), tile.height)
         };
         assert_eq!(

@@ -2,9 +2,9 @@
 //!
 //! | question | type |
 //! | --- | --- |
-//! | which tokens survive the filters, and how likely is each | [`DrawRule`], [`FilterRule`] |
-//! | which token is sampled | [`Race`], [`ScoreBounds`] |
-//! | does a sampled token survive the filters | [`Check`] |
+//! | which tokens survive the filters, and how likely is each | [`SamplingRule`], [`FilterRule`] |
+//! | which token is sampled | [`ExponentialRace`], [`ScoreBounds`] |
+//! | does a sampled token survive the filters | [`SurvivalCheck`] |
 //! | what is a token's log-probability | [`Softmax`] |
 
 mod check;
@@ -13,8 +13,8 @@ mod race;
 mod rule;
 mod softmax;
 
-pub use check::{Check, RoughSums, Verdict};
+pub use check::{ApproximateSums, CheckOutcome, SurvivalCheck};
 pub use filter::FilterRule;
-pub use race::{Race, ScoreBounds};
-pub use rule::{DrawRule, Limit, Mass, Selections, Sums};
-pub use softmax::{LogSoftmax, MOST_TERMS, Softmax};
+pub use race::{ExponentialRace, ScoreBounds};
+pub use rule::{CutoffFinder, CutoffLimit, SamplingRule, TokenSums, WideSum};
+pub use softmax::{LogSoftmax, MAX_SOFTMAX_TERMS, Softmax};

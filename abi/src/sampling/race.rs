@@ -4,28 +4,28 @@
 //! | --- | --- |
 //! | variate | a token's random number, distributed exponentially |
 //! | score | its weight divided by its variate. The survivor with the highest score wins |
-//! | entry | [a number](DrawRule::entry) that orders tokens by falling score, and then by index |
+//! | entry | [a number](SamplingRule::entry) that orders tokens by falling score, and then by index |
 //! | ceiling, floor | [bounds](ScoreBounds) of a score, which cost far less than the score |
 //! | bar | the highest floor of some survivors |
 //! | contender | a token whose ceiling is not below the bar. No other can win |
 
-use super::DrawRule;
-use crate::logits::{is_possible, ln_of_one_plus};
+use super::SamplingRule;
+use crate::logits::{is_above_neg_infinity, ln_of_one_plus};
 
 /// What the variates of a row's tokens are computed from.
 #[derive(Clone, Copy, Debug)]
-pub struct Race {
+pub struct ExponentialRace {
     /// It follows from seed and position.
     pub key: [u32; 4],
     /// The id of token 0. A variate depends on the id of its token, and not on where that lies.
     pub first_id: u32,
 }
 
-impl Race {
+impl ExponentialRace {
     /// An entry behind that of every token. Its low half is the token −1.
     pub const NO_ENTRY: u64 = u64::MAX;
     /// The largest [`number`].
-    const LAST_NUMBER: i32 = i32::MAX;
+    const MAX_UNIFORM_BITS: i32 = i32::MAX;
 
     /// That of a `row`. The row counts only if the seed `is_shared` by all rows.
     #[must_use]
@@ -38,13 +38,13 @@ impl Race {
     /// The id of a token.
     #[must_use]
     #[inline(always)]
-    pub const fn id(self, token: u32) -> u32 {
+    pub const fn token_id(self, token: u32) -> u32 {
         token.wrapping_add(self.first_id)
     }
 
     /// The key that gives each token the word which this one gives its id. So a pass needs no ids.
     #[inline(always)]
-    const fn key_of_tokens(self) -> [u32; 4] {
+    const fn key_with_id_offset(self) -> [u32; 4] {
         let [a, b, c, d] = self.key;
         [a.wrapping_add(self.first_id.wrapping_mul(d | 1)), b, c, d]
     }
@@ -53,38 +53,40 @@ impl Race {
     /// token whose probability is 2^−40 is still drawn at its rate.
     #[must_use]
     #[inline(always)]
-    pub const fn variate(self, token: u32) -> f32 {
-        let (number, [a, b, c, d]) = (number(token, self.key_of_tokens()), self.key);
-        let fraction =
-            ((mixed(self.id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5) * (1.0 / (1 << 23) as f32);
-        ln_of_one_plus((number as f32 + fraction) / ((Self::LAST_NUMBER - number) as f32 + (1.0 - fraction)))
+    pub const fn random_variate(self, token: u32) -> f32 {
+        let (number, [a, b, c, d]) = (uniform_bits(token, self.key_with_id_offset()), self.key);
+        let fraction = ((keyed_hash(self.token_id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5)
+            * (1.0 / (1 << 23) as f32);
+        ln_of_one_plus(
+            (number as f32 + fraction) / ((Self::MAX_UNIFORM_BITS - number) as f32 + (1.0 - fraction)),
+        )
     }
 
     /// The score of a token that has this weight.
     #[must_use]
     #[inline(always)]
     pub const fn score(self, weight: f32, token: u32) -> f32 {
-        weight / self.variate(token)
+        weight / self.random_variate(token)
     }
 
-    /// The [entry](DrawRule::entry) of a token that has this score.
+    /// The [entry](SamplingRule::entry) of a token that has this score.
     #[must_use]
     #[inline(always)]
-    pub const fn entry(score: f32, token: u32) -> u64 {
+    pub const fn pack_entry(score: f32, token: u32) -> u64 {
         (!score.to_bits() as u64) << 32 | token as u64
     }
 }
 
-impl DrawRule {
+impl SamplingRule {
     /// The variates lie between 2^−55 and 39, so a token with a lower exponent loses to the best one. All
     /// others have [units](Self::units).
-    pub(super) const LEAST_WINNING_EXPONENT: f32 = -43.0;
+    pub(super) const MIN_WINNING_EXPONENT: f32 = -43.0;
 
     /// The survivor with the least entry is drawn. The low half of an entry is its token.
     #[must_use]
     #[inline(always)]
-    pub const fn entry(self, race: Race, logit: f32, token: u32) -> u64 {
-        Race::entry(race.score(self.weight(logit), token), token)
+    pub const fn race_entry(self, race: ExponentialRace, logit: f32, token: u32) -> u64 {
+        ExponentialRace::pack_entry(race.score(self.weight(logit), token), token)
     }
 
     /// Whether a token survives, and is heavy enough to win with some variate. `last` is the
@@ -92,136 +94,143 @@ impl DrawRule {
     #[must_use]
     #[inline(always)]
     pub const fn may_win(self, logit: f32, token: u32, last: u64) -> bool {
-        is_possible(logit)
-            & Self::is_within(logit, token, last)
-            & (self.exponent(logit) >= self.least_winning_exponent())
+        is_above_neg_infinity(logit)
+            & Self::is_within_cutoff(logit, token, last)
+            & (self.exponent(logit) >= self.min_winning_exponent())
     }
 
     /// No token with a lower logit [may win](Self::may_win), and nearly all others may. It is above −∞.
     #[must_use]
     #[inline(always)]
-    pub const fn least_winning_logit(self, last: u64) -> f32 {
+    pub const fn min_winning_logit(self, last: u64) -> f32 {
         /// Far more than the error of an exponent.
         const MARGIN: f32 = 1.0 / 1024.0;
-        let distance = self.least_winning_exponent() * self.temperature * (1.0 + MARGIN);
+        let distance = self.min_winning_exponent() * self.temperature * (1.0 + MARGIN);
         // Infinities of both signs give a NaN, which is lost.
-        let of_weight = larger(f32::MIN, (self.best + distance).next_down());
-        if last == u64::MAX { of_weight } else { larger(of_weight, Self::logit_at(last)) }
+        let of_weight = max_ignoring_nan(f32::MIN, (self.best_logit + distance).next_down());
+        if last == u64::MAX {
+            of_weight
+        } else {
+            max_ignoring_nan(of_weight, Self::logit_from_sort_key(last))
+        }
     }
 
     #[inline(always)]
-    const fn least_winning_exponent(self) -> f32 {
-        larger(Self::LEAST_WINNING_EXPONENT, self.least_exponent)
+    const fn min_winning_exponent(self) -> f32 {
+        max_ignoring_nan(Self::MIN_WINNING_EXPONENT, self.min_exponent)
     }
 }
 
 /// The larger of two numbers, or `one` if the `other` is a NaN.
 #[inline(always)]
-const fn larger(one: f32, other: f32) -> f32 {
+const fn max_ignoring_nan(one: f32, other: f32) -> f32 {
     if other > one { other } else { one }
 }
 
 /// Bounds of the logarithms of scores, up to a constant of the row. They take no logarithm, since the bits of
-/// a float are nearly one, and [mostly](Self::are_from_zero) need not know the best logit.
+/// a float are nearly one, and [mostly](Self::can_use_zero_origin) need not know the best logit.
 ///
 /// They decide how long a draw takes, and not what it finds. Where a temperature of +∞ or of nearly 0 makes a
-/// NaN of the ceiling of a token that [may win](DrawRule::may_win), all such tokens have the floor −∞.
+/// NaN of the ceiling of a token that [may win](SamplingRule::may_win), all such tokens have the floor −∞.
 #[derive(Clone, Copy, Debug)]
 pub struct ScoreBounds {
     key: [u32; 4],
     /// What a logit of 1 adds to a bound.
-    per_logit: f32,
+    logit_scale: f32,
     /// The logit that adds nothing.
-    origin: f32,
+    logit_origin: f32,
 }
 
 impl ScoreBounds {
     /// What a doubled score adds to a bound.
-    const PER_DOUBLING: f32 = (1 << 15) as f32;
+    const LOG2_SCALE: f32 = (1 << 15) as f32;
 
     /// Those of a row whose temperature is above 0.
     #[must_use]
     #[inline(always)]
-    pub const fn new(race: Race, rule: DrawRule) -> Self {
-        let origin = if Self::are_from_zero(rule) { 0.0 } else { rule.best };
-        Self { origin, ..Self::from_zero(race, rule.temperature) }
+    pub const fn new(race: ExponentialRace, rule: SamplingRule) -> Self {
+        let logit_origin = if Self::can_use_zero_origin(rule) { 0.0 } else { rule.best_logit };
+        Self { logit_origin, ..Self::with_zero_origin(race, rule.temperature) }
     }
 
     /// The same before the best logit is known.
     #[must_use]
     #[inline(always)]
-    pub const fn from_zero(race: Race, temperature: f32) -> Self {
-        let per_logit = Self::PER_DOUBLING * core::f32::consts::LOG2_E / temperature;
-        Self { key: race.key_of_tokens(), per_logit, origin: 0.0 }
+    pub const fn with_zero_origin(race: ExponentialRace, temperature: f32) -> Self {
+        let logit_scale = Self::LOG2_SCALE * core::f32::consts::LOG2_E / temperature;
+        Self { key: race.key_with_id_offset(), logit_scale, logit_origin: 0.0 }
     }
 
-    /// Whether those [from zero](Self::from_zero) are the row's. Far from zero, as in a row of padding, their
+    /// Whether those [from zero](Self::with_zero_origin) are the row's. Far from zero, as in a row of padding, their
     /// rounding errors would let most tokens contend.
     #[must_use]
     #[inline(always)]
-    pub const fn are_from_zero(DrawRule { best, temperature, .. }: DrawRule) -> bool {
+    pub const fn can_use_zero_origin(SamplingRule { best_logit, temperature, .. }: SamplingRule) -> bool {
         /// Up to this quotient the room for these errors is less than that for those of the logarithms.
-        const FARTHEST: f32 = (1 << 14) as f32;
-        (best.abs() <= FARTHEST * temperature) | (best == f32::INFINITY)
+        const MAX_SCALED_LOGIT: f32 = (1 << 14) as f32;
+        (best_logit.abs() <= MAX_SCALED_LOGIT * temperature) | (best_logit == f32::INFINITY)
     }
 
     /// The same bounds, if they are from zero.
     #[must_use]
     #[inline(always)]
-    pub const fn without_origin(self) -> Option<Self> {
-        if self.origin == 0.0 { Some(Self { origin: 0.0, ..self }) } else { None }
+    pub const fn if_zero_origin(self) -> Option<Self> {
+        if self.logit_origin == 0.0 { Some(Self { logit_origin: 0.0, ..self }) } else { None }
     }
 
     /// The upper bound. It takes the uniform number u for the variate, which is never less.
     #[must_use]
     #[inline(always)]
-    pub const fn ceiling(self, logit: f32, token: u32) -> f32 {
-        (logit - self.origin) * self.per_logit - Self::logarithm(number(token, self.key) as f32)
+    pub const fn upper_bound(self, logit: f32, token: u32) -> f32 {
+        (logit - self.logit_origin) * self.logit_scale
+            - Self::approximate_log2(uniform_bits(token, self.key) as f32)
     }
 
-    /// The lower bound for a token that [may win](DrawRule::may_win), which is no NaN. It takes u / (1 − u)
+    /// The lower bound for a token that [may win](SamplingRule::may_win), which is no NaN. It takes u / (1 − u)
     /// for the variate, which is never more.
     #[must_use]
     #[inline(always)]
-    pub const fn floor(self, logit: f32, token: u32) -> f32 {
-        /// The most by which a [`ScoreBounds::logarithm`] is too small, and room for the rounding errors of a
+    pub const fn lower_bound(self, logit: f32, token: u32) -> f32 {
+        /// The most by which a [`ScoreBounds::approximate_log2`] is too small, and room for the rounding errors of a
         /// score.
-        const SLACK: f32 = 0.0861 * ScoreBounds::PER_DOUBLING + 64.0;
+        const SLACK: f32 = 0.0861 * ScoreBounds::LOG2_SCALE + 64.0;
         /// Room for those of the bounds of a large logit.
         const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
-        let number = number(token, self.key);
-        let of_rest =
-            Self::logarithm((Race::LAST_NUMBER - number) as f32) - Self::logarithm((1u32 << 31) as f32);
-        let floor = (logit - self.origin) * self.per_logit - Self::logarithm(number as f32 + 1.0) + of_rest;
-        larger(f32::NEG_INFINITY, floor - SLACK - floor.abs() * RELATIVE_SLACK)
+        let number = uniform_bits(token, self.key);
+        let of_rest = Self::approximate_log2((ExponentialRace::MAX_UNIFORM_BITS - number) as f32)
+            - Self::approximate_log2((1u32 << 31) as f32);
+        let floor = (logit - self.logit_origin) * self.logit_scale
+            - Self::approximate_log2(number as f32 + 1.0)
+            + of_rest;
+        max_ignoring_nan(f32::NEG_INFINITY, floor - SLACK - floor.abs() * RELATIVE_SLACK)
     }
 
     /// Whether a token with this `ceiling` contends. One with a NaN does.
     #[must_use]
     #[inline(always)]
-    pub const fn reaches(ceiling: f32, bar: f32) -> bool {
+    pub const fn reaches_threshold(ceiling: f32, bar: f32) -> bool {
         let is_below = ceiling < bar;
         !is_below
     }
 
-    /// [`PER_DOUBLING`](Self::PER_DOUBLING) times the binary logarithm, or a little less, plus a constant:
+    /// [`LOG2_SCALE`](Self::LOG2_SCALE) times the binary logarithm, or a little less, plus a constant:
     /// the high bits of the number as the low bits of a float from 2^23 on.
     #[inline(always)]
-    const fn logarithm(number: f32) -> f32 {
+    const fn approximate_log2(number: f32) -> f32 {
         f32::from_bits(((1 << 23) as f32).to_bits() + (number.to_bits() >> 8))
     }
 }
 
 /// The first 31 bits of a token's uniform number. Vector units convert only signed integers quickly.
 #[inline(always)]
-const fn number(token: u32, key: [u32; 4]) -> i32 {
-    (mixed(token, key) >> 1) as i32
+const fn uniform_bits(token: u32, key: [u32; 4]) -> i32 {
+    (keyed_hash(token, key) >> 1) as i32
 }
 
 /// A permutation of the words that a key chooses. It is cheap, since every token takes one, and Philox has
 /// made the key. The constant factors are from Chris Wellons's Hash Function Prospector.
 #[inline(always)]
-const fn mixed(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
+const fn keyed_hash(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
     let word = word.wrapping_mul(d | 1).wrapping_add(a);
     let word = (word ^ word >> 16).wrapping_mul(0x21f0_aaad).wrapping_add(b);
     (word ^ word >> 15).wrapping_mul(0x735a_2d97).wrapping_add(c)

@@ -15,27 +15,27 @@
 //! * Rounding 2^26 terms to fixed point changes the sum, which is at least 1, by less than 1e-6.
 //! * The logarithm of the sum and the last subtraction are carried out in pairs of floats.
 
-use super::{DrawRule, Mass};
-use crate::logits::{is_possible, ln_in_parts};
+use super::{SamplingRule, WideSum};
+use crate::logits::{is_above_neg_infinity, ln_as_two_floats};
 use core::f32::consts::LOG2_E;
 
 /// A number as the sum of a float and a much smaller one.
-type Pair = [f32; 2];
+type DoubleFloat = [f32; 2];
 
 /// The softmax of a row at a temperature. `F` is a fused multiply-add, which `core` does not offer.
 #[derive(Clone, Copy, Debug)]
 pub struct Softmax<F> {
     /// Only its best logit and its temperature count.
-    rule: DrawRule,
+    rule: SamplingRule,
     /// log2(e) divided by the temperature.
-    doublings_per_logit: Pair,
+    log2_weight_per_logit: DoubleFloat,
     /// A logit that is further below the best has the term 0.
-    least_difference: f32,
+    min_logit_difference: f32,
     multiply_add: F,
 }
 
 /// The most logits that [`Softmax::accumulate`] takes at once.
-pub const MOST_TERMS: usize = 256;
+pub const MAX_SOFTMAX_TERMS: usize = 256;
 
 /// Set in the high half of a partial sum that has seen a NaN, so that the ordinary reduction of the sums carries
 /// this fact along. The terms of 2^31 − 1 logits add up to less, and the flags of a cluster's 2^14 threads add up
@@ -48,75 +48,86 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
     #[inline(always)]
     pub fn new(best: f32, temperature: f32, multiply_add: F) -> Self {
         /// What `LOG2_E` lacks.
-        const REST_OF_LOG2_E: f32 = 1.925_963e-8;
+        const LOG2_E_LOW: f32 = 1.925_963e-8;
         let temperature = if temperature > 0.0 { temperature } else { 0.0 };
-        let rule = DrawRule { temperature, ..DrawRule::plain(best) };
+        let rule = SamplingRule { temperature, ..SamplingRule::plain_softmax(best) };
         // Under an unusual rule, `accumulate` has already divided each difference by the temperature.
-        let divisor = if rule.is_usual() { temperature } else { 1.0 };
-        let doublings_per_logit = divided([LOG2_E, REST_OF_LOG2_E], divisor, multiply_add);
-        Self { rule, doublings_per_logit, least_difference: -40.0 * divisor, multiply_add }
+        let divisor = if rule.is_in_fast_range() { temperature } else { 1.0 };
+        let log2_weight_per_logit = divide_double_float([LOG2_E, LOG2_E_LOW], divisor, multiply_add);
+        Self { rule, log2_weight_per_logit, min_logit_difference: -40.0 * divisor, multiply_add }
     }
 
-    /// Adds the terms of up to [`MOST_TERMS`] logits to one thread's `partial_sum`, in units of 2^−45.
+    /// Adds the terms of up to [`MAX_SOFTMAX_TERMS`] logits to one thread's `partial_sum`, in units of 2^−45.
     ///
-    /// −∞ adds nothing. A NaN sets a flag in the sum, which [`with_total`](Self::with_total) recognises.
+    /// −∞ adds nothing. A NaN sets a flag in the sum, which [`to_log_softmax`](Self::to_log_softmax) recognises.
     #[must_use]
     #[inline(always)]
-    pub fn accumulate(self, partial_sum: Mass, logits: &[f32]) -> Mass {
-        let terms = if self.rule.is_usual() {
-            self.sum_by(logits, |logit| logit - self.rule.best)
+    pub fn accumulate(self, partial_sum: WideSum, logits: &[f32]) -> WideSum {
+        let terms = if self.rule.is_in_fast_range() {
+            self.sum_terms_by(logits, |logit| logit - self.rule.best_logit)
         } else {
-            self.sum_by(logits, |logit| self.rule.exponent(logit))
+            self.sum_terms_by(logits, |logit| self.rule.exponent(logit))
         };
         let has_nan = logits.iter().fold(false, |has_nan, logit| has_nan | logit.is_nan());
-        let Mass([high, low]) = partial_sum.and(terms);
-        Mass([if has_nan { high | NAN_FLAG } else { high }, low])
+        let WideSum([high, low]) = partial_sum.plus(terms);
+        WideSum([if has_nan { high | NAN_FLAG } else { high }, low])
     }
 
     #[inline(always)]
-    fn sum_by(self, logits: &[f32], difference_of: impl Fn(f32) -> f32) -> Mass {
+    fn sum_terms_by(self, logits: &[f32], difference_of: impl Fn(f32) -> f32) -> WideSum {
         /// Adding it rounds to an integer, and leaves the biased exponent of 2^integer in the low bits.
-        const ROUNDS: f32 = ((3 << 22) + 127) as f32;
+        const ROUNDING_BIAS: f32 = ((3 << 22) + 127) as f32;
         /// The minimax polynomial for (2^x − 1) / x from −1/2 to 1/2. The best logit gets exactly 1.
         #[expect(
             clippy::approx_constant,
             reason = "a fitted coefficient, which is near ln 2 but not equal to it"
         )]
-        const POWER: [f32; 5] = [0.693_147, 0.240_222_42, 0.055_507_34, 0.009_671_534, 0.001_326_47];
+        const EXP2_COEFFICIENTS: [f32; 5] =
+            [0.693_147, 0.240_222_42, 0.055_507_34, 0.009_671_534, 0.001_326_47];
         /// Floats near it are 2^−45 apart.
-        const FINE_ORIGIN: f32 = 3.0 / (1 << 23) as f32;
+        const FINE_ROUNDING_BIAS: f32 = 3.0 / (1 << 23) as f32;
 
-        let Self { doublings_per_logit: [high, low], least_difference, multiply_add, .. } = self;
+        let Self { log2_weight_per_logit: [high, low], min_logit_difference, multiply_add, .. } = self;
         let (mut coarse_sum, mut fine_sum) = (0u32, 0u32);
         for &logit in logits {
             let difference = difference_of(logit);
-            let difference = if difference > least_difference { difference } else { least_difference };
-            let rounded = multiply_add(difference, high, ROUNDS);
-            let x = multiply_add(difference, low, multiply_add(difference, high, ROUNDS - rounded));
-            let tail = multiply_add(multiply_add(POWER[4], x, POWER[3]), x, POWER[2]);
-            let power = multiply_add(multiply_add(multiply_add(tail, x, POWER[1]), x, POWER[0]), x, 1.0);
+            let difference =
+                if difference > min_logit_difference { difference } else { min_logit_difference };
+            let rounded = multiply_add(difference, high, ROUNDING_BIAS);
+            let x = multiply_add(difference, low, multiply_add(difference, high, ROUNDING_BIAS - rounded));
+            let tail = multiply_add(
+                multiply_add(EXP2_COEFFICIENTS[4], x, EXP2_COEFFICIENTS[3]),
+                x,
+                EXP2_COEFFICIENTS[2],
+            );
+            let power = multiply_add(
+                multiply_add(multiply_add(tail, x, EXP2_COEFFICIENTS[1]), x, EXP2_COEFFICIENTS[0]),
+                x,
+                1.0,
+            );
             let scale = f32::from_bits(rounded.to_bits() << 23);
             // Conversions to integers are slow. Instead the bits of 1 + term count units of 2^−23, and those
-            // of the rounding error plus `FINE_ORIGIN` count units of 2^−45.
+            // of the rounding error plus `FINE_ROUNDING_BIAS` count units of 2^−45.
             let coarse = multiply_add(power, scale, 1.0);
-            let fine = multiply_add(power, scale, (1.0 + FINE_ORIGIN) - coarse);
+            let fine = multiply_add(power, scale, (1.0 + FINE_ROUNDING_BIAS) - coarse);
             coarse_sum = coarse_sum.wrapping_add(coarse.to_bits());
             fine_sum = fine_sum.wrapping_add(fine.to_bits());
         }
-        let above =
-            |sum: u32, origin: f32| sum.wrapping_sub(origin.to_bits().wrapping_mul(logits.len() as u32));
-        let fine = above(fine_sum, FINE_ORIGIN).cast_signed();
-        Mass::of((u64::from(above(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
+        let above = |sum_terms: u32, origin: f32| {
+            sum_terms.wrapping_sub(origin.to_bits().wrapping_mul(logits.len() as u32))
+        };
+        let fine = above(fine_sum, FINE_ROUNDING_BIAS).cast_signed();
+        WideSum::from_u64((u64::from(above(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
     }
 
     /// The log-softmax of the row, given the `total` of all [partial sums](Self::accumulate).
     #[must_use]
     #[inline(always)]
-    pub fn with_total(self, total: Mass) -> LogSoftmax<F> {
-        let Mass([high, low]) = total.normalized();
+    pub fn to_log_softmax(self, total: WideSum) -> LogSoftmax<F> {
+        let WideSum([high, low]) = total.normalized();
         let sum = high as f32 / (1 << 13) as f32 + low as u32 as f32 / (1u64 << 45) as f32;
-        let [of_exponent, of_fraction] = ln_in_parts(sum);
-        let log_sum = exact_sum(of_exponent, of_fraction);
+        let [of_exponent, of_fraction] = ln_as_two_floats(sum);
+        let log_sum = two_sum(of_exponent, of_fraction);
         LogSoftmax { rule: self.rule, log_sum, has_nan: high >= NAN_FLAG, multiply_add: self.multiply_add }
     }
 }
@@ -124,9 +135,9 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
 /// A [`Softmax`] whose terms have been added.
 #[derive(Clone, Copy, Debug)]
 pub struct LogSoftmax<F> {
-    rule: DrawRule,
+    rule: SamplingRule,
     /// The logarithm of the sum. The term of the best logit is 1.
-    log_sum: Pair,
+    log_sum: DoubleFloat,
     has_nan: bool,
     multiply_add: F,
 }
@@ -135,12 +146,12 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
     /// The log-probability of one of the row's logits. If the row has a NaN, every log-probability is NaN.
     #[must_use]
     #[inline(always)]
-    pub fn of(self, logit: f32) -> f32 {
+    pub fn log_probability(self, logit: f32) -> f32 {
         let [high, low] = self.log_sum;
-        let precise = self.scaled_plus(exact_sum(logit, -self.rule.best), [-high, -low]);
+        let precise = self.scale_and_add(two_sum(logit, -self.rule.best_logit), [-high, -low]);
         // Infinities leave a NaN in the low half of a pair.
         let number = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
-        let number = if is_possible(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY };
+        let number = if is_above_neg_infinity(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY };
         if self.has_nan { f32::NAN } else { number }
     }
 
@@ -149,14 +160,14 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
     #[must_use]
     #[inline(always)]
     pub fn log_sum_exp(self) -> f32 {
-        let DrawRule { best, temperature, .. } = self.rule;
-        let precise = self.scaled_plus([best, 0.0], self.log_sum);
+        let SamplingRule { best_logit, temperature, .. } = self.rule;
+        let precise = self.scale_and_add([best_logit, 0.0], self.log_sum);
         if self.has_nan {
             f32::NAN
-        } else if !best.is_finite() {
-            best
+        } else if !best_logit.is_finite() {
+            best_logit
         } else if precise.is_nan() {
-            (if best == 0.0 { 0.0 } else { best / temperature }) + self.log_sum[0]
+            (if best_logit == 0.0 { 0.0 } else { best_logit / temperature }) + self.log_sum[0]
         } else {
             precise
         }
@@ -164,23 +175,27 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
 
     /// `number` / temperature + `addend`, rounded once.
     #[inline(always)]
-    fn scaled_plus(self, number: Pair, addend: Pair) -> f32 {
-        let quotient = divided(number, self.rule.temperature, self.multiply_add);
-        let [sum, lost] = exact_sum(quotient[0], addend[0]);
+    fn scale_and_add(self, number: DoubleFloat, addend: DoubleFloat) -> f32 {
+        let quotient = divide_double_float(number, self.rule.temperature, self.multiply_add);
+        let [sum, lost] = two_sum(quotient[0], addend[0]);
         sum + (lost + quotient[1] + addend[1])
     }
 }
 
 /// The rounded sum and its rounding error, by Knuth's TwoSum.
 #[inline(always)]
-const fn exact_sum(one: f32, other: f32) -> Pair {
+const fn two_sum(one: f32, other: f32) -> DoubleFloat {
     let sum = one + other;
     let of_other = sum - one;
     [sum, (one - (sum - of_other)) + (other - of_other)]
 }
 
 #[inline(always)]
-fn divided([high, low]: Pair, divisor: f32, multiply_add: impl Fn(f32, f32, f32) -> f32) -> Pair {
+fn divide_double_float(
+    [high, low]: DoubleFloat,
+    divisor: f32,
+    multiply_add: impl Fn(f32, f32, f32) -> f32,
+) -> DoubleFloat {
     let quotient = high / divisor;
     [quotient, (multiply_add(-quotient, divisor, high) + low) / divisor]
 }

@@ -1,7 +1,7 @@
 //! The arithmetic on logits against that of the standard library, in `f64`.
 
 use cluster_topk_abi::logits::{
-    descending, exp, ln, number_of, sigmoid, softmax_term, sqrt_softplus, widened,
+    exp, from_descending_key, ln, logit_from_bits, sigmoid, softmax_term, sqrt_softplus, to_descending_key,
 };
 
 #[test]
@@ -50,9 +50,9 @@ fn scores_underflow_only_where_an_f32_does() {
 fn descending_orders_numbers() {
     let least = f32::from_bits(1);
     let numbers = [f32::INFINITY, f32::MAX, 1.0, least, 0.0, -least, -1.0, f32::MIN, f32::NEG_INFINITY];
-    assert!(numbers.map(descending).is_sorted_by(|one, other| one < other));
-    assert_eq!(numbers.map(descending).map(number_of), numbers);
-    assert_eq!(descending(-0.0), descending(0.0));
+    assert!(numbers.map(to_descending_key).is_sorted_by(|one, other| one < other));
+    assert_eq!(numbers.map(to_descending_key).map(from_descending_key), numbers);
+    assert_eq!(to_descending_key(-0.0), to_descending_key(0.0));
 }
 
 #[test]
@@ -65,8 +65,10 @@ fn every_f16_is_widened_exactly() {
             31 => f64::NAN,
             _ => (1.0 + fraction) * 2f64.powi(exponent - 15),
         };
-        let (found, exact) =
-            (f64::from(widened(bits as u32, 2, false)), if bits >> 15 == 0 { magnitude } else { -magnitude });
+        let (found, exact) = (
+            f64::from(logit_from_bits(bits as u32, 2, false)),
+            if bits >> 15 == 0 { magnitude } else { -magnitude },
+        );
         assert!(found.to_bits() == exact.to_bits() || found.is_nan() && exact.is_nan(), "{bits:#x}");
     }
 }

@@ -6,7 +6,7 @@ use crate::inputs::{planner_of, ragged};
 use crate::serving_memory;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Demand, Launch, Planner, Style};
+use cluster_topk_abi::plan::{CallFlags, LaunchStyle, Planner, Problem, SelectionLaunch};
 use cluster_topk_abi::selector::BackendOverride;
 use std::fmt::Write;
 
@@ -43,18 +43,18 @@ const FURTHER: [(u64, u64, u64); 16] = [
 
 /// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then
 /// the workspace.
-fn launch(planner: &Planner, demand: &Demand) -> String {
+fn launch(planner: &Planner, demand: &Problem) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
     serving_memory::check(&choice.launch, demand);
-    let Launch { kernel, shape, .. } = choice.launch;
+    let SelectionLaunch { kernel, shape, .. } = choice.launch;
     let widest = planner.capability.limits().unwrap().max_cluster_width;
     assert!(shape.cluster_width <= widest);
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
-    let warps = choice.warps.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
-    let divided = if choice.variant.style == Style::Divided { " divided" } else { "" };
-    let partition = if choice.variant.style == Style::Partition { " partition" } else { "" };
-    let around = if choice.variant.options_in_other_launches { " around" } else { "" };
-    let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
+    let warps = choice.short_row_launch.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
+    let divided = if choice.variant.style == LaunchStyle::Divided { " divided" } else { "" };
+    let partition = if choice.variant.style == LaunchStyle::Partition { " partition" } else { "" };
+    let around = if choice.variant.uses_auxiliary_launches { " around" } else { "" };
+    let (entry, workspace) = (kernel.entry, choice.select_and_sort_workspace_bytes());
     format!(
         "{warps}{entry}{sort} {}x{}/{} {} {workspace}{divided}{partition}{around}",
         shape.blocks, shape.threads, shape.cluster_width, shape.shared_bytes
@@ -62,28 +62,28 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 }
 
 /// The calls of a shape beside its plain `rows`: a name, the call, and the one that it mostly agrees with.
-fn kinds_of_call(rows: Demand) -> [(&'static str, Demand, Demand); 11] {
+fn kinds_of_call(rows: Problem) -> [(&'static str, Problem, Problem); 11] {
     use CallFlags as F;
-    let Demand { key_width, num_segments, max_segment_size, max_k, .. } = rows;
-    let of = |flags| Demand::of(key_width, [num_segments, max_segment_size, max_k], flags);
-    let (floats, options) = (F::FLOAT_ROWS, F::FLOAT_ROWS | F::MAPS_INDICES);
+    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = rows;
+    let of = |flags| Problem::new(key_width, [num_segments, max_segment_size, max_k], flags);
+    let (floats, options) = (F::PLAIN_FLOAT_ROWS, F::PLAIN_FLOAT_ROWS | F::MAPS_INDICES);
     [
         ("floats", of(floats), rows),
         ("sorted", of(F::SORTED), rows),
         ("sorted floats", of(floats | F::SORTED), of(F::SORTED)),
-        ("lengths", of(floats | F::LENGTHS), rows),
-        ("sorted lengths", of(floats | F::LENGTHS | F::SORTED), of(F::SORTED)),
+        ("lengths", of(floats | F::LENGTHS_ON_DEVICE), rows),
+        ("sorted lengths", of(floats | F::LENGTHS_ON_DEVICE | F::SORTED), of(F::SORTED)),
         ("options", of(options), rows),
-        ("options lengths", of(options | F::LENGTHS), of(floats | F::LENGTHS)),
-        ("ragged", ragged(of(F::LENGTHS)), rows),
+        ("options lengths", of(options | F::LENGTHS_ON_DEVICE), of(floats | F::LENGTHS_ON_DEVICE)),
+        ("ragged", ragged(of(F::LENGTHS_ON_DEVICE)), rows),
         ("mask", of(F::MASK), of(options)),
         ("magnitudes", of(F::BY_MAGNITUDE), of(options)),
         ("ascending", of(floats | F::BY_INDEX), of(options)),
     ]
 }
 
-fn add_lines(map: &mut String, arch: u8, planner: &Planner, rows: Demand) {
-    let Demand { key_width, num_segments, max_segment_size, max_k, .. } = rows;
+fn add_lines(map: &mut String, arch: u8, planner: &Planner, rows: Problem) {
+    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = rows;
     let shape = format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
     let mut launches = vec![(rows, launch(planner, &rows))];
     writeln!(map, "{shape}: {}", launches[0].1).unwrap();
@@ -116,12 +116,12 @@ fn map_of_plans() {
                 .iter()
                 .flat_map(|&s| lengths.iter().flat_map(move |&n| ks.iter().map(move |&k| (s, n, k))));
             for (count, length, k) in shapes.filter(|&(s, n, k)| k < n && s * n <= 1 << 32) {
-                add_lines(&mut map, arch, &planner, Demand::rows(key_width, count, length, k));
+                add_lines(&mut map, arch, &planner, Problem::for_plain_rows(key_width, count, length, k));
             }
         }
     }
     for (count, length, k) in FURTHER {
-        add_lines(&mut map, 90, &Planner::H200, Demand::rows(KeyWidth::W32, count, length, k));
+        add_lines(&mut map, 90, &Planner::H200, Problem::for_plain_rows(KeyWidth::W32, count, length, k));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/plans.txt");
     if std::env::var_os("BLESS").is_some() {

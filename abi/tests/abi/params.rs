@@ -1,8 +1,8 @@
 //! The two launches of a sorted call.
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
-use cluster_topk_abi::params::{Flags, KernelParams, OrderParams, ScalarSource, ValueKind};
-use cluster_topk_abi::policy::Workspace;
+use cluster_topk_abi::params::{Flags, KernelParams, ScalarSource, SortParams, ValueKind};
+use cluster_topk_abi::policy::SortWorkspace;
 use cluster_topk_abi::requirement::Contract;
 
 /// A call that uses every field that the first launch changes.
@@ -22,7 +22,7 @@ fn call() -> KernelParams {
         value_kind: ValueKind::Payload,
         ..KernelParams::empty(KeyType::F32, Direction::Largest, Contract::DEFAULT)
     };
-    call.flags.insert(Flags::WRITE_KEYS | Flags::FILL | Flags::CHECKED);
+    call.flags.insert(Flags::WRITE_KEYS | Flags::FILL | Flags::HOST_CHECKED);
     call
 }
 
@@ -31,7 +31,7 @@ fn call() -> KernelParams {
 #[test]
 fn the_first_launch_selects_into_the_workspace() {
     let call = call();
-    let order = OrderParams::of(call, Workspace { items: 3000, row_bytes: 12_032 }, 0x9000);
+    let order = SortParams::new(call, SortWorkspace { row_capacity: 3000, row_bytes: 12_032 }, 0x9000);
     let expected = KernelParams {
         values_in: 0,
         keys_out: 0,
@@ -40,16 +40,16 @@ fn the_first_launch_selects_into_the_workspace() {
         payload_bytes: 0,
         value_kind: ValueKind::IndexU32,
         // Which items are selected stays: the direction, and that ties go by index.
-        flags: Flags::LARGEST | Flags::DETERMINISTIC | Flags::CHECKED,
+        flags: Flags::LARGEST | Flags::DETERMINISTIC | Flags::HOST_CHECKED,
         ..call
     };
-    assert_eq!(order.selection(), expected);
+    assert_eq!(order.selection_params(), expected);
 }
 
 #[test]
 fn the_second_launch_gets_the_call_as_it_is() {
     let call = call();
-    let order = OrderParams::of(call, Workspace { items: 3000, row_bytes: 12_032 }, 0x9000);
-    let expected = OrderParams { call, workspace: 0x9000, row_bytes: 12_032, items: 3000, reserved: 0 };
+    let order = SortParams::new(call, SortWorkspace { row_capacity: 3000, row_bytes: 12_032 }, 0x9000);
+    let expected = SortParams { call, workspace: 0x9000, row_bytes: 12_032, row_capacity: 3000, reserved: 0 };
     assert_eq!(order, expected);
 }

@@ -87,7 +87,7 @@ fn a_segment_inside_one_line_has_no_chunk() {
             assert_eq!(split.head_keys + split.bulk_keys + split.tail_keys, len);
             let partition = ClusterPartition::new(&split, 8, 1, ScanOrder::Ascending);
             assert_eq!((partition.effective_width, partition.leader()), (1, 0));
-            assert!(partition.chunks_of(0).head && partition.chunks_of(0).tail);
+            assert!(partition.chunks_of(0).owns_head && partition.chunks_of(0).owns_tail);
         }
     }
 }
@@ -109,7 +109,7 @@ fn the_longest_segment() {
             let RankChunks { first_chunk, chunks, .. } = partition.chunks_of(15);
             assert_eq!(first_chunk + chunks, split.chunks);
         }
-        assert_eq!(SegmentSplit::generic(&geometry, LONGEST).bulk_keys, LONGEST);
+        assert_eq!(SegmentSplit::without_edges(&geometry, LONGEST).bulk_keys, LONGEST);
     }
 }
 
@@ -124,7 +124,7 @@ fn scan_order_follows_the_tie_break() {
         (Determinism::GpuToGpu, TieBreak::PreferSmallerIndex, ScanOrder::Ascending),
         (Determinism::GpuToGpu, TieBreak::PreferLargerIndex, ScanOrder::Descending),
     ] {
-        assert_eq!(ScanOrder::of(contract(determinism, tie_break)), order);
+        assert_eq!(ScanOrder::from_contract(contract(determinism, tie_break)), order);
     }
 }
 
@@ -211,7 +211,7 @@ proptest! {
             let bytes = u64::from(split.chunk(chunk).len) * geometry.key_bytes;
             prop_assert_eq!(bytes % 16, 0);
         }
-        let generic = SegmentSplit::generic(&geometry, len);
+        let generic = SegmentSplit::without_edges(&geometry, len);
         let parts = parts_by_split(&generic, u64::from(len));
         prop_assert!(parts.iter().all(|part| matches!(part, Part::Chunk(_))));
     }
@@ -226,8 +226,8 @@ proptest! {
         let (mut heads, mut tails, mut working) = (Vec::new(), Vec::new(), Vec::new());
         for rank in 0..width {
             let share = partition.chunks_of(rank);
-            if share.head { heads.push(rank); }
-            if share.tail { tails.push(rank); }
+            if share.owns_head { heads.push(rank); }
+            if share.owns_tail { tails.push(rank); }
             if !partition.is_idle(rank) {
                 working.push(rank);
                 prop_assert_eq!(share.first_chunk, next, "runs follow one another");
@@ -241,7 +241,7 @@ proptest! {
         prop_assert_eq!(&tails, &vec![*working.last().unwrap()]);
         prop_assert!(working.len() == 1 || working.iter().all(|&rank| partition.chunks_of(rank).chunks >= min_chunks));
         let shares: Vec<u32> = working.iter().map(|&rank| partition.chunks_of(rank).chunks).collect();
-        prop_assert_eq!(shares.iter().max().copied(), Some(partition.most_chunks()));
+        prop_assert_eq!(shares.iter().max().copied(), Some(partition.max_rank_chunks()));
         prop_assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 1, "even");
 
         // The leader works, and is the one rank without a successor.

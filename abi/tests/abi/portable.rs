@@ -5,7 +5,7 @@ use crate::inputs::call;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
 use cluster_topk_abi::plan::{
-    CallFlags, ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, WidthReason, plan_cluster,
+    CallFlags, DeviceLimits, LoadMethod, PlanError, Problem, RadixPlan, WidthReason, plan_cluster_radix,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::{MAX_GRID_BLOCKS, MAX_SEGMENT_SIZE};
@@ -15,14 +15,14 @@ const BUDGET: u64 = 48 << 10;
 const POLICY: ClusterPolicy = ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT };
 
 /// Plans on a device that answers nothing and, by its limits, launches nothing.
-fn plan(policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> {
+fn plan(policy: &ClusterPolicy, demand: &Problem) -> Result<RadixPlan, PlanError> {
     let limits = DeviceLimits {
         smem_per_block_optin_bytes: 0,
         max_cluster_width: 0,
-        multiprocessors: 1,
+        sm_count: 1,
         ..DeviceLimits::H200
     };
-    plan_cluster(policy, demand, &limits, |shape| unreachable!("asked about {shape:?}"))
+    plan_cluster_radix(policy, demand, &limits, |shape| unreachable!("asked about {shape:?}"))
 }
 
 /// What a block may have without asking holds a chunk, to keep or to pass others through, beside the fixed
@@ -45,7 +45,7 @@ fn a_chunk_fits_at_every_key_width() {
 #[test]
 fn the_longest_segments() {
     for key_width in KeyWidth::ALL {
-        for loads in [Loads::Bulk, Loads::Plain] {
+        for loads in [LoadMethod::Bulk, LoadMethod::Strided] {
             let num_segments = MAX_GRID_BLOCKS / 8;
             let demand = call(key_width, [num_segments, MAX_SEGMENT_SIZE, 1], loads, CallFlags::empty());
             let plan = plan(&POLICY, &demand).unwrap();
@@ -54,7 +54,7 @@ fn the_longest_segments() {
             // line.
             let chunks = (u64::from(key_width.bytes()) << 31) / (16 << 10) / 8;
             assert_eq!(u64::from(plan.chunks_per_rank), chunks);
-            assert!(!plan.is_resident() && plan.stages >= 1 && !plan.streams);
+            assert!(!plan.is_resident() && plan.stages >= 1 && !plan.is_streaming);
         }
     }
 }
@@ -65,14 +65,14 @@ fn grids_have_an_end() {
     let limit = 268_435_455;
     for max_segment_size in [0, 1, MAX_SEGMENT_SIZE] {
         let plan = |num_segments| {
-            let demand = Demand::rows(KeyWidth::W16, num_segments, max_segment_size, 1);
+            let demand = Problem::for_plain_rows(KeyWidth::W16, num_segments, max_segment_size, 1);
             plan(&POLICY, &demand).map(|plan| plan.shape.cluster_width)
         };
         for segments in [0, 1, limit - 1, limit] {
             assert_eq!(plan(segments), Ok(8), "{segments}");
         }
         for given in [limit + 1, limit + 2, MAX_GRID_BLOCKS, u64::MAX] {
-            assert_eq!(plan(given), Err(NoPlan::TooManySegments { given, limit, cluster_width: 8 }));
+            assert_eq!(plan(given), Err(PlanError::TooManySegments { given, limit, cluster_width: 8 }));
         }
     }
 }
@@ -80,9 +80,9 @@ fn grids_have_an_end() {
 #[test]
 fn a_policy_whose_chunk_does_not_fit() {
     let policy = ClusterPolicy { chunk_bytes: 32 << 10, ..POLICY };
-    let demand = Demand::rows(KeyWidth::W32, 1, 9, 1);
+    let demand = Problem::for_plain_rows(KeyWidth::W32, 1, 9, 1);
     let required = TileGeometry::of(&policy, KeyWidth::W32, 0).bytes_for_stages(1);
-    assert_eq!(plan(&policy, &demand), Err(NoPlan::TooLittleSharedMemory { required, available: 49_152 }));
+    assert_eq!(plan(&policy, &demand), Err(PlanError::TooLittleSharedMemory { required, available: 49_152 }));
 }
 
 proptest! {
@@ -92,7 +92,7 @@ proptest! {
         max_resident_chunks in proptest::option::of(1u32..4),
         min_chunks_per_block in 1u32..5,
         max_segment_size in prop_oneof![0u64..200_000, 0..=MAX_SEGMENT_SIZE],
-        loads in proptest::sample::select(vec![Loads::Bulk, Loads::Plain]),
+        loads in proptest::sample::select(vec![LoadMethod::Bulk, LoadMethod::Strided]),
     ) {
         let policy = ClusterPolicy { max_resident_chunks, min_chunks_per_block, ..POLICY };
         prop_assert_eq!(policy.validate(), Ok(()));
@@ -101,7 +101,7 @@ proptest! {
         prop_assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes);
         prop_assert!(bytes <= BUDGET);
         prop_assert!(plan.stages <= max_resident_chunks.unwrap_or(u32::MAX) && plan.stages >= 1);
-        prop_assert!(!plan.streams);
+        prop_assert!(!plan.is_streaming);
         // No block has room that no segment fills.
         prop_assert!(plan.stages == 1 || plan.stages <= plan.chunks_per_rank);
         prop_assert!(plan.is_resident() == (plan.chunks_per_rank <= plan.stages));

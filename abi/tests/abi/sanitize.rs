@@ -4,7 +4,8 @@ use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_abi::params::{Flags, KernelParams, ScalarForm, ScalarSource, ScalarType, SegmentForm};
 use cluster_topk_abi::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk_abi::sanitize::{
-    SegmentRange, cut_to_bound, keys_from, offset_segment, row_len, segment_range, selected, strided_segment,
+    SegmentRange, clamp_to_bound, keys_remaining, offset_segment, output_row_len, segment_range,
+    selected_count, strided_segment,
 };
 use proptest::prelude::*;
 
@@ -102,9 +103,12 @@ fn selected_items_stay_in_the_row() {
     let mut call = params(0, 0, 1, SegmentForm::Strided, 30);
     call.output_pitch = 20;
     for (k, slots) in [(5, 5), (-3, 0), (0, 0), (20, 20), (21, 20), (i64::MAX, 20)] {
-        assert_eq!(row_len(&call, k), slots, "{k}");
+        assert_eq!(output_row_len(&call, k), slots, "{k}");
     }
-    assert_eq!((selected(5, 3), selected(3, 5), selected(0, 9), selected(9, 0)), (3, 3, 0, 0));
+    assert_eq!(
+        (selected_count(5, 3), selected_count(3, 5), selected_count(0, 9), selected_count(9, 0)),
+        (3, 3, 0, 0)
+    );
 }
 
 #[test]
@@ -136,14 +140,14 @@ fn scalars_are_widened_as_their_type() {
         (ScalarType::U64, i64::MAX),
         (ScalarType::I64, bits as i64),
     ] {
-        assert_eq!(scalar.value(bits), value, "{scalar}");
+        assert_eq!(scalar.value_from_bits(bits), value, "{scalar}");
         let name = scalar.to_string();
         assert_eq!(scalar.bytes() * 8, name[1..].parse::<u32>().unwrap(), "{scalar}");
         assert_eq!(scalar.is_signed(), name.starts_with('i'), "{scalar}");
     }
     // What is above the largest `i64` counts as that.
     for (bits, value) in [(5, 5), (i64::MAX as u64, i64::MAX), (1 << 63, i64::MAX), (u64::MAX, i64::MAX)] {
-        assert_eq!(ScalarType::U64.value(bits), value);
+        assert_eq!(ScalarType::U64.value_from_bits(bits), value);
     }
     let largest = [255, 127, 65_535, 32_767, 4_294_967_295, 2_147_483_647, u64::MAX, i64::MAX as u64];
     assert_eq!(ScalarType::ALL.map(ScalarType::max), largest);
@@ -153,7 +157,7 @@ fn scalars_are_widened_as_their_type() {
 fn sources_read_inside_their_buffers() {
     for (value, bound) in [(7, 7), (1, 1), (0, 0), (-7, 0)] {
         let immediate = ScalarSource::immediate(value);
-        assert_eq!((immediate.address_of(3), immediate.unread_value()), (None, value));
+        assert_eq!((immediate.address_of(3), immediate.fallback_value()), (None, value));
         assert_eq!(immediate.max, bound);
     }
     let one = ScalarSource::deferred(1000, ScalarType::I32, 9);
@@ -161,7 +165,7 @@ fn sources_read_inside_their_buffers() {
     let sequence = ScalarSource::deferred_sequence(1000, 4, ScalarType::U16, 9);
     assert_eq!(sequence.form, ScalarForm::DeferredSequence);
     assert_eq!((sequence.address_of(3), sequence.address_of(4)), (Some(1006), None));
-    assert_eq!(sequence.unread_value(), 0);
+    assert_eq!(sequence.fallback_value(), 0);
 }
 
 #[test]
@@ -173,7 +177,7 @@ fn flags_of_every_contract() {
                 if !contract.is_legal() {
                     continue;
                 }
-                let flags = Flags::of(contract, Direction::Largest);
+                let flags = Flags::from_contract(contract, Direction::Largest);
                 assert_eq!(flags.contains(Flags::DETERMINISTIC), determinism != Determinism::NotGuaranteed);
                 assert_eq!(
                     flags.contains(Flags::PREFER_LARGER_INDEX),
@@ -184,7 +188,7 @@ fn flags_of_every_contract() {
                 assert_eq!(flags.contains(Flags::STABLE), ordering == OutputOrdering::StableSorted);
                 assert!(!flags.intersects(Flags::WRITE_KEYS | Flags::FILL));
                 for direction in Direction::ALL {
-                    assert_eq!(Flags::of(contract, direction).direction(), direction);
+                    assert_eq!(Flags::from_contract(contract, direction).direction(), direction);
                 }
             }
         }
@@ -196,14 +200,14 @@ proptest! {
 
     #[test]
     fn bounds_hold(value in garbage(), max in 0..=MAX) {
-        let cut = i64::from(cut_to_bound(&ScalarSource::deferred(0, ScalarType::I64, max), value));
+        let cut = i64::from(clamp_to_bound(&ScalarSource::deferred(0, ScalarType::I64, max), value));
         prop_assert_eq!(cut, value.clamp(0, max));
     }
 
     /// A bound that no host lets through still gives a legal number.
     #[test]
     fn absurd_bounds_give_a_legal_number(value in garbage(), max in garbage()) {
-        let cut = cut_to_bound(&ScalarSource::deferred(0, ScalarType::I64, max), value);
+        let cut = clamp_to_bound(&ScalarSource::deferred(0, ScalarType::I64, max), value);
         prop_assert_eq!(i64::from(cut), value.min(max).clamp(0, MAX));
     }
 
@@ -249,16 +253,16 @@ proptest! {
             prop_assert_eq!(u128::from(range.element(range.len - 1)), last);
             prop_assert!(i64::from(range.len) <= MAX);
         }
-        prop_assert!(keys_from(keys_len, segment, stride) <= keys_len);
+        prop_assert!(keys_remaining(keys_len, segment, stride) <= keys_len);
     }
 
     #[test]
     fn rows_end_at_the_pitch(k in garbage(), pitch in garbage_u64(), max in garbage(), len: u32) {
         let mut call = params(0, 0, 1, SegmentForm::Strided, max);
         call.output_pitch = pitch;
-        let slots = row_len(&call, k);
+        let slots = output_row_len(&call, k);
         prop_assert!(u64::from(slots) <= pitch);
         prop_assert!(k >= 0 || slots == 0);
-        prop_assert!(selected(slots, len) <= slots.min(len));
+        prop_assert!(selected_count(slots, len) <= slots.min(len));
     }
 }

@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::selector::BackendOverride::{self, Automatic, ForceBaseline, ForceCluster, ForceGrid};
-use cluster_topk_abi::selector::{Backend, Unsupported, select, select_all};
+use cluster_topk_abi::selector::{Backend, UnsupportedRequest, check_all_supported, select_backend};
 
 const CC_80: ComputeCapability = ComputeCapability::new(8, 0);
 const CC_89: ComputeCapability = ComputeCapability::new(8, 9);
@@ -14,7 +14,7 @@ const ALL: [ComputeCapability; 5] = [CC_80, CC_89, CC_90, CC_100, CC_120];
 /// One letter per compute capability of `ALL`: b(aseline), c(luster), g(rid), - (unsupported).
 fn row(max_segment_size: u64, backend: BackendOverride) -> String {
     ALL.iter()
-        .map(|&cc| match select(cc, max_segment_size, backend) {
+        .map(|&cc| match select_backend(cc, max_segment_size, backend) {
             Ok(Backend::Baseline) => 'b',
             Ok(Backend::Cluster) => 'c',
             Ok(Backend::Grid) => 'g',
@@ -55,25 +55,25 @@ fn why_not() {
             CC_90,
             1 << 31,
             Automatic,
-            Unsupported::SegmentTooLong { max_segment_size: 1 << 31 },
+            UnsupportedRequest::SegmentTooLong { max_segment_size: 1 << 31 },
             "up to 2147483648 keys: no backend takes more than 2147483647",
         ),
         (
             CC_90,
             long,
             ForceBaseline,
-            Unsupported::BaselineTooSmall { max_segment_size: long },
+            UnsupportedRequest::BaselineTooSmall { max_segment_size: long },
             "the baseline was forced, but it covers 16384 keys, not 20000",
         ),
         (
             CC_89,
             10,
             ForceCluster,
-            Unsupported::ForcedClusterNeedsClusters { cc: CC_89 },
+            UnsupportedRequest::ForcedClusterNeedsClusters { cc: CC_89 },
             "the cluster backend was forced, which needs compute capability 9.0",
         ),
     ] {
-        let found = select(cc, max_segment_size, backend).unwrap_err();
+        let found = select_backend(cc, max_segment_size, backend).unwrap_err();
         assert_eq!(found, reason);
         assert!(found.to_string().contains(text), "{found}");
     }
@@ -81,16 +81,16 @@ fn why_not() {
 
 #[test]
 fn a_list_is_served_only_as_a_whole() {
-    assert_eq!(select_all(&ALL, 16_384, Automatic), Ok(()));
-    assert_eq!(select_all(&ALL, 16_385, Automatic), Ok(()));
-    let reason = Unsupported::ForcedClusterNeedsClusters { cc: CC_89 };
-    assert_eq!(select_all(&[CC_90, CC_89, CC_80], 16_385, ForceCluster), Err(reason));
-    assert_eq!(select_all(&ALL[2..], 16_385, ForceCluster), Ok(()));
+    assert_eq!(check_all_supported(&ALL, 16_384, Automatic), Ok(()));
+    assert_eq!(check_all_supported(&ALL, 16_385, Automatic), Ok(()));
+    let reason = UnsupportedRequest::ForcedClusterNeedsClusters { cc: CC_89 };
+    assert_eq!(check_all_supported(&[CC_90, CC_89, CC_80], 16_385, ForceCluster), Err(reason));
+    assert_eq!(check_all_supported(&ALL[2..], 16_385, ForceCluster), Ok(()));
     // Whatever the list, a segment has its limit.
-    assert_eq!(select_all(&[], (1 << 31) - 1, Automatic), Ok(()));
+    assert_eq!(check_all_supported(&[], (1 << 31) - 1, Automatic), Ok(()));
     assert_eq!(
-        select_all(&[], 1 << 31, Automatic),
-        Err(Unsupported::SegmentTooLong { max_segment_size: 1 << 31 })
+        check_all_supported(&[], 1 << 31, Automatic),
+        Err(UnsupportedRequest::SegmentTooLong { max_segment_size: 1 << 31 })
     );
 }
 
@@ -104,6 +104,6 @@ fn backends_have_names() {
 
 /// The use that everything is `const` for.
 const _: () = {
-    assert!(select_all(&[CC_90, CC_100, CC_120], 1 << 20, ForceCluster).is_ok());
-    assert!(select_all(&[CC_89, CC_90], 1 << 20, ForceCluster).is_err());
+    assert!(check_all_supported(&[CC_90, CC_100, CC_120], 1 << 20, ForceCluster).is_ok());
+    assert!(check_all_supported(&[CC_89, CC_90], 1 << 20, ForceCluster).is_err());
 };

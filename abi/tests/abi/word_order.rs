@@ -1,14 +1,14 @@
 //! The serving kernel's order of keys against that of the other kernels, for every key of 16 bits.
 
 use cluster_topk_abi::key_order::{Direction, KeyMasks, KeyType, NanOrder};
-use cluster_topk_abi::params::{KernelParams, WordOrder};
+use cluster_topk_abi::params::{KernelParams, WordKeyOrder};
 use cluster_topk_abi::requirement::Contract;
 
 #[test]
 fn the_quick_test_admits_the_keys_within_a_bound() {
     for key_type in [KeyType::U16, KeyType::I16, KeyType::F16, KeyType::BF16] {
         for direction in [Direction::Largest, Direction::Smallest] {
-            let order = WordOrder::of(&KernelParams::empty(key_type, direction, Contract::WEAKEST));
+            let order = WordKeyOrder::from_call(&KernelParams::empty(key_type, direction, Contract::WEAKEST));
             let masks = KeyMasks::<u16>::narrowed(key_type.masks());
             let rank = |key: u32| {
                 if direction == Direction::Largest {
@@ -20,7 +20,7 @@ fn the_quick_test_admits_the_keys_within_a_bound() {
             for bound in [0, 1, 0x3c00, 0x7f80, 0x7ffe, 0x7fff, 0x8000, 0x8001, 0xbc00, 0xff80, 0xffff] {
                 for beyond in [0, 0x1234, 0xffff] {
                     let [factor, addend, most] =
-                        order.within(order.ordered(bound << 16) + beyond, 0xffff).unwrap();
+                        order.affine_bound_test(order.ordered_key(bound << 16) + beyond, 0xffff).unwrap();
                     for key in 0..=0xffffu32 {
                         let is_within = rank(key) <= rank(bound);
                         let word = key << 16 | key.wrapping_mul(40_503) & 0xffff;
@@ -41,11 +41,11 @@ fn the_quick_test_admits_the_keys_within_a_bound() {
 fn no_key_lies_before_the_best() {
     for key_type in [KeyType::F16, KeyType::BF16, KeyType::F32] {
         for (direction, best) in [(Direction::Largest, u32::MAX >> 1), (Direction::Smallest, u32::MAX)] {
-            let order = WordOrder::of(&KernelParams::empty(key_type, direction, Contract::WEAKEST));
+            let order = WordKeyOrder::from_call(&KernelParams::empty(key_type, direction, Contract::WEAKEST));
             let unused = (u64::from(u32::MAX) >> key_type.width().bits()) as u32;
-            let before = order.ordered(best & !unused).checked_sub(1);
+            let before = order.ordered_key(best & !unused).checked_sub(1);
             assert_eq!(
-                before.and_then(|bound| order.within(bound, unused)),
+                before.and_then(|bound| order.affine_bound_test(bound, unused)),
                 None,
                 "{key_type:?} {direction:?}"
             );
@@ -70,8 +70,9 @@ fn all_nans_of_a_sign_move_to_the_other_end() {
             for direction in [Direction::Largest, Direction::Smallest] {
                 let mut call = KernelParams::empty(key_type, direction, Contract::WEAKEST);
                 call.set_order(nans, 0);
-                let order = WordOrder::of(&call);
-                let mut ordered = Vec::from_iter(ascending.iter().map(|key| order.ordered(key << unused)));
+                let order = WordKeyOrder::from_call(&call);
+                let mut ordered =
+                    Vec::from_iter(ascending.iter().map(|key| order.ordered_key(key << unused)));
                 if direction == Direction::Largest {
                     ordered.reverse();
                 }
@@ -94,18 +95,18 @@ fn magnitudes_are_ordered_as_positive_keys_are() {
                 call.set_order(nans, 0);
                 call
             });
-            call.set_magnitudes();
-            let [order, of_positives] = [&call, &of_positives].map(WordOrder::of);
+            call.set_by_magnitude();
+            let [order, of_positives] = [&call, &of_positives].map(WordKeyOrder::from_call);
             for key in 0..=u16::MAX {
                 let positive =
                     if key_type == KeyType::I16 { (key as i16).unsigned_abs() } else { key & 0x7fff };
                 let [key, positive] = [key, positive].map(|key| u32::from(key) << 16);
                 assert_eq!(
-                    order.ordered(key),
-                    of_positives.ordered(positive),
+                    order.ordered_key(key),
+                    of_positives.ordered_key(positive),
                     "{key_type} {nans:?} {direction} {key:x}"
                 );
-                assert_eq!(order.within(order.ordered(key), 0xffff), None);
+                assert_eq!(order.affine_bound_test(order.ordered_key(key), 0xffff), None);
             }
         }
     }
@@ -116,22 +117,26 @@ fn the_float_test_admits_the_keys_within_a_bound() {
     let order_of = |key_type, direction, nans| {
         let mut call = KernelParams::empty(key_type, direction, Contract::WEAKEST);
         call.set_order(nans, 0);
-        WordOrder::of(&call)
+        WordKeyOrder::from_call(&call)
     };
     for key_type in [KeyType::BF16, KeyType::F32] {
         let order = order_of(key_type, Direction::Largest, NanOrder::Largest);
         for bound in [0, 1, 0x3c00, 0x7f7f, 0x7f80, 0x8000, 0x8001, 0xbc00, 0xff80] {
             for beyond in [0, 0x1234, 0xffff] {
-                let greatest = order.ordered(bound << 16).saturating_add(beyond);
-                let least = order.least_float(greatest).unwrap();
+                let greatest = order.ordered_key(bound << 16).saturating_add(beyond);
+                let least = order.float_bound_test(greatest).unwrap();
                 for key in (0..=0xffffu32).map(|key| key << 16) {
                     let passes = f32::from_bits(key).is_nan() || f32::from_bits(key) >= least;
-                    assert_eq!(passes, order.ordered(key) <= greatest, "{key_type:?} {greatest:x} {key:x}");
+                    assert_eq!(
+                        passes,
+                        order.ordered_key(key) <= greatest,
+                        "{key_type:?} {greatest:x} {key:x}"
+                    );
                 }
             }
         }
-        assert_eq!(order.least_float(u32::MAX), Some(f32::NEG_INFINITY));
-        assert_eq!(order.least_float(order.ordered(0x7fc0_0000)), None);
+        assert_eq!(order.float_bound_test(u32::MAX), Some(f32::NEG_INFINITY));
+        assert_eq!(order.float_bound_test(order.ordered_key(0x7fc0_0000)), None);
     }
     for (key_type, direction, nans) in [
         (KeyType::F16, Direction::Largest, NanOrder::Largest),
@@ -141,6 +146,6 @@ fn the_float_test_admits_the_keys_within_a_bound() {
         (KeyType::F32, Direction::Largest, NanOrder::BySignAndPayload),
     ] {
         let order = order_of(key_type, direction, nans);
-        assert_eq!(order.least_float(order.zero), None, "{key_type:?} {direction:?} {nans:?}");
+        assert_eq!(order.float_bound_test(order.ordered_zero), None, "{key_type:?} {direction:?} {nans:?}");
     }
 }

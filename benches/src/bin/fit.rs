@@ -2,7 +2,7 @@
 //! text, and to the standard error how well the planner then chooses. If that misses the limits, it fails
 //! after printing all.
 
-use cluster_topk_abi::plan::{Costs, Rule};
+use cluster_topk_abi::plan::{Costs, PruningRule};
 use cluster_topk_benches::fit::{
     Barred, Case, Coverage, ENOUGH_TIMINGS, FOLDS, Kind, MEASURED, Slowdowns, Source, barred_by, cases,
     contests, cross_validated, fit, leads, oldest_commits, source_text, useful,
@@ -58,7 +58,7 @@ fn in_words(case: &Case) -> String {
 /// The limits do not see these losses, which only a change of `abi/src/plan/allowed.rs` can mend.
 fn print_rules(all: &[&Case], costs: &Costs) {
     eprintln!("\nWhat each rule costs: the chosen launch over the fastest one that the rule bars.");
-    for rule in Rule::ALL {
+    for rule in PruningRule::ALL {
         let calls = barred_by(rule, all, costs);
         let Some(worst) = calls.first().map(Barred::slowdown) else {
             eprintln!("{rule:?}: no call has timings of both");

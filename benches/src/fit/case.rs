@@ -8,7 +8,7 @@ use crate::shape::Shape;
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    CallFlags, Choice, Costs, Demand, Estimate, Planner, RowLengths, Variant, weighed_by_width,
+    AssumedLengths, CallFlags, Choice, Costs, Estimate, Planner, Problem, Variant, with_width_penalty,
 };
 use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
@@ -19,12 +19,12 @@ const HOPELESS_NANOSECONDS: u64 = 20_000_000;
 const HOPELESS_RATIO: u64 = 30;
 
 /// The variant in a row's name, such as `ours-pairs-nondet-warp` or
-/// `ours-index-nondet-cluster-radix-w4-half+fill`.
+/// `ours-index-nondet-cluster-radix-w4-half+zero_fill_work`.
 #[must_use]
 pub fn variant_of(name: &str) -> Option<Variant> {
     let Name { outputs, contract, .. } = Name::parse(name)?;
     let rest = name.strip_prefix(&format!("ours-{}-{contract}-", outputs.name()))?;
-    Variant::named(rest.split('+').next()?)
+    Variant::from_name(rest.split('+').next()?)
 }
 
 /// The kinds of call that are judged apart.
@@ -60,7 +60,7 @@ pub enum Source {
 #[derive(Clone, Debug)]
 pub struct Case {
     /// What the planner knows of it.
-    pub demand: Demand,
+    pub demand: Problem,
     /// Its options.
     pub options: Options,
     /// How long the rows were.
@@ -136,27 +136,28 @@ impl Case {
         };
         let flags = [
             (CallFlags::SORTED, contract.order != Order::Unsorted),
-            (CallFlags::LENGTHS, lengths != Lengths::Full),
-            (CallFlags::FLOAT_ROWS, is_float),
+            (CallFlags::LENGTHS_ON_DEVICE, lengths != Lengths::Full),
+            (CallFlags::PLAIN_FLOAT_ROWS, is_float),
             (CallFlags::BY_INDEX, options.has(Extra::ByIndex)),
             (CallFlags::MASK, options.has(Extra::Mask)),
             (CallFlags::BY_MAGNITUDE, options.has(Extra::Magnitude)),
-            (CallFlags::KTH, options.has(Extra::Kth)),
+            (CallFlags::KTH_OUTPUTS, options.has(Extra::Kth)),
             (CallFlags::MAPS_INDICES, options.has(Extra::Pages)),
         ];
         let flags = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
-        let demand = Demand::of(key_width, [segments, length, k].map(|number| number as u64), flags);
+        let demand = Problem::new(key_width, [segments, length, k].map(|number| number as u64), flags);
         // Random calls are made as from Python, whose engine has counters only for calls with lengths.
-        let has_counters = demand.lengths_vary || !contract.pins_the_set();
+        let has_counters = demand.has_device_lengths || !contract.pins_the_set();
         Self { demand, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }
     }
 
     /// The launches that the planner of an H200 lists: those that a run times, and the hopeless ones.
     fn timed_and_hopeless(&self) -> (Vec<Choice>, Vec<Choice>) {
-        let listed = Vec::from_iter(Planner::H200.variants(&self.demand, BackendOverride::Automatic));
-        let least = listed.iter().map(|choice| choice.time).min().unwrap_or_default();
+        let listed =
+            Vec::from_iter(Planner::H200.supported_variants(&self.demand, BackendOverride::Automatic));
+        let least = listed.iter().map(|choice| choice.time_ns).min().unwrap_or_default();
         let most = HOPELESS_NANOSECONDS.max(least.saturating_mul(HOPELESS_RATIO));
-        listed.into_iter().partition(|choice| choice.time <= most)
+        listed.into_iter().partition(|choice| choice.time_ns <= most)
     }
 
     /// The launches that a run does not time, since their estimates are far too long.
@@ -178,8 +179,8 @@ impl Case {
     /// Which kind of call it is.
     #[must_use]
     pub const fn kind(&self) -> Kind {
-        match (self.demand.lengths_vary, self.demand.has_options) {
-            (false, false) if self.demand.sorts => Kind::Sorted,
+        match (self.demand.has_device_lengths, self.demand.has_options) {
+            (false, false) if self.demand.is_sorted => Kind::Sorted,
             (false, false) => Kind::Plain,
             (true, true) => Kind::Indexer,
             (true, false) => Kind::Lengths,
@@ -190,7 +191,7 @@ impl Case {
     /// The bits of a key, the length, the rows and k.
     #[must_use]
     pub fn shape(&self) -> [u64; 4] {
-        let Demand { key_width, max_segment_size, num_segments, max_k, .. } = self.demand;
+        let Problem { key_width, max_segment_size, num_segments, max_k, .. } = self.demand;
         [key_width.bits().into(), max_segment_size, num_segments, max_k]
     }
 
@@ -211,26 +212,29 @@ impl Case {
     #[must_use]
     pub fn chosen(&self, costs: &Costs) -> Option<Variant> {
         self.rivals()
-            .min_by_key(|(variant, estimate)| weighed_by_width(estimate.time(costs), variant.width))
+            .min_by_key(|(variant, estimate)| {
+                with_width_penalty(estimate.whole_nanoseconds(costs), variant.width)
+            })
             .map(|(variant, _)| variant)
     }
 
     /// The launches that it chooses among.
     pub fn rivals(&self) -> impl Iterator<Item = (Variant, Estimate)> {
-        let all = Planner::H200.rivals(&self.demand);
-        all.map(|choice| (choice.variant, Estimate::of(&choice, self.row_lengths(), &Planner::H200)))
+        let all = Planner::H200.feasible_variants(&self.demand);
+        all.map(|choice| (choice.variant, Estimate::for_choice(&choice, self.row_lengths(), &Planner::H200)))
     }
 
     /// The same without the launches that a rule of the planner bars. No coefficients could choose those.
     #[must_use]
     pub fn among_rivals(mut self) -> Self {
-        let rivals = Vec::from_iter(Planner::H200.rivals(&self.demand).map(|choice| choice.variant));
+        let rivals =
+            Vec::from_iter(Planner::H200.feasible_variants(&self.demand).map(|choice| choice.variant));
         self.measured.retain(|(variant, _)| rivals.contains(variant));
         self
     }
 
-    const fn row_lengths(&self) -> RowLengths {
-        if self.demand.lengths_vary { RowLengths::MayBeShort } else { RowLengths::Full }
+    const fn row_lengths(&self) -> AssumedLengths {
+        if self.demand.has_device_lengths { AssumedLengths::MayBeShort } else { AssumedLengths::Full }
     }
 
     /// How long a launch took, if it was measured.
@@ -263,9 +267,9 @@ impl Case {
         // Clusters that are wider than the default need estimates, too.
         let mut planner = Planner::H200;
         planner.policy.max_cluster_width = Some(planner.limits.max_cluster_width);
-        let offer = planner.offer(variant, &self.demand, self.row_lengths())?;
-        let mut estimate = Estimate::of(&offer, self.row_lengths(), &planner);
-        estimate.fill.take_if(|_| self.has_counters);
+        let offer = planner.evaluate(variant, &self.demand, self.row_lengths())?;
+        let mut estimate = Estimate::for_choice(&offer, self.row_lengths(), &planner);
+        estimate.zero_fill_work.take_if(|_| self.has_counters);
         Some(estimate)
     }
 
@@ -280,8 +284,8 @@ impl Case {
     pub fn microseconds(&self, estimate: &Estimate, costs: &Costs) -> Option<f64> {
         let nanoseconds = match self.lengths {
             _ if !self.has_estimated_lengths() => return None,
-            Lengths::Mixed => estimate.with_mixed_lengths(costs),
-            _ => estimate.with_full_rows(costs),
+            Lengths::Mixed => estimate.time_with_mixed_lengths(costs),
+            _ => estimate.time_with_full_rows(costs),
         };
         Some(nanoseconds / 1000.0)
     }

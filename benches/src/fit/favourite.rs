@@ -11,7 +11,7 @@
 use super::evidence::contests;
 use super::numbers::{error_of, places_of};
 use super::{Case, Kind, Source};
-use cluster_topk_abi::plan::{Costs, Estimate, Variant, weighed_by_width};
+use cluster_topk_abi::plan::{Costs, Estimate, Variant, with_width_penalty};
 use cluster_topk_least_squares::{Error, Slopes};
 
 /// What the defeat of an incumbent weighs beside the error of a measured time.
@@ -46,7 +46,7 @@ type Launch = (Variant, Estimate);
 /// What the planner compares, in nanoseconds.
 fn cost((variant, estimate): &Launch, costs: &Costs) -> f64 {
     const WHOLE: u64 = 1000;
-    estimate.nanoseconds(costs) * weighed_by_width(WHOLE, variant.width) as f64 / WHOLE as f64
+    estimate.nanoseconds(costs) * with_width_penalty(WHOLE, variant.width) as f64 / WHOLE as f64
 }
 
 impl Favourite {
@@ -83,7 +83,7 @@ impl Favourite {
         // With lengths, one launch serves two cases, and the fastest of either need not be the best.
         cases
             .iter()
-            .filter(|case| case.source == Source::Gpu && !case.demand.lengths_vary)
+            .filter(|case| case.source == Source::Gpu && !case.demand.has_device_lengths)
             .filter_map(of_case)
             .collect()
     }
@@ -106,7 +106,7 @@ impl Favourite {
         let &own = rivals.iter().find(|&&(variant, _)| variant == favourite)?;
         // Two forms may have the same launch.
         rivals.retain(|&(variant, rival)| rival != own.1 && is_worse(variant));
-        rivals.sort_by_cached_key(|(_, rival)| rival.time(costs));
+        rivals.sort_by_cached_key(|(_, rival)| rival.whole_nanoseconds(costs));
         rivals.truncate(RIVALS);
         let can_win = cost(&own, costs) < BEYOND_DOUBT * cost(rivals.first()?, costs);
         can_win.then_some(Self { own, rivals, weight })

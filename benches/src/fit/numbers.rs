@@ -4,7 +4,7 @@ use cluster_topk_abi::plan::{Costs, Estimate, Model, Term};
 use cluster_topk_least_squares::Error;
 
 const TERMS: usize = Term::ALL.len();
-/// Where [`Costs::mixing`] begins among all numbers.
+/// Where [`Costs::mixed_length_factors`] begins among all numbers.
 pub(super) const MIXING: usize = Model::ALL.len() * TERMS;
 pub(super) const NUMBERS: usize = MIXING + 6;
 
@@ -13,12 +13,12 @@ pub(super) fn is_factor(place: usize) -> bool {
 }
 
 pub(super) fn without_effect(place: usize) -> f64 {
-    if place < MIXING { Term::ALL[place % TERMS].without_effect() } else { 0.0 }
+    if place < MIXING { Term::ALL[place % TERMS].neutral_coefficient() } else { 0.0 }
 }
 
 pub(super) fn number(costs: &mut Costs, place: usize) -> &mut f64 {
     match place.checked_sub(MIXING) {
-        Some(nth) => &mut costs.mixing.as_flattened_mut()[nth],
+        Some(nth) => &mut costs.mixed_length_factors.as_flattened_mut()[nth],
         None => &mut costs.models.as_flattened_mut()[place],
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Case;
 use super::evidence::whole_calls;
-use cluster_topk_abi::plan::{Costs, Planner, Rule, Variant};
+use cluster_topk_abi::plan::{Costs, Planner, PruningRule, Variant};
 
 /// A call in which a GPU has timed both the planner's choice and a launch that a rule bars.
 #[derive(Clone, Debug)]
@@ -26,9 +26,9 @@ impl Barred {
 
 /// All such calls for a rule, with the greatest [slowdown](Barred::slowdown) first.
 #[must_use]
-pub fn barred_by(rule: Rule, cases: &[&Case], costs: &Costs) -> Vec<Barred> {
+pub fn barred_by(rule: PruningRule, cases: &[&Case], costs: &Costs) -> Vec<Barred> {
     let of_case = |case: Case| {
-        let is_barred = |&(variant, _): &_| Planner::H200.rule_against(variant, &case.demand) == Some(rule);
+        let is_barred = |&(variant, _): &_| Planner::H200.pruning_rule(variant, &case.demand) == Some(rule);
         let launch = case.measured.iter().copied().filter(is_barred).min_by(|a, b| a.1.total_cmp(&b.1))?;
         let chosen = case.chosen(costs)?;
         Some(Barred { launch, chosen: (chosen, case.time_of(chosen)?), case })

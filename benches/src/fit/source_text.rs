@@ -9,7 +9,7 @@ const TERMS_IN_A_LINE: usize = 3;
 #[must_use]
 pub fn source_text(costs: &Costs) -> String {
     let models = String::from_iter(zip(Model::ALL, &costs.models).map(|(&model, all)| of_model(model, all)));
-    let [undivided, divided] = costs.mixing;
+    let [undivided, divided] = costs.mixed_length_factors;
     format!(
         "\
 //! Fitted to the timings in `benches/fit`. `cargo xtask plan fit` writes this file.
@@ -30,7 +30,8 @@ pub(super) const COSTS: Costs = Costs::of(&[
 }
 
 fn of_model(model: Model, coefficients: &[f64]) -> String {
-    let with_effect = zip(Term::ALL, coefficients).filter(|&(term, &number)| number != term.without_effect());
+    let with_effect =
+        zip(Term::ALL, coefficients).filter(|&(term, &number)| number != term.neutral_coefficient());
     let terms = Vec::from_iter(with_effect.map(|(term, number)| format!("(Term::{term:?}, {number:?}),")));
     let lines =
         String::from_iter(terms.chunks(TERMS_IN_A_LINE).map(|line| format!("        {}\n", line.join(" "))));

@@ -8,22 +8,22 @@
 //! each span as if there were no empty entries before it, and counts the span's items. In a second launch,
 //! only the blocks for which that assumption was wrong copy their spans again.
 
-use super::place::row_of_thread;
+use super::scatter_and_pack::thread_row_assignment;
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
-use crate::arch::thread::WARP;
+use crate::arch::thread::WARP_SIZE;
 use crate::arch::{Scalar, block, thread, warp};
 use crate::primitives::options::table_row;
 use crate::primitives::{block_reduce_add, strided};
-use cluster_topk_abi::params::{JoinParams, JoinTeams, MarkParams, ScalarForm, ScalarType};
+use cluster_topk_abi::params::{IdMaskParams, JoinParams, JoinTeams, ScalarForm, ScalarType};
 use core::array::from_fn;
 
 const THREADS: u32 = JoinParams::THREADS;
-const WARPS: u32 = THREADS / WARP;
+const WARPS: u32 = THREADS / WARP_SIZE;
 
 /// What a thread has loaded from its places.
 #[derive(Clone, Copy)]
-struct Loaded<K, const PLACES: usize> {
+struct LoadedItems<K, const PLACES: usize> {
     keys: [K; PLACES],
     ids: [i64; PLACES],
 }
@@ -37,28 +37,28 @@ struct Loaded<K, const PLACES: usize> {
 /// that closes gaps follows one that does not.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &JoinParams) {
-    if params.teams.places_of_thread == 1 {
+    if params.teams.slots_per_thread == 1 {
         copy_spans::<K, 1>(params);
     } else {
-        copy_spans::<K, { JoinTeams::MOST_PLACES_OF_THREAD as usize }>(params);
+        copy_spans::<K, { JoinTeams::MAX_SLOTS_PER_THREAD as usize }>(params);
     }
 }
 
 /// # Safety
 ///
-/// As for [`run`], with teams whose threads take `PLACES` places at a time.
+/// As for [`run`], with teams whose threads take `LIST_CAPACITY` places at a time.
 #[inline(always)]
 unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
-    let JoinTeams { threads_log2, spans, span_places, .. } = params.teams;
-    let (team, own, threads) = row_of_thread::<THREADS>(threads_log2);
+    let JoinTeams { threads_log2, spans, slots_per_span, .. } = params.teams;
+    let (team, own, threads) = thread_row_assignment::<THREADS>(threads_log2);
     let team = team as u32;
     let (query, span) = if spans > 1 { (team / spans, team % spans) } else { (team, 0) };
-    let places = params.held + params.parts * params.length;
+    let places = params.prior_len + params.list_count * params.list_len;
     // Teams behind the last query write nothing, but take part in votes and barriers.
     let has_query = query < params.queries;
     let query = u64::from(query.min(params.queries - 1));
-    let first = span * span_places;
-    let end = if has_query { (first + span_places).min(places) } else { 0 };
+    let first = span * slots_per_span;
+    let end = if has_query { (first + slots_per_span).min(places) } else { 0 };
     let span_lengths =
         Global::<u32>::new(params.span_lengths, u64::MAX).slice(query * u64::from(spans), spans.into());
     let scratch = Shared::<u32>::carve(0, WARPS);
@@ -76,21 +76,25 @@ unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
     let row = query * u64::from(places);
     let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row, places.into());
     let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row, places.into());
-    // The lanes that the team has in this warp take a run of places, `PLACES` times one each.
-    let lanes = threads.min(WARP);
-    let own_lanes = warp::ALL.wrapping_shr(WARP - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
+    // The lanes that the team has in this warp take a run of places, `LIST_CAPACITY` times one each.
+    let lanes = threads.min(WARP_SIZE);
+    let own_lanes =
+        warp::FULL_MASK.wrapping_shr(WARP_SIZE - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
     let in_tile = (own & !(lanes - 1)) * PLACES as u32 + (own & (lanes - 1));
-    for tile in strided(0, span_places, threads * PLACES as u32) {
+    for tile in strided(0, slots_per_span, threads * PLACES as u32) {
         let own_places: [u32; PLACES] = from_fn(|nth| first + tile + in_tile + nth as u32 * lanes);
         // Beyond the end the last place is loaded again: without a branch all loads are in flight together.
-        let loaded = load::<K, PLACES>(params, query, own_places.map(|place| place.min(places - 1)));
+        let loaded = load_items::<K, PLACES>(params, query, own_places.map(|place| place.min(places - 1)));
         let are_items: [bool; PLACES] =
             from_fn(|nth| own_places[nth] < end && loaded.ids[nth] != JoinParams::NO_ID);
         // SAFETY: the whole block is here, since `tile` is the same in all threads.
-        let votes = are_items.map(|is_item| unsafe { warp::ballot(warp::ALL, is_item) } & own_lanes);
+        let votes = are_items.map(|is_item| unsafe { warp::ballot(warp::FULL_MASK, is_item) } & own_lanes);
         let of_lanes = votes.iter().map(|vote| vote.count_ones()).sum();
-        let (before, of_team) =
-            if threads > WARP { sums_of_warps(scratch, threads / WARP, of_lanes) } else { (0, of_lanes) };
+        let (before, of_team) = if threads > WARP_SIZE {
+            scan_warp_counts(scratch, threads / WARP_SIZE, of_lanes)
+        } else {
+            (0, of_lanes)
+        };
         let mut next = written + before;
         for nth in 0..PLACES {
             let to = next + (votes[nth] & warp::lanes_below()).count_ones();
@@ -118,7 +122,7 @@ unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
 ///
 /// The whole block calls it together. `scratch` has a word for each warp.
 #[inline(always)]
-unsafe fn sums_of_warps(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u32) {
+unsafe fn scan_warp_counts(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u32) {
     let (lane, own_warp) = (thread::lane(), thread::warp_index());
     // Other warps may still read the last sums.
     block::sync();
@@ -128,7 +132,7 @@ unsafe fn sums_of_warps(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u
     block::sync();
     let of_warp = if lane < warps { scratch.load((own_warp & !(warps - 1)) + lane) } else { 0 };
     let if_before = if lane < own_warp & (warps - 1) { of_warp } else { 0 };
-    (warp::reduce_add(warp::ALL, if_before), warp::reduce_add(warp::ALL, of_warp))
+    (warp::reduce_add(warp::FULL_MASK, if_before), warp::reduce_add(warp::FULL_MASK, of_warp))
 }
 
 /// The keys and ids at some places of a query, of which the held ones come first.
@@ -137,12 +141,12 @@ unsafe fn sums_of_warps(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u
 ///
 /// `params` describes live device memory, and has the query and the places.
 #[inline(always)]
-unsafe fn load<K: Scalar, const PLACES: usize>(
+unsafe fn load_items<K: Scalar, const PLACES: usize>(
     params: &JoinParams,
     query: u64,
     places: [u32; PLACES],
-) -> Loaded<K, PLACES> {
-    let (held, length) = (params.held, params.length.max(1));
+) -> LoadedItems<K, PLACES> {
+    let (held, length) = (params.prior_len, params.list_len.max(1));
     // Each place is looked for among the held items and in the lists, so that no branch parts the loads.
     let among_held = places.map(|place| query * u64::from(held) + u64::from(place.min(held.wrapping_sub(1))));
     let behind_held = places.map(|place| place.saturating_sub(held));
@@ -153,17 +157,17 @@ unsafe fn load<K: Scalar, const PLACES: usize>(
     });
     let keys = from_fn(|nth| {
         let (keys, at) = if places[nth] < held {
-            (params.held_keys, among_held[nth])
+            (params.prior_keys, among_held[nth])
         } else {
             (params.keys, in_lists[nth])
         };
         Global::<K>::new(keys, u64::MAX).load(at)
     });
     let none = [JoinParams::NO_ID; PLACES];
-    let of_held = if held > 0 { integers(params.held_ids, ScalarType::I64, among_held) } else { none };
-    let has_lists = params.parts > 0 && params.length > 0;
-    let of_lists = if has_lists { listed_ids(params, query, parts, in_lists) } else { none };
-    Loaded { keys, ids: from_fn(|nth| if places[nth] < held { of_held[nth] } else { of_lists[nth] }) }
+    let of_held = if held > 0 { load_integers(params.prior_ids, ScalarType::I64, among_held) } else { none };
+    let has_lists = params.list_count > 0 && params.list_len > 0;
+    let of_lists = if has_lists { load_list_ids(params, query, parts, in_lists) } else { none };
+    LoadedItems { keys, ids: from_fn(|nth| if places[nth] < held { of_held[nth] } else { of_lists[nth] }) }
 }
 
 /// The ids of some elements of the lists, which belong to these `parts`.
@@ -172,20 +176,24 @@ unsafe fn load<K: Scalar, const PLACES: usize>(
 ///
 /// `params` describes live device memory, and has the query, the parts and the elements.
 #[inline(always)]
-unsafe fn listed_ids<const PLACES: usize>(
+unsafe fn load_list_ids<const PLACES: usize>(
     params: &JoinParams,
     query: u64,
     parts: [u32; PLACES],
     elements: [u64; PLACES],
 ) -> [i64; PLACES] {
-    let listed = integers(params.ids, params.id_type, elements);
+    let listed = load_integers(params.ids, params.id_type, elements);
     let ids: [i64; PLACES] = if params.table == 0 {
         let source = &params.offsets;
         let offsets = if source.form == ScalarForm::Immediate {
             [source.immediate; PLACES]
         } else {
             // One offset for all parts is a buffer of one.
-            integers(source.address, source.scalar, parts.map(|part| u64::from(part).min(source.len - 1)))
+            load_integers(
+                source.address,
+                source.element_type,
+                parts.map(|part| u64::from(part).min(source.len - 1)),
+            )
         };
         from_fn(|nth| listed[nth].wrapping_add(offsets[nth]))
     } else {
@@ -194,7 +202,7 @@ unsafe fn listed_ids<const PLACES: usize>(
         let found = listed.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
         from_fn(|nth| if (listed[nth] as u64) < params.table_len { found[nth] } else { JoinParams::NO_ID })
     };
-    from_fn(|nth| if listed[nth] == params.no_id { JoinParams::NO_ID } else { ids[nth] })
+    from_fn(|nth| if listed[nth] == params.empty_id { JoinParams::NO_ID } else { ids[nth] })
 }
 
 /// Some elements of the integers at `address`, modulo 2^64.
@@ -203,13 +211,13 @@ unsafe fn listed_ids<const PLACES: usize>(
 ///
 /// They lie in live device memory.
 #[inline(always)]
-unsafe fn integers<const PLACES: usize>(
+unsafe fn load_integers<const PLACES: usize>(
     address: u64,
     scalar: ScalarType,
     elements: [u64; PLACES],
 ) -> [i64; PLACES] {
     #[inline(always)]
-    unsafe fn of_width<T: Scalar, const PLACES: usize>(
+    unsafe fn load_as<T: Scalar, const PLACES: usize>(
         address: u64,
         is_signed: bool,
         elements: [u64; PLACES],
@@ -219,10 +227,10 @@ unsafe fn integers<const PLACES: usize>(
         bits.map(|bits| if is_signed { bits << unused >> unused } else { bits })
     }
     match scalar.bytes() {
-        8 => of_width::<u64, PLACES>(address, scalar.is_signed(), elements),
-        4 => of_width::<u32, PLACES>(address, scalar.is_signed(), elements),
-        2 => of_width::<u16, PLACES>(address, scalar.is_signed(), elements),
-        _ => of_width::<u8, PLACES>(address, scalar.is_signed(), elements),
+        8 => load_as::<u64, PLACES>(address, scalar.is_signed(), elements),
+        4 => load_as::<u32, PLACES>(address, scalar.is_signed(), elements),
+        2 => load_as::<u16, PLACES>(address, scalar.is_signed(), elements),
+        _ => load_as::<u8, PLACES>(address, scalar.is_signed(), elements),
     }
 }
 
@@ -234,17 +242,18 @@ unsafe fn integers<const PLACES: usize>(
 /// Launched with blocks of [`JoinParams::THREADS`] threads, at least as many threads as the rows take
 /// together; `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn mark(params: &MarkParams) {
-    let (row, own, threads) = row_of_thread::<THREADS>(params.threads_log2);
+pub unsafe fn write_id_mask(params: &IdMaskParams) {
+    let (row, own, threads) = thread_row_assignment::<THREADS>(params.threads_log2);
     if row >= params.rows.into() {
         return;
     }
     let count = params.length.div_ceil(32);
     let ids = Global::<u64>::new(params.ids + row * params.id_pitch * 8, params.length.into());
-    let words = Global::<u32>::new(params.words + row * u64::from(count) * 4, count.into());
-    let (first_word, has_no_row) = table_row(&params.given.rows, row);
-    let given = Global::<u32>::new(params.given.mask + first_word * 4, params.given.words.into());
-    let allows_all = params.given.mask == 0 || has_no_row;
+    let words = Global::<u32>::new(params.mask_out + row * u64::from(count) * 4, count.into());
+    let (first_word, has_no_row) = table_row(&params.input_mask.rows, row);
+    let given =
+        Global::<u32>::new(params.input_mask.mask + first_word * 4, params.input_mask.words_per_row.into());
+    let allows_all = params.input_mask.mask == 0 || has_no_row;
     for word in strided(own, count, threads) {
         let mut bits = 0;
         for bit in 0..(params.length - 32 * word).min(32) {
@@ -252,7 +261,7 @@ pub unsafe fn mark(params: &MarkParams) {
             bits |= u32::from(has_id) << bit;
         }
         if !allows_all {
-            bits &= if word < params.given.words { given.load(word.into()) } else { 0 };
+            bits &= if word < params.input_mask.words_per_row { given.load(word.into()) } else { 0 };
         }
         words.store(word.into(), bits);
     }

@@ -5,7 +5,7 @@
 //! this rank's part of a row that is zero everywhere else, so an all-reduce by sum then gives every rank the
 //! whole row.
 //!
-//! The length of each prefix, and the offset of each rank's part, are computed from [`Samples`], which are
+//! The length of each prefix, and the offset of each rank's part, are computed from [`RegularSamples`], which are
 //! every n-th item of each list. The ranks exchange these samples first, and this kernel copies them too.
 
 use crate::arch::block;
@@ -14,48 +14,50 @@ use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::{block_reduce_add, block_reduce_scratch, strided};
-use cluster_topk_abi::params::{CandidateParams, Samples};
+use crate::primitives::{block_reduce_add, block_reduce_scratch_words, strided};
+use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 
-/// Copies the candidates of a segment, by [`CandidateParams::blocks_per_segment`] blocks.
+/// Copies the candidates of a segment, by [`ShardCandidateParams::blocks_per_segment`] blocks.
 ///
 /// # Safety
 ///
-/// Launched with so many blocks of `THREADS` threads for each segment, and [`CandidateParams::SHARED_BYTES`]
+/// Launched with so many blocks of `THREADS` threads for each segment, and [`ShardCandidateParams::SHARED_BYTES`]
 /// of dynamic shared memory; `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32>(params: &CandidateParams) {
+pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let number = u64::from(thread::block_index() / blocks_per_segment);
-    let list = Segment::<K>::of(&params.call, number);
-    let (first, items) = if params.keys == 0 {
-        (0, list.selected().into())
+    let list = Segment::<K>::new(&params.call, number);
+    let (first, items) = if params.sample_keys == 0 {
+        (0, list.selected_count().into())
     } else {
         // SAFETY: the whole block is here: what was branched on is the same for all its threads.
-        let Candidates { first, own, all } = unsafe { candidates::<K, THREADS>(params, number) };
+        let ShardCandidateCounts { lower_ranks, this_rank, total } =
+            unsafe { count_candidates::<K, THREADS>(params, number) };
         if thread::block_index().is_multiple_of(blocks_per_segment) && thread::index() == 0 {
             // SAFETY: the host provides a number for each segment.
-            unsafe { Global::<u32>::new(params.counts, list.num_segments().into()) }.store(number, all);
+            unsafe { Global::<u32>::new(params.candidate_counts, list.num_segments().into()) }
+                .store(number, total);
         }
         // A row has room for the most candidates that sorted samples leave.
         let room = params.samples.max_candidates();
-        let first = u64::from(first).min(room);
-        (first, u64::from(own.min(list.selected())).min(room - first))
+        let first = u64::from(lower_ranks).min(room);
+        (first, u64::from(this_rank.min(list.selected_count())).min(room - first))
     };
     let own = thread::block_index() % blocks_per_segment * THREADS + thread::index();
     for item in strided(own, items as u32, blocks_per_segment.saturating_mul(THREADS)) {
-        list.write_to(list.row() + first + u64::from(item), item);
+        list.write_at_element(list.output_start() + first + u64::from(item), item);
     }
 }
 
 /// The candidates of a segment.
-struct Candidates {
+struct ShardCandidateCounts {
     /// Those of the ranks before this one.
-    first: u32,
+    lower_ranks: u32,
     /// Those of this rank.
-    own: u32,
+    this_rank: u32,
     /// Those of all ranks.
-    all: u32,
+    total: u32,
 }
 
 /// Counts the candidates of segment `number`, in every thread.
@@ -64,20 +66,24 @@ struct Candidates {
 ///
 /// All threads of the block call it together, with what the launch has promised.
 #[inline(always)]
-unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, number: u64) -> Candidates {
+unsafe fn count_candidates<K: Key, const THREADS: u32>(
+    params: &ShardCandidateParams,
+    number: u64,
+) -> ShardCandidateCounts {
     let samples = params.samples;
     let all = samples.lists * samples.max_per_list;
     // SAFETY: the launch provides the samples of every segment.
-    let keys = unsafe { Global::<K>::new(params.keys, u64::from(all) * u64::from(params.call.num_segments)) };
-    let row = SampleRow {
+    let keys =
+        unsafe { Global::<K>::new(params.sample_keys, u64::from(all) * u64::from(params.call.num_segments)) };
+    let row = ShardSampleRow {
         keys: keys.slice(number * u64::from(all), all.into()),
         // SAFETY: as above, a number for each rank.
-        items: unsafe { Global::new(params.items, samples.lists.into()) },
+        list_lengths: unsafe { Global::new(params.list_lengths, samples.lists.into()) },
         samples,
-        order: KeyOrder::of(&params.call),
+        order: KeyOrder::from_params(&params.call),
     };
 
-    // Finds the last of the `wanted` best samples of all lists: the only sample with `wanted` − 1 others
+    // Finds the last of the `samples_for_k` best samples of all lists: the only sample with `samples_for_k` − 1 others
     // before it. SAFETY: the launch provides the memory.
     let last = unsafe { Shared::<u32>::carve(0, 1) };
     // If samples are not sorted, which another rank must have caused, there may be no such sample, and the
@@ -89,13 +95,13 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
     unsafe { block::sync() };
     for at in strided(thread::index(), all, THREADS) {
         let sample = row.sample(at);
-        if sample.nth < row.len(sample.list) {
+        if sample.index < row.sample_count(sample.list) {
             let (mut up_to, mut list) = (0, 0);
-            while list < samples.lists && up_to <= samples.wanted {
-                up_to += row.up_to(&sample, list);
+            while list < samples.lists && up_to <= samples.samples_for_k {
+                up_to += row.count_samples_through(&sample, list);
                 list += 1;
             }
-            if up_to == samples.wanted && list == samples.lists {
+            if up_to == samples.samples_for_k && list == samples.lists {
                 last.store(0, at);
             }
         }
@@ -103,71 +109,73 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
     block::sync();
     let last = row.sample(last.load(0));
 
-    let candidates = |list: u32| samples.candidates(row.items.load(list.into()), row.up_to(&last, list));
+    let candidates = |list: u32| {
+        samples.candidates_in_list(row.list_lengths.load(list.into()), row.count_samples_through(&last, list))
+    };
     let (mut before, mut all) = (0, 0);
     for list in strided(thread::index(), samples.lists, THREADS) {
         let items = candidates(list);
         all += items;
         before += if list < params.rank { items } else { 0 };
     }
-    let words = const { block_reduce_scratch(THREADS) };
-    const { assert!(4 * (1 + 2 * block_reduce_scratch(THREADS)) <= CandidateParams::SHARED_BYTES) };
+    let words = const { block_reduce_scratch_words(THREADS) };
+    const { assert!(4 * (1 + 2 * block_reduce_scratch_words(THREADS)) <= ShardCandidateParams::SHARED_BYTES) };
     // SAFETY: the launch provides the memory.
     let scratch = unsafe { Shared::carve(4, words) };
     // SAFETY: the whole block is here.
-    let first = unsafe { block_reduce_add::<THREADS>(scratch, before) };
+    let lower_ranks = unsafe { block_reduce_add::<THREADS>(scratch, before) };
     // SAFETY: as for `scratch`, behind it.
     let scratch = unsafe { Shared::carve(4 + 4 * words, words) };
-    let all = block_reduce_add::<THREADS>(scratch, all);
-    Candidates { first, own: candidates(params.rank), all }
+    let total = block_reduce_add::<THREADS>(scratch, all);
+    ShardCandidateCounts { lower_ranks, this_rank: candidates(params.rank), total }
 }
 
-/// The samples of a segment: [`Samples::max_per_list`] places for each list, of which a shorter list uses the
+/// The samples of a segment: [`RegularSamples::max_per_list`] places for each list, of which a shorter list uses the
 /// first.
-struct SampleRow<K: Key> {
+struct ShardSampleRow<K: Key> {
     keys: Global<K>,
     /// The items of each list.
-    items: Global<u32>,
-    samples: Samples,
+    list_lengths: Global<u32>,
+    samples: RegularSamples,
     order: KeyOrder<K>,
 }
 
 /// A sample, and its place.
-struct Sample<T> {
+struct ShardSample<T> {
     list: u32,
-    nth: u32,
-    ordered: T,
+    index: u32,
+    ordered_key: T,
 }
 
-impl<K: Key> SampleRow<K> {
+impl<K: Key> ShardSampleRow<K> {
     #[inline(always)]
-    fn sample(&self, at: u32) -> Sample<K::Ordered> {
+    fn sample(&self, at: u32) -> ShardSample<K::Ordered> {
         let max_per_list = self.samples.max_per_list.max(1);
-        Sample {
+        ShardSample {
             list: at / max_per_list,
-            nth: at % max_per_list,
-            ordered: self.order.ordered(self.keys.load(at.into())),
+            index: at % max_per_list,
+            ordered_key: self.order.ordered(self.keys.load(at.into())),
         }
     }
 
     /// The number of samples of a list.
     #[inline(always)]
-    fn len(&self, list: u32) -> u32 {
-        self.samples.of_list(self.items.load(list.into()))
+    fn sample_count(&self, list: u32) -> u32 {
+        self.samples.count_in_list(self.list_lengths.load(list.into()))
     }
 
     /// How many samples of `list` come before `last` or are it. Of equal ones those of the lower rank come
     /// first, since their items have the lower indices.
     #[inline(always)]
-    fn up_to(&self, last: &Sample<K::Ordered>, list: u32) -> u32 {
+    fn count_samples_through(&self, last: &ShardSample<K::Ordered>, list: u32) -> u32 {
         if list == last.list {
-            return last.nth + 1;
+            return last.index + 1;
         }
-        let (mut first, mut end) = (0, self.len(list));
+        let (mut first, mut end) = (0, self.sample_count(list));
         while first < end {
             let middle = (first + end) / 2;
-            let Sample { ordered, .. } = self.sample(list * self.samples.max_per_list + middle);
-            if ordered < last.ordered || (ordered == last.ordered && list < last.list) {
+            let ShardSample { ordered_key, .. } = self.sample(list * self.samples.max_per_list + middle);
+            if ordered_key < last.ordered_key || (ordered_key == last.ordered_key && list < last.list) {
                 first = middle + 1;
             } else {
                 end = middle;

@@ -39,7 +39,7 @@ pub struct Vec16(pub [u32; 4]);
 impl Vec16 {
     /// The elements that `of` gives for each lane, first in memory first.
     #[inline(always)]
-    pub fn gather<T: Scalar>(mut of: impl FnMut(usize) -> T) -> Self {
+    pub fn from_fn<T: Scalar>(mut of: impl FnMut(usize) -> T) -> Self {
         let mut words = [0; 4];
         for lane in 0..T::PER_VEC16 {
             let (byte, bits) = (lane * T::BYTES as usize, of(lane).widen());
@@ -58,7 +58,7 @@ impl Vec16 {
     /// The sums of its words and those of another, which wrap around.
     #[inline(always)]
     #[must_use]
-    pub fn plus(self, Self([e, f, g, h]): Self) -> Self {
+    pub fn wrapping_add(self, Self([e, f, g, h]): Self) -> Self {
         let Self([a, b, c, d]) = self;
         Self([a.wrapping_add(e), b.wrapping_add(f), c.wrapping_add(g), d.wrapping_add(h)])
     }

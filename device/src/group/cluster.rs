@@ -1,19 +1,19 @@
 //! The blocks of a thread-block cluster as a [`Group`]: they exchange results through distributed shared
 //! memory (sm_90).
 
-use super::{Block, Group};
+use super::{BlockGroup, Group};
 use crate::arch::{block, cluster, thread};
-use crate::primitives::{Bucket, clear_result, find_bucket, strided};
+use crate::primitives::{HistogramBucket, clear_bucket_result, find_bucket, strided};
 use cluster_topk_abi::policy::GridMemory;
 
 /// A cluster of blocks of `THREADS` threads, whose histograms have `BUCKETS` buckets.
 #[derive(Clone, Copy, Debug)]
-pub struct Cluster<const THREADS: u32, const BUCKETS: u32> {
+pub struct ClusterGroup<const THREADS: u32, const BUCKETS: u32> {
     /// This block alone.
-    pub block: Block<THREADS, BUCKETS>,
+    pub block: BlockGroup<THREADS, BUCKETS>,
 }
 
-impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
+impl<const THREADS: u32, const BUCKETS: u32> ClusterGroup<THREADS, BUCKETS> {
     /// This block's cluster.
     ///
     /// # Safety
@@ -23,12 +23,12 @@ impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
     /// operation of the group.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
-        let block = Block::new(memory);
+        let block = BlockGroup::new(memory);
         Self { block }
     }
 }
 
-impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS> {
+impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUCKETS> {
     #[inline(always)]
     fn rank(&self) -> u32 {
         cluster::rank()
@@ -40,22 +40,22 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
     }
 
     #[inline(always)]
-    fn buckets(&self) -> u32 {
+    fn bucket_count(&self) -> u32 {
         BUCKETS
     }
 
     #[inline(always)]
-    fn count(&self, bucket: u32) {
-        self.block.count(bucket);
+    fn count_in_bucket(&self, bucket: u32) {
+        self.block.count_in_bucket(bucket);
     }
 
     #[inline(always)]
-    unsafe fn clear(&self) {
-        self.block.clear();
+    unsafe fn clear_histogram(&self) {
+        self.block.clear_histogram();
     }
 
     #[inline(always)]
-    unsafe fn sum(&mut self) {
+    unsafe fn sum_histograms(&mut self) {
         cluster::sync();
         // A bucket belongs to one thread of the cluster, which alone reads it everywhere, and then writes it
         // everywhere.
@@ -64,36 +64,36 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
             let mut sum = 0u32;
             for member in 0..size {
                 // SAFETY: the promise made with the group.
-                sum = sum.wrapping_add(unsafe { self.block.histogram.at(member) }.load(bucket));
+                sum = sum.wrapping_add(unsafe { self.block.histogram.map_to_rank(member) }.load(bucket));
             }
             for member in 0..size {
-                self.block.histogram.at(member).store(bucket, sum);
+                self.block.histogram.map_to_rank(member).store(bucket, sum);
             }
         }
         cluster::sync();
     }
 
     #[inline(always)]
-    unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
+    unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
         if thread::index() == 0 {
-            clear_result::<THREADS>(self.block.scratch);
+            clear_bucket_result::<THREADS>(self.block.scratch);
         }
-        self.sum();
+        self.sum_histograms();
         // SAFETY: the histogram is complete, and nobody uses the scratch.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
     #[inline(always)]
-    unsafe fn claim(&mut self, count: u32) -> u32 {
+    unsafe fn reserve(&mut self, count: u32) -> u32 {
         if thread::index() == 0 {
-            self.block.words.store(0, count);
+            self.block.broadcast_words.store(0, count);
         }
         cluster::sync();
         let mut first = 0u32;
         for member in 0..self.rank() {
             // SAFETY: the promise made with the group.
-            first = first.wrapping_add(unsafe { self.block.words.at(member) }.load(0));
+            first = first.wrapping_add(unsafe { self.block.broadcast_words.map_to_rank(member) }.load(0));
         }
         // Another claim may follow.
         cluster::sync();

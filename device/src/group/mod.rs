@@ -11,13 +11,13 @@ mod cluster;
 mod grid;
 mod roll_call;
 
-pub use block::Block;
+pub use block::BlockGroup;
 #[cfg(feature = "cluster")]
-pub use cluster::Cluster;
-pub use grid::{Counter, Grid};
+pub use cluster::ClusterGroup;
+pub use grid::{GridCounter, GridGroup};
 pub use roll_call::RollCall;
 
-use crate::primitives::Bucket;
+use crate::primitives::HistogramBucket;
 
 /// The thread blocks that select from a segment together.
 pub trait Group {
@@ -28,24 +28,24 @@ pub trait Group {
     fn size(&self) -> u32;
 
     /// The number of buckets of a histogram, a power of two.
-    fn buckets(&self) -> u32;
+    fn bucket_count(&self) -> u32;
 
     /// Counts an item in bucket `bucket` of this block's histogram. Any thread.
-    fn count(&self, bucket: u32);
+    fn count_in_bucket(&self, bucket: u32);
 
     /// Empties this block's histogram, which all its threads may use afterwards.
     ///
     /// # Safety
     ///
     /// All threads of the block call it together.
-    unsafe fn clear(&self);
+    unsafe fn clear_histogram(&self);
 
     /// Replaces this block's histogram by the sum of all members'.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together; a barrier of the block has followed the last count.
-    unsafe fn sum(&mut self);
+    unsafe fn sum_histograms(&mut self);
 
     /// Finds the bucket of the `k`-th item, counting from 1, in the sum of all members' histograms. The same
     /// in every thread of the group.
@@ -53,7 +53,7 @@ pub trait Group {
     /// # Safety
     ///
     /// All threads of the group call it together with the same `k`.
-    unsafe fn find_bucket(&mut self, k: u32) -> Bucket;
+    unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket;
 
     /// Whether `test` holds in every thread, if the group can tell that cheaply; otherwise false.
     ///
@@ -61,7 +61,7 @@ pub trait Group {
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn knows_all(&self, _test: impl FnOnce() -> bool) -> bool {
+    unsafe fn is_known_true_for_all(&self, _test: impl FnOnce() -> bool) -> bool {
         false
     }
 
@@ -71,5 +71,5 @@ pub trait Group {
     /// # Safety
     ///
     /// All threads of the group call it together, at most once between two barriers of the group.
-    unsafe fn claim(&mut self, count: u32) -> u32;
+    unsafe fn reserve(&mut self, count: u32) -> u32;
 }

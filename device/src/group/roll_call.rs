@@ -20,15 +20,15 @@ use crate::arch::{begin_stage, block, cycles, thread};
 
 const CLOSED: u32 = 1 << 31;
 const SIZE_SHIFT: u32 = 16;
-const TICKETS: u32 = (1 << SIZE_SHIFT) - 1;
+const TICKET_MASK: u32 = (1 << SIZE_SHIFT) - 1;
 
 /// The blocks that a group hopes for, and the work that they would share.
 #[derive(Clone, Copy, Debug)]
 pub struct RollCall {
     /// The blocks that the launch has for this group: at least 1, and below 2^15.
-    pub expected: u32,
+    pub expected_blocks: u32,
     /// About how many clock cycles one block would need for all of the work.
-    pub cycles_alone: f32,
+    pub single_block_cycles: f32,
 }
 
 impl RollCall {
@@ -41,18 +41,18 @@ impl RollCall {
     /// expected blocks use it. Nothing else writes `message` before the next barrier of the block.
     #[inline(always)]
     pub(super) unsafe fn answer(self, word: Global<u32>, message: Shared<u32>) -> Option<(u32, u32)> {
-        if self.expected <= 1 {
+        if self.expected_blocks <= 1 {
             return Some((0, 1));
         }
         begin_stage!("roll call");
         if thread::index() == 0 {
             let ticket = word.fetch_add_in_grid(0, 1);
             let size = if ticket & CLOSED == 0 { self.wait_for_size(word, ticket) } else { 0 };
-            message.store(0, size << SIZE_SHIFT | ticket & TICKETS);
+            message.store(0, size << SIZE_SHIFT | ticket & TICKET_MASK);
         }
         block::sync();
         let answer = message.load(0);
-        let (rank, size) = (answer & TICKETS, answer >> SIZE_SHIFT);
+        let (rank, size) = (answer & TICKET_MASK, answer >> SIZE_SHIFT);
         (rank < size).then_some((rank, size))
     }
 
@@ -63,17 +63,18 @@ impl RollCall {
         if ticket == 0 {
             let start = cycles();
             state = word.wait_until(0, |present| {
-                (present == self.expected) | self.has_waited_enough(cycles().wrapping_sub(start), present)
+                (present == self.expected_blocks)
+                    | self.has_waited_enough(cycles().wrapping_sub(start), present)
             });
-            if state != self.expected {
+            if state != self.expected_blocks {
                 // Blocks that have arrived since the last load have a valid ticket, and must be counted.
                 state = word.fetch_add_in_grid(0, CLOSED);
                 word.add_in_grid(0, state << SIZE_SHIFT);
             }
-        } else if state != self.expected {
+        } else if state != self.expected_blocks {
             let size = |state: u32| (state & !CLOSED) >> SIZE_SHIFT;
-            state = word.wait_until(0, |state| (state == self.expected) | (size(state) != 0));
-            state = if state == self.expected { state } else { size(state) };
+            state = word.wait_until(0, |state| (state == self.expected_blocks) | (size(state) != 0));
+            state = if state == self.expected_blocks { state } else { size(state) };
         }
         state
     }
@@ -88,12 +89,12 @@ impl RollCall {
     #[inline(always)]
     fn has_waited_enough(self, waited: u32, present: u32) -> bool {
         /// About 4 µs. On an idle H200 all blocks of a launch arrive within an eighth of that.
-        const LEAST_CYCLES: f32 = 8192.0;
-        const SHARE_OF_SAVING: f32 = 0.25;
-        let (present, expected) = (present as f32, self.expected as f32);
-        // The saving is `cycles_alone × (1 / present − 1 / expected)`. Products avoid the divisions.
-        (waited as f32 - LEAST_CYCLES) * present * expected
-            >= SHARE_OF_SAVING * self.cycles_alone * (expected - present)
+        const MIN_WAIT_CYCLES: f32 = 8192.0;
+        const SAVING_FRACTION: f32 = 0.25;
+        let (present, expected) = (present as f32, self.expected_blocks as f32);
+        // The saving is `single_block_cycles × (1 / present − 1 / expected)`. Products avoid the divisions.
+        (waited as f32 - MIN_WAIT_CYCLES) * present * expected
+            >= SAVING_FRACTION * self.single_block_cycles * (expected - present)
     }
 }
 
@@ -121,7 +122,7 @@ mod tests {
             if cluster_topk_emulate::device::block_index() == 2 {
                 (0..delay).for_each(|_| _ = words.wait_until(1, |_| true));
             }
-            let call = RollCall { expected: 3, cycles_alone: 0.0 };
+            let call = RollCall { expected_blocks: 3, single_block_cycles: 0.0 };
             // SAFETY: each block has one thread and one word of shared memory, and the state starts at zero.
             let answer = unsafe { call.answer(words, Shared::carve(0, 1)) };
             recorded.borrow_mut().extend(answer);
@@ -156,7 +157,7 @@ mod tests {
     #[test]
     fn the_wait_grows_with_what_the_missing_blocks_would_save() {
         // 132 blocks would take 10,000 cycles.
-        let call = RollCall { expected: 132, cycles_alone: 1_320_000.0 };
+        let call = RollCall { expected_blocks: 132, single_block_cycles: 1_320_000.0 };
         let wait = |present| (0..).step_by(100).find(|&waited| call.has_waited_enough(waited, present));
         assert_eq!([130, 66, 1].map(wait), [8300, 10_700, 335_700].map(Some));
     }

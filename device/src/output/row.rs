@@ -1,6 +1,6 @@
 //! Writes a whole output row, with all that the options of a call add to it.
 
-use super::index_map::SegmentMap;
+use super::index_map::SegmentIndexMap;
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
@@ -9,28 +9,28 @@ use cluster_topk_abi::params::{Flags, ValueKind};
 
 /// Where the items of a row lie in the outputs.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct OutputRowLayout {
     /// The element of the first.
-    pub first: u64,
+    pub start: u64,
     /// Elements from one to the next.
-    pub step: u64,
+    pub stride: u64,
 }
 
-/// The items that a team writes, among `all` that were selected by their keys: `len` from number `first` on.
+/// The items that a team writes, among `total` that were selected by their keys: `len` from number `first` on.
 /// The team of the first item also writes the keys that are always selected.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "see above")]
-pub struct Part {
+pub struct OutputPart {
     pub first: u32,
     pub len: u32,
-    pub all: u32,
+    pub total: u32,
 }
 
-impl Part {
+impl OutputPart {
     /// All of `count` items.
     #[inline(always)]
     pub const fn whole(count: u32) -> Self {
-        Self { first: 0, len: count, all: count }
+        Self { first: 0, len: count, total: count }
     }
 }
 
@@ -41,21 +41,21 @@ impl<K: Key> Segment<'_, K> {
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
-        row: Row,
+        row: OutputRowLayout,
         thread_index: u32,
         threads: u32,
-        part: Part,
+        part: OutputPart,
         index_of: impl Fn(u32) -> u32,
     ) {
         let (params, options) = (self.params, &self.params.options);
-        let (first, last) = options.eligible.ends(self.len());
-        let first = first.min(self.row_len);
-        let last = last.min(self.row_len - first);
+        let (first, last) = options.eligibility.forced_counts(self.len());
+        let first = first.min(self.output_len);
+        let last = last.min(self.output_len - first);
         let (end, to) =
-            (first + last + part.all, |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step)));
+            (first + last + part.total, |at: u64| row.start.wrapping_add(at.wrapping_mul(row.stride)));
         let before = if params.flags.contains(Flags::BY_INDEX) { first } else { first + last };
         let from = if part.first == 0 { 0 } else { before + part.first };
-        let until = if part.len == part.all { end } else { before + part.first + part.len };
+        let until = if part.len == part.total { end } else { before + part.first + part.len };
         let index_at = |at: u32| match at.wrapping_sub(before + part.first) {
             // Whatever a list holds, no access leaves the segment.
             nth if nth < part.len => index_of(nth).min(self.len().wrapping_sub(1)),
@@ -63,7 +63,7 @@ impl<K: Key> Segment<'_, K> {
             _ => self.len() - (if at < before { before } else { end } - at),
         };
         if from + thread_index < until {
-            let map = SegmentMap::of(&options.map, self.number);
+            let map = SegmentIndexMap::new(&options.index_map, self.id);
             for next in strided(from + thread_index, until, threads.saturating_mul(N as u32)) {
                 // Beyond the end the last item is loaded again: without a branch all loads are in flight
                 // together.
@@ -80,7 +80,7 @@ impl<K: Key> Segment<'_, K> {
                 } else {
                     [K::ZERO; N]
                 };
-                let mapped = map.of_each(indices);
+                let mapped = map.map_indices(indices);
                 if writes_keys {
                     each(&|to, nth| self.keys_out().store(to, keys[nth]));
                 }
@@ -101,14 +101,14 @@ impl<K: Key> Segment<'_, K> {
     /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their
     /// number.
     #[inline(always)]
-    pub fn finish_row(&self, row: Row, thread_index: u32, threads: u32, selected: u32) {
+    pub fn finish_row(&self, row: OutputRowLayout, thread_index: u32, threads: u32, selected: u32) {
         let (params, options) = (self.params, &self.params.options);
-        let (first, last) = options.eligible.ends(self.len());
-        let end = (first + last).min(self.row_len) + selected;
-        let to = |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step));
+        let (first, last) = options.eligibility.forced_counts(self.len());
+        let end = (first + last).min(self.output_len) + selected;
+        let to = |at: u64| row.start.wrapping_add(at.wrapping_mul(row.stride));
         if params.flags.contains(Flags::FILL) {
             let mut at = u64::from(end) + u64::from(thread_index);
-            while at < options.filled_len.max(self.row_len.into()) {
+            while at < options.fill_len.max(self.output_len.into()) {
                 self.fill_element(to(at));
                 if options.raw_indices != 0 {
                     self.set_index(options.raw_indices, to(at), params.fill_index);
@@ -138,7 +138,7 @@ impl<K: Key> Segment<'_, K> {
     pub fn set_count(&self, address: u64, count: u32) {
         if address != 0 {
             // SAFETY: the host checked that the output holds a number for each segment.
-            unsafe { Global::new(address, self.num_segments().into()) }.store(self.number, count);
+            unsafe { Global::new(address, self.num_segments().into()) }.store(self.id, count);
         }
     }
 
@@ -149,7 +149,7 @@ impl<K: Key> Segment<'_, K> {
             let key = self.keys.load(self.range.element(index.min(self.len().wrapping_sub(1))));
             // SAFETY: the host checked that the output holds a key for each segment.
             unsafe { Global::new(self.params.options.kth_keys, self.num_segments().into()) }
-                .store(self.number, key);
+                .store(self.id, key);
         }
     }
 }

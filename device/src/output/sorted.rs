@@ -10,16 +10,16 @@ impl<K: Key> Segment<'_, K> {
     /// computes the addresses of the row only once.
     #[inline(always)]
     pub fn sorted_writer(&self) -> impl Fn(u32, K::Ordered, u32) {
-        let (key_order, kind) = (KeyOrder::of(self.params), self.params.value_kind);
+        let (key_order, kind) = (KeyOrder::from_params(self.params), self.params.value_kind);
         let writes_keys = self.flags().contains(Flags::WRITE_KEYS);
-        let (row, len) = (self.row(), self.selected().into());
+        let (row, len) = (self.output_start(), self.selected_count().into());
         let keys = self.keys_out().slice(row, len);
         let narrow: Global<u32> = self.values_out().slice(row, len);
         let wide: Global<u64> = self.values_out().slice(row, len);
         let is_narrow = matches!(kind, ValueKind::IndexU32 | ValueKind::IndexI32);
         move |offset, ordered, index| {
             if writes_keys {
-                keys.store(offset.into(), self.key_of_ordered(index, ordered, key_order));
+                keys.store(offset.into(), self.recover_key(index, ordered, key_order));
             }
             if is_narrow {
                 narrow.store(offset.into(), index);

@@ -3,7 +3,7 @@
 //! An item's *offset* is its place in the row, below min(k, length).
 
 use crate::arch::global::Global;
-use crate::arch::thread::WARP;
+use crate::arch::thread::WARP_SIZE;
 use crate::arch::{Scalar, opaque};
 use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -12,7 +12,7 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, ValueKind};
 
 /// Items that a thread loads before it writes them.
-const BATCH: usize = 4;
+const ITEMS_PER_BATCH: usize = 4;
 
 /// Writes what rows are filled with to element `$to` of the outputs. A macro, since the compiler spends more
 /// registers of the large kernels on a function.
@@ -37,37 +37,37 @@ macro_rules! fill_element {
 impl<K: Key> Segment<'_, K> {
     /// Writes the item of key `index`, which is loaded again. Any thread, one for each offset.
     #[inline(always)]
-    pub fn write(&self, offset: u32, index: u32) {
-        self.write_known(offset, index, || None);
+    pub fn write_by_index(&self, offset: u32, index: u32) {
+        self.write_with_optional_key(offset, index, || None);
     }
 
     /// Writes the item of key `index`. Its ordered key gives the key, unless that is a zero, whose sign it
     /// does not tell.
     #[inline(always)]
     pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
-        self.write_known(offset, index, || key_order.key(ordered));
+        self.write_with_optional_key(offset, index, || key_order.key(ordered));
     }
 
     /// Writes the item of key `index`, which is `key`.
     #[inline(always)]
     pub fn write_key(&self, offset: u32, index: u32, key: K) {
-        self.write_known(offset, index, || Some(key));
+        self.write_with_optional_key(offset, index, || Some(key));
     }
 
     /// Writes the item of key `index`, which is loaded again if `known` does not give it.
     #[inline(always)]
-    pub fn write_known(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
+    pub fn write_with_optional_key(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
         if has_options(self.params) {
-            return self.list().store(offset, index);
+            return self.index_list().store(offset, index);
         }
         let element = self.range.element(index);
-        let to = self.row().wrapping_add(u64::from(offset));
+        let to = self.output_start().wrapping_add(u64::from(offset));
         self.write_element(to, element, index, known);
     }
 
     /// Key `index` of an ordered key, which gives it unless it is a zero.
     #[inline(always)]
-    pub fn key_of_ordered(&self, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) -> K {
+    pub fn recover_key(&self, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) -> K {
         match key_order.key(ordered) {
             Some(key) => key,
             None => self.keys.load(self.range.element(index)),
@@ -77,16 +77,16 @@ impl<K: Key> Segment<'_, K> {
     /// Writes the items at the offsets `first`, `first + step`, … below `count`, whose keys are loaded again:
     /// `index(offset)` is the index of an item. Any thread, one for each offset.
     #[inline(always)]
-    pub fn write_listed(&self, first: u32, step: u32, count: u32, index: impl Fn(u32) -> u32) {
-        let row = if count > step { self.pairs_row() } else { None };
+    pub fn write_from_indices(&self, first: u32, step: u32, count: u32, index: impl Fn(u32) -> u32) {
+        let row = if count > step { self.key_index_row() } else { None };
         let Some(row) = row else {
-            strided(first, count, step).for_each(|offset| self.write(offset, index(offset)));
+            strided(first, count, step).for_each(|offset| self.write_by_index(offset, index(offset)));
             return;
         };
-        for first in strided(first, count, BATCH as u32 * step) {
+        for first in strided(first, count, ITEMS_PER_BATCH as u32 * step) {
             // All indices are loaded before the first key, and all keys before the first is stored, so that
             // the loads are in flight together.
-            let (mut items, mut keys) = ([0u32; BATCH], [K::ZERO; BATCH]);
+            let (mut items, mut keys) = ([0u32; ITEMS_PER_BATCH], [K::ZERO; ITEMS_PER_BATCH]);
             for (nth, item) in items.iter_mut().enumerate() {
                 *item = index((first + nth as u32 * step).min(count - 1));
             }
@@ -102,7 +102,7 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes those of a thread's `keys` whose offsets lie within the row. Their indices are [`WARP`] apart,
+    /// Writes those of a thread's `keys` whose offsets lie within the row. Their indices are [`WARP_SIZE`] apart,
     /// from `first` on. It asks for the kind of output once, and not for each item.
     #[inline(always)]
     pub fn write_tile<const N: usize>(&self, mut offsets: [u32; N], first: u32, keys: &[K; N]) {
@@ -112,8 +112,8 @@ impl<K: Key> Segment<'_, K> {
                 row.store_if(offset, offset < row.len() as u32, value(nth));
             }
         }
-        let (row, len) = (self.row(), self.selected().into());
-        let index = |nth: usize| first + nth as u32 * WARP;
+        let (row, len) = (self.output_start(), self.selected_count().into());
+        let index = |nth: usize| first + nth as u32 * WARP_SIZE;
         if self.params.flags.contains(Flags::WRITE_KEYS) {
             store(self.keys_out().slice(row, len), &offsets, |nth| keys[nth]);
         }
@@ -128,7 +128,7 @@ impl<K: Key> Segment<'_, K> {
             // The loop stays rolled, so it rotates the offsets: only constants can index registers.
             ValueKind::Payload => {
                 for nth in 0..opaque(N as u32) as usize {
-                    if offsets[0] < self.selected() && index(nth) < self.len() {
+                    if offsets[0] < self.selected_count() && index(nth) < self.len() {
                         self.copy_payload(row + u64::from(offsets[0]), self.range.element(index(nth)));
                     }
                     offsets = core::array::from_fn(|at| offsets[(at + 1) % N]);
@@ -139,7 +139,7 @@ impl<K: Key> Segment<'_, K> {
 
     /// Writes the item of key `index` to element `to` of the outputs.
     #[inline(always)]
-    pub fn write_to(&self, to: u64, index: u32) {
+    pub fn write_at_element(&self, to: u64, index: u32) {
         self.write_element(to, self.range.element(index), index, || None);
     }
 
@@ -165,14 +165,14 @@ impl<K: Key> Segment<'_, K> {
     /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of
     /// `step` threads.
     #[inline(always)]
-    pub fn fill(&self, first: u32, step: u32) {
+    pub fn fill_padding(&self, first: u32, step: u32) {
         if !self.params.flags.contains(Flags::FILL) || has_options(self.params) {
             return;
         }
         // 64 bits, since the last offset plus the step may exceed 32.
-        let mut offset = u64::from(self.selected()) + u64::from(first);
-        while offset < u64::from(self.row_len) {
-            let to = self.row().wrapping_add(offset);
+        let mut offset = u64::from(self.selected_count()) + u64::from(first);
+        while offset < u64::from(self.output_len) {
+            let to = self.output_start().wrapping_add(offset);
             fill_element!(self, to);
             offset += u64::from(step);
         }
@@ -187,27 +187,28 @@ impl<K: Key> Segment<'_, K> {
     /// The row in the outputs, if these are keys and indices of 32 bits: the common case, which takes no
     /// branch for each item.
     #[inline(always)]
-    pub fn pairs_row(&self) -> Option<PairsRow<K>> {
+    pub fn key_index_row(&self) -> Option<KeyIndexRow<K>> {
         let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
         // Computed even if it is not returned: the assembler reserves the registers of an undefined value
         // from the start of the kernel.
-        let (row, k) = (self.row(), self.selected().into());
-        let row = PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
+        let (row, k) = (self.output_start(), self.selected_count().into());
+        let row =
+            KeyIndexRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
         (has_indices && self.params.flags.contains(Flags::WRITE_KEYS) && !has_options(self.params))
             .then_some(row)
     }
 
     /// Writes the item of key `index` to its output offset, given its ordered key, and the
-    /// [`pairs_row`](Self::pairs_row) if there is one.
+    /// [`key_index_row`](Self::key_index_row) if there is one.
     #[inline(always)]
     pub fn write_item(
         &self,
-        row: Option<PairsRow<K>>,
+        row: Option<KeyIndexRow<K>>,
         (offset, index, ordered): (u32, u32, K::Ordered),
         key_order: KeyOrder<K>,
     ) {
         match row {
-            Some(row) => row.write(offset, index, self.key_of_ordered(index, ordered, key_order)),
+            Some(row) => row.write(offset, index, self.recover_key(index, ordered, key_order)),
             None => self.write_ordered(offset, index, ordered, key_order),
         }
     }
@@ -228,7 +229,7 @@ impl<K: Key> Segment<'_, K> {
 
     /// The widest access, in bytes, that payloads and their addresses are multiples of: 1, 2, 4 or 8.
     #[inline(always)]
-    fn payload_unit(&self) -> u32 {
+    fn payload_access_bytes(&self) -> u32 {
         // Opaque, so that the compiler does not compute this in advance and keep it in registers: few calls
         // have payloads.
         let (to, from) = (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
@@ -250,7 +251,7 @@ impl<K: Key> Segment<'_, K> {
             let from = unsafe { Global::<T>::new(from, 1) };
             to.store(0, from.load(0));
         }
-        let (unit, bytes) = (self.payload_unit(), u32::from(self.params.payload_bytes));
+        let (unit, bytes) = (self.payload_access_bytes(), u32::from(self.params.payload_bytes));
         let mut to = self.params.values_out.wrapping_add(to.wrapping_mul(bytes.into()));
         let mut from = self.params.values_in.wrapping_add(element.wrapping_mul(bytes.into()));
         let mut left = bytes;
@@ -284,12 +285,12 @@ impl<K: Key> Segment<'_, K> {
 /// The selected part of an output row of keys and 32-bit indices. (It has no reference to the parameters: the
 /// compiler copies these to local memory if it may be there or not.)
 #[derive(Clone, Copy, Debug)]
-pub struct PairsRow<K> {
+pub struct KeyIndexRow<K> {
     keys: Global<K>,
     indices: Global<u32>,
 }
 
-impl<K: Key> PairsRow<K> {
+impl<K: Key> KeyIndexRow<K> {
     /// Writes the item of key `index`, which is `key`. Any thread, one for each offset.
     #[inline(always)]
     pub fn write(&self, offset: u32, index: u32, key: K) {

@@ -10,81 +10,82 @@
 //!
 //! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items,
 //! because the keys are far from evenly distributed, counting would take quadratic time, and the caller's
-//! [`Fallback`] sorts all items.
+//! [`FallbackSort`] sorts all items.
 
-use super::distribution::{BucketMap, Distribution};
-use super::extremes::{block_extremes, extremes_words};
-use super::items::Items;
+use super::distribution::{BucketMap, UniformBucketMap};
+use super::extremes::{block_extremes, extremes_scratch_len};
+use super::items::SharedItems;
 use super::ordered_key::OrderedKey;
-use super::sort::sort;
-use super::{block_exclusive_sum, block_scan_scratch, strided};
+use super::sort::bitonic_sort;
+use super::{block_exclusive_sum, block_scan_scratch_words, strided};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
-use cluster_topk_abi::policy::{OrderMemory, OrderPolicy, SelectMemory};
+use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
 /// A bucket with up to so many items is always ranked by counting.
-const COUNTED: u32 = SelectMemory::COUNTED;
+const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
 /// The shared memory of a sort beside the items.
 #[derive(Clone, Copy, Debug)]
-pub struct Scratch<W> {
-    /// [`extremes_words`] elements.
+pub struct BucketSortScratch<W> {
+    /// [`extremes_scratch_len`] elements.
     pub extremes: Shared<W>,
-    /// [`block_scan_scratch`] words.
-    pub sums: Shared<u32>,
-    /// The start of each of [`OrderPolicy::buckets`], and the end of the last.
-    pub starts: Shared<u32>,
+    /// [`block_scan_scratch_words`] words.
+    pub scan_scratch: Shared<u32>,
+    /// The start of each of [`BucketSortPolicy::buckets`], and the end of the last.
+    pub bucket_starts: Shared<u32>,
 }
 
-impl<W: OrderedKey> Scratch<W> {
+impl<W: OrderedKey> BucketSortScratch<W> {
     /// Scratch for `count` items, in the memory that `memory` describes, `start` bytes into shared memory.
     ///
     /// # Safety
     ///
     /// The launch provides the bytes, and nobody else uses them while a sort does.
     #[inline(always)]
-    pub unsafe fn of(policy: OrderPolicy, memory: &OrderMemory, start: u32, count: u32) -> Self {
+    pub unsafe fn carve(policy: BucketSortPolicy, memory: &BucketSortLayout, start: u32, count: u32) -> Self {
         // SAFETY: the parts lie apart.
-        let extremes =
-            unsafe { Shared::carve(start + OrderMemory::EXTREMES, extremes_words(policy.threads)) };
-        let sums = Shared::carve(start + memory.scratch, block_scan_scratch(policy.threads));
-        let starts = Shared::carve(start + memory.counters, policy.buckets(count) + 1);
-        Self { extremes, sums, starts }
+        let extremes = unsafe {
+            Shared::carve(start + BucketSortLayout::WARP_MIN_MAX_OFFSET, extremes_scratch_len(policy.threads))
+        };
+        let scan_scratch = Shared::carve(start + memory.scratch, block_scan_scratch_words(policy.threads));
+        let bucket_starts = Shared::carve(start + memory.bucket_starts, policy.buckets(count) + 1);
+        Self { extremes, scan_scratch, bucket_starts }
     }
 }
 
 /// The result of a sort: items in order, or in buckets of which each is yet to be ranked.
 #[derive(Clone, Copy, Debug)]
-pub struct Sorted<W, I> {
-    items: Items<W, I>,
-    starts: Shared<u32>,
-    distribution: Distribution<W>,
+pub struct BucketSortResult<W, I> {
+    items: SharedItems<W, I>,
+    bucket_starts: Shared<u32>,
+    bucket_map: UniformBucketMap<W>,
     /// Whether the items are in order.
     is_sorted: bool,
 }
 
-impl<W: OrderedKey, I: Scalar> Sorted<W, I> {
+impl<W: OrderedKey, I: Scalar> BucketSortResult<W, I> {
     /// The item at `own`: its place in the sorted order, its ordered key and its index. Any thread.
     #[inline(always)]
-    pub fn item(self, own: u32) -> (u32, W, u32) {
+    pub fn ranked_item(self, own: u32) -> (u32, W, u32) {
         let (ordered, index) = (self.items.ordered(own), self.items.index(own));
         if self.is_sorted {
             return (own, ordered, index);
         }
-        let bucket = self.distribution.bucket(ordered, index);
-        let (from, to) = (self.starts.load(bucket), self.starts.load(bucket + 1));
+        let bucket = self.bucket_map.bucket(ordered, index);
+        let (from, to) = (self.bucket_starts.load(bucket), self.bucket_starts.load(bucket + 1));
         (from + self.items.rank_within(own, from, to), ordered, index)
     }
 }
 
 /// The method for keys that buckets do not spread.
-pub trait Fallback<W, I> {
+pub trait FallbackSort<W, I> {
     /// Whether it is fast enough to be chosen before the buckets have been tried.
-    const MAY_COME_FIRST: bool = false;
+    const MAY_SKIP_BUCKETS: bool = false;
 
     /// Whether it is so chosen for keys with these extremes. All threads must agree.
     #[inline(always)]
-    fn comes_first(&self, _least: W, _greatest: W) -> bool {
+    fn should_skip_buckets(&self, _least: W, _greatest: W) -> bool {
         false
     }
 
@@ -93,27 +94,27 @@ pub trait Fallback<W, I> {
     /// # Safety
     ///
     /// All `THREADS` threads of the block call it together, behind a barrier.
-    unsafe fn sort<const THREADS: u32>(self, items: Items<W, I>, count: u32);
+    unsafe fn sort<const THREADS: u32>(self, items: SharedItems<W, I>, count: u32);
 }
 
 /// The [sorting network](super::sort), which needs no further memory.
 #[derive(Clone, Copy, Debug)]
-pub struct Network;
+pub struct BitonicFallback;
 
-impl<W: OrderedKey, I: Scalar> Fallback<W, I> for Network {
+impl<W: OrderedKey, I: Scalar> FallbackSort<W, I> for BitonicFallback {
     #[inline(always)]
-    unsafe fn sort<const THREADS: u32>(self, items: Items<W, I>, count: u32) {
-        sort::<THREADS>(count, |low, high| items.exchange(low, high));
+    unsafe fn sort<const THREADS: u32>(self, items: SharedItems<W, I>, count: u32) {
+        bitonic_sort::<THREADS>(count, |low, high| items.compare_and_swap(low, high));
     }
 }
 
 /// An item in registers.
 #[derive(Clone, Copy)]
-struct Held<W> {
+struct RegisterItem<W> {
     ordered: W,
     index: u32,
     /// Its place in its bucket, in the order of arrival.
-    within: u32,
+    slot_in_bucket: u32,
 }
 
 /// Sorts `count` items, 1 to `THREADS × ITEMS`, into `items`. `index(at)` is the index of item `at`, and
@@ -127,7 +128,7 @@ struct Held<W> {
 /// # Safety
 ///
 /// All `THREADS` threads of the block call it together with the same `count`; nobody else uses the items and
-/// the scratch, whose buckets are [`OrderPolicy::buckets`] of `count`, and a barrier has followed the last
+/// the scratch, whose buckets are [`BucketSortPolicy::buckets`] of `count`, and a barrier has followed the last
 /// write to what the closures read.
 #[inline(always)]
 pub unsafe fn bucket_sort<
@@ -135,22 +136,22 @@ pub unsafe fn bucket_sort<
     I: Scalar,
     const THREADS: u32,
     const ITEMS: usize,
-    F: Fallback<W, I>,
+    F: FallbackSort<W, I>,
 >(
-    items: Items<W, I>,
-    scratch: Scratch<W>,
+    items: SharedItems<W, I>,
+    scratch: BucketSortScratch<W>,
     count: u32,
     index_bits: u32,
     index: impl Fn(u32) -> u32,
     ordered: impl Fn(u32, u32) -> W,
     fallback: F,
-) -> Sorted<W, I> {
+) -> BucketSortResult<W, I> {
     const { assert!(THREADS.is_power_of_two() && ITEMS.is_power_of_two()) };
-    let policy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
+    let policy = BucketSortPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
     let buckets = policy.buckets(count);
-    let Scratch { extremes, sums, starts } = scratch;
+    let BucketSortScratch { extremes, scan_scratch, bucket_starts } = scratch;
     // Two loops, so that all loads of indices are in flight together, and then all loads of keys.
-    let mut held = [Held { ordered: W::WORST, index: 0, within: 0 }; ITEMS];
+    let mut held = [RegisterItem { ordered: W::WORST, index: 0, slot_in_bucket: 0 }; ITEMS];
     for (item, own) in held.iter_mut().enumerate() {
         let at = item as u32 * THREADS + thread::index();
         if at < count {
@@ -167,12 +168,12 @@ pub unsafe fn bucket_sort<
         }
     }
     for bucket in strided(thread::index(), buckets, THREADS) {
-        starts.store(bucket, 0);
+        bucket_starts.store(bucket, 0);
     }
     let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
 
-    let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
-    let is_sorted = if F::MAY_COME_FIRST && fallback.comes_first(least, greatest) {
+    let mut bucket_map = UniformBucketMap::new(least, greatest, index_bits, buckets);
+    let is_sorted = if F::MAY_SKIP_BUCKETS && fallback.should_skip_buckets(least, greatest) {
         for (item, own) in held.iter().enumerate() {
             let at = item as u32 * THREADS + thread::index();
             if at < count {
@@ -184,7 +185,7 @@ pub unsafe fn bucket_sort<
     } else {
         // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
         // segment.
-        if distribution.uses_indices() && count > COUNTED {
+        if bucket_map.uses_indices() && count > MAX_RANKED_BY_COUNTING {
             let (mut first, mut last) = (u32::MAX, 0);
             for (item, own) in held.iter().enumerate() {
                 if item as u32 * THREADS + thread::index() < count {
@@ -194,12 +195,17 @@ pub unsafe fn bucket_sort<
             // SAFETY: the branch is the same in all threads. Others may still read the extremes of the keys.
             unsafe { block::sync() };
             let (first, last) =
-                block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0));
-            distribution = Distribution::of_indices(least, greatest, (first.low(), last.low()), buckets);
+                block_extremes::<W, THREADS>(extremes, W::from_shifted(first, 0), W::from_shifted(last, 0));
+            bucket_map = UniformBucketMap::with_index_range(
+                least,
+                greatest,
+                (first.low_u32(), last.low_u32()),
+                buckets,
+            );
         }
         for (item, own) in held.iter_mut().enumerate() {
             if item as u32 * THREADS + thread::index() < count {
-                own.within = starts.fetch_add(distribution.bucket(own.ordered, own.index), 1);
+                own.slot_in_bucket = bucket_starts.fetch_add(bucket_map.bucket(own.ordered, own.index), 1);
             }
         }
         // SAFETY: the branches above have ended.
@@ -211,11 +217,11 @@ pub unsafe fn bucket_sort<
         for (nth, size) in sizes.iter_mut().enumerate() {
             let bucket = first + nth as u32;
             if bucket < behind {
-                *size = starts.load(bucket);
+                *size = bucket_starts.load(bucket);
             }
         }
         // For 4,096 items the network takes about as many instructions as counting in buckets of 256.
-        let counted = (count / 16).clamp(COUNTED, 2 * COUNTED);
+        let counted = (count / 16).clamp(MAX_RANKED_BY_COUNTING, 2 * MAX_RANKED_BY_COUNTING);
         let (mut sum, mut has_large) = (0u32, 0u32);
         for &size in &sizes {
             sum += size;
@@ -223,23 +229,23 @@ pub unsafe fn bucket_sort<
         }
         // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
         const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
-        let (before, total) = block_exclusive_sum::<THREADS>(sums, sum + (has_large << 16));
+        let (before, total) = block_exclusive_sum::<THREADS>(scan_scratch, sum + (has_large << 16));
         let mut start = before & 0xffff;
         for (nth, &size) in sizes.iter().enumerate() {
             let bucket = first + nth as u32;
             if bucket < behind {
-                starts.store(bucket, start);
+                bucket_starts.store(bucket, start);
             }
             start += size;
         }
         if thread::index() == 0 {
-            starts.store(buckets, count);
+            bucket_starts.store(buckets, count);
         }
         block::sync();
         for (item, own) in held.iter().enumerate() {
             if item as u32 * THREADS + thread::index() < count {
-                let start = starts.load(distribution.bucket(own.ordered, own.index));
-                items.set(start + own.within, own.ordered, own.index);
+                let start = bucket_starts.load(bucket_map.bucket(own.ordered, own.index));
+                items.set(start + own.slot_in_bucket, own.ordered, own.index);
             }
         }
         block::sync();
@@ -249,5 +255,5 @@ pub unsafe fn bucket_sort<
         // SAFETY: the extremes and the sum, and so the branch, are the same in all threads.
         unsafe { fallback.sort::<THREADS>(items, count) };
     }
-    Sorted { items, starts, distribution, is_sorted }
+    BucketSortResult { items, bucket_starts, bucket_map, is_sorted }
 }

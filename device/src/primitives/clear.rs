@@ -9,7 +9,7 @@ use crate::arch::thread;
 ///
 /// The array starts at a multiple of 16 bytes, and `LEN` is a multiple of four.
 #[inline(always)]
-pub fn clear<const THREADS: u32, const LEN: u32>(words: Shared<u32>) {
+pub fn clear_shared<const THREADS: u32, const LEN: u32>(words: Shared<u32>) {
     const { assert!(LEN.is_multiple_of(4)) };
     let mut first = 0;
     while first < const { LEN / 4 } {

@@ -1,13 +1,13 @@
 //! The least and the greatest ordered key over a block.
 
 use super::ordered_key::OrderedKey;
-use super::warps;
+use super::warps_per_block;
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
 
 /// The number of scratch elements that [`block_extremes`] needs.
-pub const fn extremes_words(threads: u32) -> u32 {
-    2 * warps(threads)
+pub const fn extremes_scratch_len(threads: u32) -> u32 {
+    2 * warps_per_block(threads)
 }
 
 /// The least `least` and the greatest `greatest` of the block's threads, in every thread. One block barrier.
@@ -15,14 +15,14 @@ pub const fn extremes_words(threads: u32) -> u32 {
 /// # Safety
 ///
 /// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024.
-/// `of_warps` holds [`extremes_words`] elements that nobody else is using until the next block barrier.
+/// `of_warps` holds [`extremes_scratch_len`] elements that nobody else is using until the next block barrier.
 #[inline(always)]
 pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
     of_warps: Shared<W>,
     least: W,
     greatest: W,
 ) -> (W, W) {
-    extremes_of_warps(of_warps, const { warps(THREADS) }, least, greatest)
+    block_extremes_dynamic(of_warps, const { warps_per_block(THREADS) }, least, greatest)
 }
 
 /// [`block_extremes`] for a block of `count` warps, where the number of threads is no const parameter.
@@ -31,7 +31,7 @@ pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
 ///
 /// As for [`block_extremes`].
 #[inline(always)]
-pub unsafe fn extremes_of_warps<W: OrderedKey>(
+pub unsafe fn block_extremes_dynamic<W: OrderedKey>(
     of_warps: Shared<W>,
     count: u32,
     least: W,

@@ -7,9 +7,9 @@ use super::ordered_key::OrderedKey;
 #[derive(Clone, Copy, Debug)]
 pub struct KeyInterval<W> {
     /// The least value.
-    pub least: W,
+    pub min: W,
     /// The greatest value.
-    pub greatest: W,
+    pub max: W,
     /// How many of the items in the interval are selected.
     pub k: u32,
 }
@@ -18,8 +18,8 @@ impl<W: OrderedKey> KeyInterval<W> {
     /// The least shift that maps every value to one of `buckets` buckets, a power of two: `(value - least) >>
     /// shift`.
     #[inline(always)]
-    pub fn shift(self, buckets: u32) -> u32 {
-        self.greatest.minus(self.least).bit_length().saturating_sub(buckets.ilog2())
+    pub fn bucket_shift(self, buckets: u32) -> u32 {
+        self.max.wrapping_sub(self.min).bit_length().saturating_sub(buckets.ilog2())
     }
 
     /// The part of the interval that `bucket` covers, of whose items `k` are selected.
@@ -28,9 +28,10 @@ impl<W: OrderedKey> KeyInterval<W> {
     /// shift from [`Self::shift`] is down to a single value after a bounded number of passes, even if the
     /// counts contradict each other because keys change while the kernel runs.
     #[inline(always)]
-    pub fn narrowed(self, bucket: u32, shift: u32, k: u32) -> Self {
-        let least = self.least.plus(W::shifted(bucket, shift)).min(self.greatest);
-        let greatest = least.plus(W::shifted(1, shift).minus(W::shifted(1, 0))).min(self.greatest);
-        Self { least, greatest, k }
+    pub fn narrow_to_bucket(self, bucket: u32, shift: u32, k: u32) -> Self {
+        let min = self.min.saturating_add(W::from_shifted(bucket, shift)).min(self.max);
+        let max =
+            min.saturating_add(W::from_shifted(1, shift).wrapping_sub(W::from_shifted(1, 0))).min(self.max);
+        Self { min, max, k }
     }
 }

@@ -1,24 +1,24 @@
 //! Items in shared memory: ordered keys with the indices of their keys, to be ranked or sorted.
 
 use super::ordered_key::OrderedKey;
-use super::ties::Preference;
+use super::ties::TiePreference;
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 
 /// An array of items, each an ordered key of type `W` and an index.
 #[derive(Clone, Copy, Debug)]
-pub struct Items<W, I = u16> {
+pub struct SharedItems<W, I = u16> {
     /// An ordered key of 32 bits above its index, so that one comparison orders by both; or an ordered key
     /// of 64 bits.
     words: Shared<u64>,
     /// The indices of 64-bit ordered keys.
     indices: Shared<I>,
-    of: core::marker::PhantomData<W>,
+    marker: core::marker::PhantomData<W>,
 }
 
-impl<W: OrderedKey, I: Scalar> Items<W, I> {
+impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
     /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 8, or of 16
-    /// for [`place_among_best`](Self::place_among_best). The indices of 64-bit ordered keys lie `indices`
+    /// for [`rank_among_best`](Self::rank_among_best). The indices of 64-bit ordered keys lie `indices`
     /// bytes into it, a multiple of their size.
     ///
     /// # Safety
@@ -31,7 +31,7 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         let apart = if W::BYTES == 4 { 0 } else { capacity };
         // SAFETY: where there is no memory for them the handle is empty.
         let indices = unsafe { Shared::carve(indices, apart) };
-        Self { words, indices, of: core::marker::PhantomData }
+        Self { words, indices, marker: core::marker::PhantomData }
     }
 
     /// For ordered keys of 32 bits, each above its index.
@@ -73,13 +73,13 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// As for [`Shared::at`], whose handle is used at once.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub unsafe fn set_in(self, rank: u32, at: u32, ordered: W, index: u32) {
-        let words = self.words.at(rank);
+    pub unsafe fn set_in_block(self, rank: u32, at: u32, ordered: W, index: u32) {
+        let words = self.words.map_to_rank(rank);
         if W::BYTES == 4 {
             words.store(at, ordered.widen() << 32 | u64::from(index));
         } else {
             words.store(at, ordered.widen());
-            self.indices.at(rank).store(at, I::truncate(index.into()));
+            self.indices.map_to_rank(rank).store(at, I::truncate(index.into()));
         }
     }
 
@@ -128,7 +128,7 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// The number of the first `count` items that precede item `own` in the order of ordered key and index,
     /// which share a word. Any thread.
     #[inline(always)]
-    fn rank(self, own: u32, count: u32) -> u32 {
+    fn rank_packed(self, own: u32, count: u32) -> u32 {
         let mine = self.words.load(own);
         let (mut before, mut at) = (0, 0);
         while at + 1 < count {
@@ -143,9 +143,9 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// index; `k` or more if it is not one of them. Of the items that tie at the `k`-th ordered key those
     /// that `ties` prefers are selected. Any thread.
     #[inline(always)]
-    pub fn place_among_best(self, own: u32, count: u32, k: u32, preference: Preference) -> u32 {
+    pub fn rank_among_best(self, own: u32, count: u32, k: u32, preference: TiePreference) -> u32 {
         if W::BYTES == 4 && !preference.is_reversed() {
-            return self.rank(own, count);
+            return self.rank_packed(own, count);
         }
         let (ordered, index) = (self.ordered(own), self.index(own));
         let (mut better, mut equal, mut smaller) = (0u32, 0u32, 0u32);
@@ -166,7 +166,7 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// Swaps the items at `low` and `high` if they are not in the order of ordered key and index. One thread
     /// for both.
     #[inline(always)]
-    pub fn exchange(self, low: u32, high: u32) {
+    pub fn compare_and_swap(self, low: u32, high: u32) {
         let (at_low, at_high) = (self.words.load(low), self.words.load(high));
         if W::BYTES == 4 {
             if at_high < at_low {

@@ -5,9 +5,9 @@
 //! [list](crate::output::list), which drops the absent keys.
 
 use super::ordered_key::{Key, KeyOrder};
-use super::segment::{Segment, read};
+use super::segment::{Segment, read_segment_scalar};
 use crate::arch::global::Global;
-use crate::arch::thread::{self, WARP};
+use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
@@ -18,7 +18,7 @@ pub fn has_options(params: &KernelParams) -> bool {
     if cfg!(target_arch = "nvptx64") {
         cfg!(feature = "options")
     } else {
-        params.flags.contains(Flags::OPTIONS)
+        params.flags.contains(Flags::FUSED_OPTIONS)
     }
 }
 
@@ -26,27 +26,31 @@ pub fn has_options(params: &KernelParams) -> bool {
 /// row. Any thread.
 #[inline(always)]
 pub fn table_row(rows: &TableRows, number: u64) -> (u64, bool) {
-    let row = if rows.map.form == ScalarForm::Immediate { number as i64 } else { read(&rows.map, number) };
+    let row = if rows.row_map.form == ScalarForm::Immediate {
+        number as i64
+    } else {
+        read_segment_scalar(&rows.row_map, number)
+    };
     ((row.max(0) as u64).min(rows.count.saturating_sub(1)).wrapping_mul(rows.pitch), row < 0)
 }
 
 /// The mask of a segment.
 #[derive(Clone, Copy, Debug)]
-pub struct Mask {
+pub struct SegmentMask {
     /// Whether it has one. Keys beyond its words are absent then.
-    pub is_there: bool,
+    pub is_present: bool,
     /// Its words.
     pub words: Global<u32>,
     /// The bit of the window's first key.
-    pub(crate) first: u32,
+    pub(crate) first_bit: u32,
 }
 
-impl Mask {
+impl SegmentMask {
     /// That of a segment without one.
     #[inline(always)]
     pub(super) fn none() -> Self {
         // SAFETY: there are no elements.
-        Self { is_there: false, words: unsafe { Global::new(0, 0) }, first: 0 }
+        Self { is_present: false, words: unsafe { Global::new(0, 0) }, first_bit: 0 }
     }
 
     /// That of segment `number`. Any thread.
@@ -55,34 +59,35 @@ impl Mask {
     ///
     /// The parameters describe live device memory.
     #[inline(always)]
-    pub unsafe fn of(params: &KernelParams, number: u64) -> Self {
-        let eligible = &params.options.eligible;
+    pub unsafe fn for_segment(params: &KernelParams, number: u64) -> Self {
+        let eligible = &params.options.eligibility;
         if eligible.mask == 0 {
             return Self::none();
         }
         let (first, is_negative) = table_row(&eligible.rows, number);
-        Self { is_there: !is_negative, first: 0, ..Self::of_window(params, Some(first)) }
+        Self { is_present: !is_negative, first_bit: 0, ..Self::for_window(params, Some(first)) }
     }
 
     /// That of a window whose `row` of the mask begins with this word, if it has one.
     #[inline(always)]
-    pub(crate) fn of_window(params: &KernelParams, row: Option<u64>) -> Self {
-        let Eligibility { mask, words, first, .. } = params.options.eligible;
+    pub(crate) fn for_window(params: &KernelParams, row: Option<u64>) -> Self {
+        let Eligibility { mask, words_per_row, forced_first, .. } = params.options.eligibility;
         // SAFETY: the host checked that the buffer holds so many words in each row.
-        let words = unsafe { Global::new(mask.wrapping_add(row.unwrap_or(0).wrapping_mul(4)), words.into()) };
-        Self { is_there: row.is_some(), words, first }
+        let words =
+            unsafe { Global::new(mask.wrapping_add(row.unwrap_or(0).wrapping_mul(4)), words_per_row.into()) };
+        Self { is_present: row.is_some(), words, first_bit: forced_first }
     }
 
     /// Whether key `index` of the window may be selected.
     #[inline(always)]
-    pub fn bit(&self, index: u32) -> bool {
-        self.bits(index, 1) & 1 != 0
+    pub fn allows(&self, index: u32) -> bool {
+        self.load_bits(index, 1) & 1 != 0
     }
 
     /// The bits of the `count` keys from `index` on, 1 to 32 of the window, and any others above them.
     #[inline(always)]
-    pub fn bits(&self, index: u32, count: u32) -> u32 {
-        let first = self.first + index;
+    pub fn load_bits(&self, index: u32, count: u32) -> u32 {
+        let first = self.first_bit + index;
         let [low, high] = [first, first + count - 1].map(|bit| self.words.load((bit / 32).into()));
         ((u64::from(high) << 32 | u64::from(low)) >> (first % 32)) as u32
     }
@@ -96,35 +101,38 @@ impl<K: Key> Segment<'_, K> {
     /// The parameters describe live device memory.
     #[inline(always)]
     pub(crate) unsafe fn window(mut self) -> Self {
-        let (first, last) = self.params.options.eligible.ends(self.len());
-        self.mask = Mask { first, ..Mask::of(self.params, self.number) };
-        let covered =
-            if self.mask.is_there { self.params.options.eligible.words.saturating_mul(32) } else { u32::MAX };
-        self.range.first = self.range.element(first);
-        self.range.len = (self.len() - last).min(covered).saturating_sub(first);
-        self.row_len = self.row_len.saturating_sub(first + last);
+        let (first_bit, last) = self.params.options.eligibility.forced_counts(self.len());
+        self.mask = SegmentMask { first_bit, ..SegmentMask::for_segment(self.params, self.id) };
+        let covered = if self.mask.is_present {
+            self.params.options.eligibility.words_per_row.saturating_mul(32)
+        } else {
+            u32::MAX
+        };
+        self.range.first = self.range.element(first_bit);
+        self.range.len = (self.len() - last).min(covered).saturating_sub(first_bit);
+        self.output_len = self.output_len.saturating_sub(first_bit + last);
         self
     }
 
-    /// Whether keys are [rewritten](cluster_topk_abi::params::Rewrite).
+    /// Whether keys are [rewritten](cluster_topk_abi::params::KeyRewrite).
     #[inline(always)]
-    pub fn rewrites(&self) -> bool {
-        has_options(self.params) && !self.params.options.rewrite.is_none()
+    pub fn rewrites_keys(&self) -> bool {
+        has_options(self.params) && !self.params.options.rewrite.is_identity()
     }
 
     /// Whether the kernel sees any key as another.
     #[inline(always)]
     pub fn changes_keys(&self) -> bool {
-        self.mask.is_there || self.rewrites()
+        self.mask.is_present || self.rewrites_keys()
     }
 
     /// The keys as the kernel sees them. Key `nth` is absent unless `is_there` says otherwise.
     #[inline(always)]
-    fn seen_each<const N: usize>(&self, keys: &mut [K; N], is_there: impl Fn(usize) -> bool) {
-        if self.rewrites() {
+    fn apply_options_to_all<const N: usize>(&self, keys: &mut [K; N], is_there: impl Fn(usize) -> bool) {
+        if self.rewrites_keys() {
             keys.iter_mut().for_each(|key| *key = self.params.options.rewrite.apply(*key));
         }
-        let worst = KeyOrder::of(self.params).worst();
+        let worst = KeyOrder::from_params(self.params).worst_key();
         for (nth, key) in keys.iter_mut().enumerate() {
             *key = if is_there(nth) { *key } else { worst };
         }
@@ -132,10 +140,10 @@ impl<K: Key> Segment<'_, K> {
 
     /// Key `index` as the kernel sees it. Any thread.
     #[inline(always)]
-    pub fn seen(&self, key: K, index: u32) -> K {
+    pub fn apply_options(&self, key: K, index: u32) -> K {
         let mut keys = [key];
         if self.changes_keys() {
-            self.seen_each(&mut keys, |_| !self.mask.is_there || self.mask.bit(index));
+            self.apply_options_to_all(&mut keys, |_| !self.mask.is_present || self.mask.allows(index));
         }
         keys[0]
     }
@@ -147,7 +155,7 @@ impl<K: Key> Segment<'_, K> {
     ///
     /// All 32 lanes call it together with the same numbers.
     #[inline(always)]
-    pub unsafe fn seen_lines<const ITEMS: usize>(
+    pub unsafe fn load_with_options<const ITEMS: usize>(
         &self,
         first: impl Fn(u32) -> u32,
         load: impl FnOnce() -> [K; ITEMS],
@@ -156,15 +164,17 @@ impl<K: Key> Segment<'_, K> {
         // for each key.
         let mut line = 0;
         if self.changes_keys() && thread::lane() < ITEMS as u32 {
-            let (index, count) = (first(thread::lane()), self.left(first(thread::lane())).min(WARP));
-            let bits = if self.mask.is_there && count > 0 { self.mask.bits(index, count) } else { u32::MAX };
-            line = bits & u32::MAX.checked_shr(WARP - count).unwrap_or(0);
+            let (index, count) =
+                (first(thread::lane()), self.remaining_from(first(thread::lane())).min(WARP_SIZE));
+            let bits =
+                if self.mask.is_present && count > 0 { self.mask.load_bits(index, count) } else { u32::MAX };
+            line = bits & u32::MAX.checked_shr(WARP_SIZE - count).unwrap_or(0);
         }
         let mut keys = load();
         if self.changes_keys() {
             // SAFETY: the branch is the same for the whole segment.
-            let bits = |item: usize| unsafe { warp::shuffle(warp::ALL, line, item as u32) };
-            self.seen_each(&mut keys, |item| bits(item) & 1u32.wrapping_shl(thread::lane()) != 0);
+            let bits = |item: usize| unsafe { warp::shuffle(warp::FULL_MASK, line, item as u32) };
+            self.apply_options_to_all(&mut keys, |item| bits(item) & 1u32.wrapping_shl(thread::lane()) != 0);
         }
         keys
     }

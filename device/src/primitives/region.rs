@@ -1,6 +1,6 @@
 //! A part of shared memory, whose handle shows who writes it.
 
-use super::afresh;
+use super::rematerialize;
 #[cfg(feature = "cluster")]
 use crate::arch::cluster::ClusterShared;
 use crate::arch::shared::Shared;
@@ -10,13 +10,13 @@ use core::marker::PhantomData;
 /// It is not `Copy`, so only a function that has it by `&mut` writes. It holds constants, and so takes no
 /// registers.
 #[derive(Debug)]
-pub struct Region<T> {
+pub struct SharedRegion<T> {
     offset: u32,
     len: u32,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
-impl<T: Scalar> Region<T> {
+impl<T: Scalar> SharedRegion<T> {
     /// The `len` elements from byte `offset` on.
     ///
     /// # Safety
@@ -24,7 +24,7 @@ impl<T: Scalar> Region<T> {
     /// That of [`Shared::carve`], for each use.
     #[inline(always)]
     pub const unsafe fn new(offset: u32, len: u32) -> Self {
-        Self { offset, len, of: PhantomData }
+        Self { offset, len, marker: PhantomData }
     }
 
     /// The byte at which it begins.
@@ -35,8 +35,8 @@ impl<T: Scalar> Region<T> {
 
     /// The elements, to be read.
     #[inline(always)]
-    pub fn get(&self) -> ReadOnly<T> {
-        ReadOnly(self.elements())
+    pub fn get(&self) -> ReadOnlyShared<T> {
+        ReadOnlyShared(self.elements())
     }
 
     /// The same, to be written.
@@ -49,18 +49,18 @@ impl<T: Scalar> Region<T> {
     #[inline(always)]
     fn elements(&self) -> Shared<T> {
         // SAFETY: the promise made with the region.
-        unsafe { afresh::carve(self.offset, self.len) }
+        unsafe { rematerialize::carve(self.offset, self.len) }
     }
 }
 
 /// A [`Shared`] array with only those of its methods that write nothing.
 #[derive(Clone, Copy, Debug)]
-pub struct ReadOnly<T>(Shared<T>);
+pub struct ReadOnlyShared<T>(Shared<T>);
 
-impl<T: Scalar> ReadOnly<T> {
+impl<T: Scalar> ReadOnlyShared<T> {
     /// An `array` that its writer lends to a reader.
     #[inline(always)]
-    pub fn of(array: Shared<T>) -> Self {
+    pub fn new(array: Shared<T>) -> Self {
         Self(array)
     }
 
@@ -84,8 +84,8 @@ impl<T: Scalar> ReadOnly<T> {
 
     /// See [`Shared::cast`].
     #[inline(always)]
-    pub fn cast<U: Scalar>(self) -> ReadOnly<U> {
-        ReadOnly(self.0.cast())
+    pub fn cast<U: Scalar>(self) -> ReadOnlyShared<U> {
+        ReadOnlyShared(self.0.cast())
     }
 
     /// See [`Shared::load`].
@@ -94,10 +94,10 @@ impl<T: Scalar> ReadOnly<T> {
         self.0.load(index)
     }
 
-    /// See [`Shared::load_below`].
+    /// See [`Shared::load_if_below`].
     #[inline(always)]
-    pub fn load_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
-        self.0.load_below(index, position, end, otherwise)
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
+        self.0.load_if_below(index, position, end, otherwise)
     }
 
     /// See [`Shared::load16`].
@@ -110,21 +110,21 @@ impl<T: Scalar> ReadOnly<T> {
     ///
     /// # Safety
     ///
-    /// That of [`Shared::at`].
+    /// That of [`Shared::map_to_rank`].
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub unsafe fn at(self, rank: u32) -> ReadOnlyInCluster<T> {
-        ReadOnlyInCluster(self.0.at(rank))
+    pub unsafe fn map_to_rank(self, rank: u32) -> ReadOnlyClusterShared<T> {
+        ReadOnlyClusterShared(self.0.map_to_rank(rank))
     }
 }
 
 /// Likewise a [`ClusterShared`] array.
 #[cfg(feature = "cluster")]
 #[derive(Clone, Copy, Debug)]
-pub struct ReadOnlyInCluster<T>(ClusterShared<T>);
+pub struct ReadOnlyClusterShared<T>(ClusterShared<T>);
 
 #[cfg(feature = "cluster")]
-impl<T: Scalar> ReadOnlyInCluster<T> {
+impl<T: Scalar> ReadOnlyClusterShared<T> {
     /// See [`ClusterShared::load`].
     #[inline(always)]
     pub fn load(self, index: u32) -> T {

@@ -2,7 +2,7 @@
 //! items.
 
 use super::strided;
-use crate::arch::thread::{self, WARP};
+use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{block, warp};
 
 /// Sorts `count` items, at most 65,536, by a block of `THREADS` threads, or by a warp if that is 32.
@@ -14,8 +14,8 @@ use crate::arch::{block, warp};
 /// All threads call it together with the same `count`; nobody else uses the items, and a barrier has followed
 /// the last write.
 #[inline(always)]
-pub unsafe fn sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) {
-    let thread = if const { THREADS == WARP } { thread::lane() } else { thread::index() };
+pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) {
+    let thread = if const { THREADS == WARP_SIZE } { thread::lane() } else { thread::index() };
     // Runs of `run` items are sorted. Two by two they are merged.
     let mut run = 1;
     while run < count {
@@ -35,9 +35,9 @@ pub unsafe fn sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) 
             }
             let next = if half > 1 { half / 2 } else { 2 * run };
             let last = half == 1 && next >= count;
-            if const { THREADS == WARP } || (half <= WARP && next <= WARP && !last) {
+            if const { THREADS == WARP_SIZE } || (half <= WARP_SIZE && next <= WARP_SIZE && !last) {
                 // SAFETY: what was branched on is the same in all threads.
-                unsafe { warp::sync(warp::ALL) };
+                unsafe { warp::sync(warp::FULL_MASK) };
             } else {
                 block::sync();
             }

@@ -3,14 +3,14 @@
 
 use super::ordered_key::OrderedKey;
 use crate::arch::{thread, warp};
-use cluster_topk_abi::policy::Subwarps;
+use cluster_topk_abi::policy::SubwarpPolicy;
 
 /// The values of a sorted run.
-const RUN: usize = Subwarps::MAX_K as usize;
+const RUN_LEN: usize = SubwarpPolicy::MAX_K as usize;
 
 /// Batcher's odd-even merge sort of eight values, one layer of comparators per line.
 #[rustfmt::skip]
-const SORT: [(usize, usize); 19] = [
+const SORT_NETWORK: [(usize, usize); 19] = [
     (0, 1), (2, 3), (4, 5), (6, 7),
     (0, 2), (1, 3), (4, 6), (5, 7),
     (1, 2), (5, 6),
@@ -43,7 +43,7 @@ pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
     let (mut before, mut total) = (0, value);
     for step in 0..LANES.ilog2() {
         // SAFETY: the trip count is a constant.
-        let other = unsafe { warp::shuffle_xor(warp::ALL, total, 1 << step) };
+        let other = unsafe { warp::shuffle_xor(warp::FULL_MASK, total, 1 << step) };
         if lane::<LANES>() & 1 << step != 0 {
             before += other;
         }
@@ -61,23 +61,23 @@ pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
 ///
 /// All 32 lanes call it together.
 #[inline(always)]
-pub unsafe fn kth_least<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
+pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
     values: &[W; ITEMS],
     k: u32,
 ) -> W {
-    const { assert!(ITEMS > 0 && ITEMS.is_multiple_of(RUN)) };
-    let (runs, _) = values.as_chunks::<RUN>();
-    let mut least = apply(SORT, runs[0]);
+    const { assert!(ITEMS > 0 && ITEMS.is_multiple_of(RUN_LEN)) };
+    let (runs, _) = values.as_chunks::<RUN_LEN>();
+    let mut least = apply_network(SORT_NETWORK, runs[0]);
     for &run in &runs[1..] {
-        least = lesser_half(least, apply(SORT, run));
+        least = merge_keep_smallest(least, apply_network(SORT_NETWORK, run));
     }
     for step in 0..LANES.ilog2() {
         let mut other = least;
         for value in &mut other {
             // SAFETY: the trip counts are constants.
-            *value = unsafe { warp::shuffle_xor(warp::ALL, *value, 1 << step) };
+            *value = unsafe { warp::shuffle_xor(warp::FULL_MASK, *value, 1 << step) };
         }
-        least = lesser_half(least, other);
+        least = merge_keep_smallest(least, other);
     }
     // Indexing by `k` would put the array in local memory.
     let mut kth = least[0];
@@ -89,16 +89,19 @@ pub unsafe fn kth_least<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
 
 /// The least eight values of two sorted runs, sorted.
 #[inline(always)]
-fn lesser_half<W: OrderedKey>(mut one: [W; RUN], other: [W; RUN]) -> [W; RUN] {
-    for at in 0..RUN {
-        one[at] = one[at].min(other[RUN - 1 - at]);
+fn merge_keep_smallest<W: OrderedKey>(mut one: [W; RUN_LEN], other: [W; RUN_LEN]) -> [W; RUN_LEN] {
+    for at in 0..RUN_LEN {
+        one[at] = one[at].min(other[RUN_LEN - 1 - at]);
     }
-    apply(BITONIC_MERGE, one)
+    apply_network(BITONIC_MERGE, one)
 }
 
 /// Passes values through a network of comparators.
 #[inline(always)]
-fn apply<W: OrderedKey, const N: usize>(network: [(usize, usize); N], mut run: [W; RUN]) -> [W; RUN] {
+fn apply_network<W: OrderedKey, const N: usize>(
+    network: [(usize, usize); N],
+    mut run: [W; RUN_LEN],
+) -> [W; RUN_LEN] {
     for &(low, high) in &network {
         (run[low], run[high]) = (run[low].min(run[high]), run[low].max(run[high]));
     }
@@ -116,11 +119,11 @@ mod tests {
         let sorted = |zeros: usize| core::array::from_fn(|at| u32::from(at >= zeros));
         for bits in 0..=u8::MAX {
             let run = core::array::from_fn(|at| u32::from(bits >> at & 1));
-            assert_eq!(apply(SORT, run), sorted(bits.count_zeros() as usize), "{bits:08b}");
+            assert_eq!(apply_network(SORT_NETWORK, run), sorted(bits.count_zeros() as usize), "{bits:08b}");
         }
-        for one in 0..=RUN {
-            for other in 0..=RUN {
-                assert_eq!(lesser_half(sorted(one), sorted(other)), sorted(one + other));
+        for one in 0..=RUN_LEN {
+            for other in 0..=RUN_LEN {
+                assert_eq!(merge_keep_smallest(sorted(one), sorted(other)), sorted(one + other));
             }
         }
     }

@@ -5,8 +5,8 @@
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
 
-/// The most lanes beyond `k` that may reach the bound of [`kth_distinct`], if it is not the best value.
-const SLACK: u32 = 8;
+/// The most lanes beyond `k` that may reach the bound of [`kth_distinct_bound`], if it is not the best value.
+const MAX_EXTRA_LANES: u32 = 8;
 
 /// A bound that at least `k` of the warp's values reach, one value a lane: the k-th best distinct value, or,
 /// if there are fewer or many are equal, the least value that `k` lanes reach; and whether that is the best
@@ -16,18 +16,18 @@ const SLACK: u32 = 8;
 ///
 /// All 32 lanes call it together with the same `k`, 1 to 32.
 #[inline(always)]
-pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) {
+pub(crate) unsafe fn kth_distinct_bound<W: OrderedKey>(value: W, k: u32) -> (W, bool) {
     // Here the greatest value is the best. Subtracting it from all makes it the least. The others wrap
     // around, which keeps their order: they are now greater than all that have been removed. What has
     // been subtracted in all is the value removed last.
-    let reversed = W::WORST.minus(value);
+    let reversed = W::WORST.wrapping_sub(value);
     let mut left = reversed;
     // SAFETY: the trip count is the same in every lane.
-    let remove_best = || left = left.minus(unsafe { left.warp_max() });
-    repeat(k, remove_best);
-    let kth = W::WORST.minus(reversed.minus(left));
-    let reached = warp::ballot(warp::ALL, value <= kth).count_ones();
-    if reached.wrapping_sub(k) <= SLACK && kth != W::WORST {
+    let remove_best = || left = left.wrapping_sub(unsafe { left.warp_max() });
+    repeat_unrolled(k, remove_best);
+    let kth = W::WORST.wrapping_sub(reversed.wrapping_sub(left));
+    let reached = warp::ballot(warp::FULL_MASK, value <= kth).count_ones();
+    if reached.wrapping_sub(k) <= MAX_EXTRA_LANES && kth != W::WORST {
         return (kth, false);
     }
     // Equal values are removed together, so there were fewer than k distinct ones, or many equal ones. They
@@ -38,7 +38,7 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
     loop {
         // SAFETY: what the loop ends by is the same in every lane.
         let best = unsafe { left.warp_min() };
-        let reached = warp::ballot(warp::ALL, value <= best);
+        let reached = warp::ballot(warp::FULL_MASK, value <= best);
         if reached.count_ones() >= k {
             return (best, is_best);
         }
@@ -52,7 +52,7 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
 /// Calls `step` so many times, two in each turn of the loop: of few instructions, those of the loop itself
 /// are a large part.
 #[inline(always)]
-pub(crate) fn repeat(times: u32, mut step: impl FnMut()) {
+pub(crate) fn repeat_unrolled(times: u32, mut step: impl FnMut()) {
     for _ in 0..times / 2 {
         step();
         step();
@@ -70,7 +70,7 @@ pub(crate) fn repeat(times: u32, mut step: impl FnMut()) {
 /// All 32 lanes call it together with the same `k`, at most `32 N`, `slack` and limits. At least `k` values
 /// are at most `greatest`, and none is better than `least`.
 #[inline(always)]
-pub(crate) unsafe fn bisect_within<W: OrderedKey, const N: usize>(
+pub(crate) unsafe fn bisect_for_bound<W: OrderedKey, const N: usize>(
     values: &[W; N],
     mut least: W,
     mut greatest: W,
@@ -78,20 +78,20 @@ pub(crate) unsafe fn bisect_within<W: OrderedKey, const N: usize>(
     slack: u32,
 ) -> W {
     while least < greatest {
-        let middle = least.plus(greatest.minus(least).shr(1));
+        let middle = least.saturating_add(greatest.wrapping_sub(least).shr(1));
         let mut own = 0;
         for &value in values {
             own += u32::from(value <= middle);
         }
         // SAFETY: limits and counts are the same in every lane, so the loop is uniform.
-        let reached = unsafe { warp::reduce_add(warp::ALL, own) };
+        let reached = unsafe { warp::reduce_add(warp::FULL_MASK, own) };
         if reached >= k {
             greatest = middle;
             if reached <= k.wrapping_add(slack) {
                 break;
             }
         } else {
-            least = middle.plus(W::shifted(1, 0));
+            least = middle.saturating_add(W::from_shifted(1, 0));
         }
     }
     greatest

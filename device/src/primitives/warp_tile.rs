@@ -1,22 +1,22 @@
 //! Keys in the registers of a warp, and the output offsets of the k best of them.
 
 use super::ordered_key::OrderedKey;
-use super::ties::Preference;
-use super::warp_bound::bisect_within;
-use crate::arch::thread::WARP;
+use super::ties::TiePreference;
+use super::warp_bound::bisect_for_bound;
+use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
 
 /// The ordered keys of a segment: item `i` of lane `l` is key `32 i + l`.
-pub(crate) struct Tile<W, const ITEMS: usize> {
-    pub(crate) held: [W; ITEMS],
+pub(crate) struct WarpTile<W, const ITEMS: usize> {
+    pub(crate) keys: [W; ITEMS],
     /// The number of keys of the segment from this lane's first key to the end.
-    pub(crate) left: u32,
+    pub(crate) remaining: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
+impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     #[inline(always)]
-    pub(crate) fn is_key(&self, item: usize) -> bool {
-        item as u32 * WARP < self.left
+    pub(crate) fn is_in_bounds(&self, item: usize) -> bool {
+        item as u32 * WARP_SIZE < self.remaining
     }
 
     /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better
@@ -31,7 +31,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         &self,
         bound: W,
         k: u32,
-        preference: Preference,
+        preference: TiePreference,
         mut assign: impl FnMut(usize, u32),
     ) -> Option<W> {
         let mut better_count = self.count_better(bound);
@@ -39,12 +39,12 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         // If no more than k keys are better than the bound, it is the k-th key: the case of many equal keys.
         if better_count > k {
             let mut least = bound;
-            for &ordered in &self.held {
+            for &ordered in &self.keys {
                 least = least.min(ordered);
             }
             // SAFETY: the branch is the same in all lanes.
             let least = unsafe { least.warp_min() };
-            kth = bisect_within(&self.held, least, bound, k, 0);
+            kth = bisect_for_bound(&self.keys, least, bound, k, 0);
             better_count = self.count_better(kth);
         }
         let selected_ties = k.wrapping_sub(better_count);
@@ -54,17 +54,17 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         let mut next_tie = 0;
         if preference.is_reversed() {
             let mut equal = 0;
-            for (item, &ordered) in self.held.iter().enumerate() {
-                equal += u32::from(self.is_key(item) && ordered == kth);
+            for (item, &ordered) in self.keys.iter().enumerate() {
+                equal += u32::from(self.is_in_bounds(item) && ordered == kth);
             }
-            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::ALL, equal));
+            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::FULL_MASK, equal));
         }
         let mut next_better = 0;
-        for (item, &ordered) in self.held.iter().enumerate() {
-            let valid = self.is_key(item);
+        for (item, &ordered) in self.keys.iter().enumerate() {
+            let valid = self.is_in_bounds(item);
             // SAFETY: the loop's trip count is a constant.
-            let better = unsafe { warp::ballot(warp::ALL, valid && ordered < kth) };
-            let equal = warp::ballot(warp::ALL, valid && ordered == kth);
+            let better = unsafe { warp::ballot(warp::FULL_MASK, valid && ordered < kth) };
+            let equal = warp::ballot(warp::FULL_MASK, valid && ordered == kth);
             let below = warp::lanes_below();
             if valid && ordered < kth {
                 assign(item, next_better + (better & below).count_ones());
@@ -87,9 +87,9 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     #[inline(always)]
     unsafe fn count_better(&self, ordered: W) -> u32 {
         let mut better = 0;
-        for &held in &self.held {
+        for &held in &self.keys {
             better += u32::from(held < ordered);
         }
-        warp::reduce_add(warp::ALL, better)
+        warp::reduce_add(warp::FULL_MASK, better)
     }
 }

@@ -16,71 +16,71 @@
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, thread, warp};
-use crate::primitives::items::Items;
+use crate::primitives::item_set::ItemSet;
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::set::Set;
-use crate::primitives::ties::Preference;
+use crate::primitives::ties::TiePreference;
 use crate::primitives::{subwarp, subwarp_reduce};
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::policy::Subwarps;
+use cluster_topk_abi::policy::SubwarpPolicy;
 
-const MAX_K: u32 = Subwarps::MAX_K;
+const MAX_K: u32 = SubwarpPolicy::MAX_K;
 
 /// Selects from one segment with every `LANES` threads.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`Subwarps::THREADS`] threads and [`Subwarps::SEGMENT_BYTES`] of dynamic shared
+/// Launched with blocks of [`SubwarpPolicy::THREADS`] threads and [`SubwarpPolicy::SEGMENT_BYTES`] of dynamic shared
 /// memory for each segment; `params` describes live device memory. There is at least one segment. The keys of
-/// each are contiguous, there are at most `ITEMS × LANES`, and at most [`Subwarps::MAX_K`] are selected.
+/// each are contiguous, there are at most `ITEMS × LANES`, and at most [`SubwarpPolicy::MAX_K`] are selected.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
     let in_block = thread::index() / LANES;
-    let number = thread::block_index() * (Subwarps::THREADS / LANES) + in_block;
+    let number = thread::block_index() * (SubwarpPolicy::THREADS / LANES) + in_block;
     // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select
     // nothing.
     let exists = number < params.num_segments;
-    let segment = Segment::<K>::of(params, number.min(params.num_segments - 1).into());
-    let k = if exists { segment.selected() } else { 0 };
+    let segment = Segment::<K>::new(params, number.min(params.num_segments - 1).into());
+    let k = if exists { segment.selected_count() } else { 0 };
     if exists {
-        segment.fill(subwarp::lane::<LANES>(), LANES);
+        segment.fill_padding(subwarp::lane::<LANES>(), LANES);
     }
-    let front = in_block * Subwarps::SEGMENT_BYTES;
+    let front = in_block * SubwarpPolicy::SEGMENT_BYTES;
     // SAFETY: this subwarp's part of the bytes that the launch provides.
-    let selected = unsafe { Shared::carve(front + Subwarps::SELECTED, MAX_K) };
+    let selected = unsafe { Shared::carve(front + SubwarpPolicy::SELECTED_OFFSET, MAX_K) };
     // SAFETY: the front of that part. Keys of up to 32 bits need no separate memory for their indices.
-    let sorted = unsafe { Items::carve(front, front, MAX_K) };
+    let sorted = unsafe { SharedItems::carve(front, front, MAX_K) };
 
-    let key_order = KeyOrder::of(params);
+    let key_order = KeyOrder::from_params(params);
     // SAFETY: no lane has left, and the branches have ended.
-    let tile = unsafe { Tile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
+    let tile = unsafe { SubwarpTile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
     // SAFETY: `k` is at most the length, and at most `MAX_K` by the caller's promise.
-    unsafe { tile.list_best(k, Preference::of(params.flags, segment.len()), selected) };
+    unsafe { tile.store_best_indices(k, TiePreference::from_flags(params.flags, segment.len()), selected) };
     // SAFETY: all lanes are here.
-    unsafe { warp::sync(warp::ALL) };
+    unsafe { warp::sync(warp::FULL_MASK) };
     // SAFETY: all lanes are here, and the list is complete.
     unsafe { write::<K, LANES>(&segment, key_order, k, selected, sorted) };
 }
 
 /// A lane's keys. The lanes take turns by vectors of 16 bytes, so a lane's items ascend by index.
-struct Tile<K: Key, const ITEMS: usize, const LANES: u32> {
+struct SubwarpTile<K: Key, const ITEMS: usize, const LANES: u32> {
     /// The ordered keys, padded with that of the worst key there can be.
-    held: [K::Ordered; ITEMS],
+    ordered_keys: [K::Ordered; ITEMS],
     /// The number of items before the padding.
-    count: u32,
+    valid_count: u32,
 }
 
-impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
+impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> {
     /// Keys per vector.
-    const VECTOR: u32 = K::PER_VEC16 as u32;
+    const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
     /// Keys from one vector of a lane to its next.
-    const STEP: u32 = Self::VECTOR * LANES;
+    const VECTOR_STRIDE: u32 = Self::KEYS_PER_VECTOR * LANES;
 
     /// The index in the segment of a lane's item.
     #[inline(always)]
-    fn index(lane: u32, item: u32) -> u32 {
-        lane * Self::VECTOR + item + (item & !(Self::VECTOR - 1)) * (LANES - 1)
+    fn key_index(lane: u32, item: u32) -> u32 {
+        lane * Self::KEYS_PER_VECTOR + item + (item & !(Self::KEYS_PER_VECTOR - 1)) * (LANES - 1)
     }
 
     /// Loads this lane's part of the keys of a segment.
@@ -91,21 +91,23 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     #[inline(always)]
     unsafe fn load(all: Global<K>, key_order: KeyOrder<K>) -> Self {
         const { assert!(ITEMS <= 32 && ITEMS.is_multiple_of(K::PER_VEC16)) };
-        let first = Self::index(subwarp::lane::<LANES>(), 0);
+        let first = Self::key_index(subwarp::lane::<LANES>(), 0);
         let left = (all.len() as u32).saturating_sub(first);
-        let count = left / Self::STEP * Self::VECTOR + (left % Self::STEP).min(Self::VECTOR);
+        let valid_count = left / Self::VECTOR_STRIDE * Self::KEYS_PER_VECTOR
+            + (left % Self::VECTOR_STRIDE).min(Self::KEYS_PER_VECTOR);
         let own = all.slice(first.into(), left.into());
-        let position = |item: usize| u64::from(Self::index(0, item as u32));
+        let position = |item: usize| u64::from(Self::key_index(0, item as u32));
 
-        let worst = key_order.worst();
+        let worst = key_order.worst_key();
         let mut keys = [worst; ITEMS];
-        let has_whole_vectors = own.elements_to_align16() == 0 && count.is_multiple_of(Self::VECTOR);
-        if warp::all(warp::ALL, has_whole_vectors) {
-            let padding = Vec16::gather(|_| worst);
+        let has_whole_vectors =
+            own.elements_to_align16() == 0 && valid_count.is_multiple_of(Self::KEYS_PER_VECTOR);
+        if warp::all(warp::FULL_MASK, has_whole_vectors) {
+            let padding = Vec16::from_fn(|_| worst);
             // All loads are issued before the first vector is unpacked, so that they are in flight together.
             let mut vectors = [padding; ITEMS];
             for (nth, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
-                if nth as u32 * Self::VECTOR < count {
+                if nth as u32 * Self::KEYS_PER_VECTOR < valid_count {
                     *vector = own.load16_once(position(nth * K::PER_VEC16));
                 }
             }
@@ -115,12 +117,12 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
         } else {
             // These loads go through the L1 cache, since several of them read the same sector.
             for (item, key) in keys.iter_mut().enumerate() {
-                if (item as u32) < count {
+                if (item as u32) < valid_count {
                     *key = own.load(position(item));
                 }
             }
         }
-        Self { held: key_order.ordered_each(&keys), count }
+        Self { ordered_keys: key_order.ordered_array(&keys), valid_count }
     }
 
     /// Stores the indices of the `k` best keys of the subwarp in `list`, in any order.
@@ -130,24 +132,24 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most
     /// the number of their keys.
     #[inline(always)]
-    unsafe fn list_best(&self, k: u32, preference: Preference, list: Shared<u32>) {
-        let kth = subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k);
+    unsafe fn store_best_indices(&self, k: u32, preference: TiePreference, list: Shared<u32>) {
+        let kth = subwarp::kth_smallest::<_, ITEMS, LANES>(&self.ordered_keys, k);
         // The padding ties with the k-th key if that is the worst there can be.
-        let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.count });
-        let mut items = Set::matching(&self.held, |ordered| ordered <= kth).low_word() & are_keys;
+        let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.valid_count });
+        let mut items = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= kth).low_word() & are_keys;
         let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(items.count_ones());
-        if !warp::all(warp::ALL, total == k) {
+        if !warp::all(warp::FULL_MASK, total == k) {
             // A segment of this warp has more ties than it selects.
-            let tied = Set::matching(&self.held, |ordered| ordered == kth).low_word() & are_keys;
+            let tied = ItemSet::matching(&self.ordered_keys, |ordered| ordered == kth).low_word() & are_keys;
             items ^= tied;
             // SAFETY: the branch is the same in all lanes.
             (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
             // SAFETY: at most k keys are better than the k-th, and with the ties there are at least k.
-            unsafe { Self::list_ties(tied, preference, list.slice(total, k - total)) };
+            unsafe { Self::store_tie_indices(tied, preference, list.slice(total, k - total)) };
         }
         while items != 0 {
             let item = items.ilog2();
-            list.store(offset, Self::index(subwarp::lane::<LANES>(), item));
+            list.store(offset, Self::key_index(subwarp::lane::<LANES>(), item));
             items ^= 1 << item;
             offset += 1;
         }
@@ -159,7 +161,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     ///
     /// All 32 lanes call it together. Those of a subwarp have the same list, and enough ties to fill it.
     #[inline(always)]
-    unsafe fn list_ties(tied: u32, preference: Preference, list: Shared<u32>) {
+    unsafe fn store_tie_indices(tied: u32, preference: TiePreference, list: Shared<u32>) {
         // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
         let (mut tied, mirror) = if preference.is_reversed() {
             (tied.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
@@ -167,9 +169,9 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
             (tied, 0)
         };
         let lane = subwarp::lane::<LANES>() ^ (mirror % LANES);
-        for offset in 0..warp::reduce_max(warp::ALL, list.len()) {
+        for offset in 0..warp::reduce_max(warp::FULL_MASK, list.len()) {
             // A lane without ties has item 32, whose index is beyond the tile.
-            let own = Self::index(lane, tied.trailing_zeros());
+            let own = Self::key_index(lane, tied.trailing_zeros());
             // SAFETY: the trip count is the same in all lanes.
             let least = unsafe { subwarp_reduce::<_, LANES>(own, u32::min) };
             if own == least && offset < list.len() {
@@ -191,11 +193,11 @@ unsafe fn write<K: Key, const LANES: u32>(
     key_order: KeyOrder<K>,
     k: u32,
     list: Shared<u32>,
-    sorted: Items<K::Ordered>,
+    sorted: SharedItems<K::Ordered>,
 ) {
     let offset = |nth: usize| nth as u32 * LANES + subwarp::lane::<LANES>();
     // Items beyond the k-th are padding, which ranks last.
-    let mut items = [(u32::from(u16::MAX), key_order.worst()); MAX_K as usize];
+    let mut items = [(u32::from(u16::MAX), key_order.worst_key()); MAX_K as usize];
     let items = &mut items[..(MAX_K / LANES) as usize];
     for (nth, (index, key)) in items.iter_mut().enumerate() {
         if offset(nth) < k {
@@ -209,9 +211,9 @@ unsafe fn write<K: Key, const LANES: u32>(
             sorted.set(offset(nth), key_order.ordered(key), index);
         }
         // SAFETY: the flags are the same in all lanes.
-        unsafe { warp::sync(warp::ALL) };
+        unsafe { warp::sync(warp::FULL_MASK) };
     }
-    let row = segment.pairs_row();
+    let row = segment.key_index_row();
     for (nth, &(index, key)) in items.iter().enumerate() {
         if offset(nth) < k {
             let to = if sorts { sorted.rank_within(offset(nth), 0, MAX_K) } else { offset(nth) };

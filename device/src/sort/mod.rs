@@ -14,12 +14,12 @@ mod selected;
 
 use crate::arch::Scalar;
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::policy::SortMemory;
+use cluster_topk_abi::policy::InterpolationSortLayout;
 
 /// The items that a thread of these kernels holds.
-pub const fn items<K: Key>() -> usize {
-    SortMemory::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
+pub const fn items_per_thread<K: Key>() -> usize {
+    InterpolationSortLayout::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
 }
 
 /// The same for a grid whose blocks have small shares.
-pub const FEW_ITEMS: usize = SortMemory::FEW_ITEMS as usize;
+pub const SMALL_ITEMS_PER_THREAD: usize = InterpolationSortLayout::SMALL_KERNEL_ITEMS_PER_THREAD as usize;

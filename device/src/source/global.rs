@@ -5,63 +5,73 @@
 //! best keys lie side by side, as in sorted input, no block gets them all. Keys before the first
 //! 16-byte-aligned address and after the last whole vector are the *edges*, which the first block takes.
 
-use super::marks::{self, Marks};
-use super::{BATCH, Source};
+use super::batch_mask::{self, BatchMask};
+use super::{ItemSource, VECTORS_PER_BATCH};
 use crate::arch::Vec16;
 #[cfg(feature = "cluster")]
 use crate::arch::bulk;
 use crate::arch::global::Global;
-use crate::arch::thread::{self, WARP};
+use crate::arch::thread::{self, WARP_SIZE};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::signs::Signs;
-use cluster_topk_abi::scrambled;
+use crate::primitives::signs::SignMode;
+use cluster_topk_abi::hash_u32;
 
 /// A vector in registers.
 #[derive(Clone, Copy, Debug)]
-pub struct Loaded {
+pub struct LoadedVector {
     /// The keys.
     pub vector: Vec16,
     /// Its number among the vectors of the segment; beyond the last if it is none.
-    pub number: u32,
+    pub vector_index: u32,
 }
 
 /// The part of a segment's keys that a block of `THREADS` threads reads.
 #[derive(Clone, Copy, Debug)]
-pub struct Keys<'p, K: Key, const THREADS: u32> {
+pub struct GlobalKeys<'p, K: Key, const THREADS: u32> {
     segment: Segment<'p, K>,
     /// The keys from the first vector on, if they are contiguous.
-    aligned: Global<K>,
+    aligned_keys: Global<K>,
     /// The map to ordered keys.
     pub key_order: KeyOrder<K>,
-    signs: Signs,
+    sign_mode: SignMode,
     /// Keys in front of the first vector.
-    head: u32,
+    head_len: u32,
     /// Vectors of the segment.
-    vectors: u32,
+    vector_count: u32,
     rank: u32,
-    members: u32,
+    group_size: u32,
     is_shuffled: bool,
 }
 
-impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
-    const PER_VECTOR: u32 = K::PER_VEC16 as u32;
+impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
+    const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
 
     /// The part of member `rank` of `members`.
     #[inline(always)]
-    pub fn of(segment: &Segment<'p, K>, key_order: KeyOrder<K>, rank: u32, members: u32) -> Self {
+    pub fn new(segment: &Segment<'p, K>, key_order: KeyOrder<K>, rank: u32, group_size: u32) -> Self {
         let aligned = if segment.is_contiguous() { segment.keys().elements_to_align16() } else { 0 };
-        let head = aligned.min(segment.len());
-        let vectors = (segment.len() - head) / Self::PER_VECTOR;
-        let aligned = segment.keys().slice(head.into(), (segment.len() - head).into());
-        let (segment, signs) = (*segment, Signs::KEPT);
-        Self { segment, aligned, key_order, signs, head, vectors, rank, members, is_shuffled: false }
+        let head_len = aligned.min(segment.len());
+        let vector_count = (segment.len() - head_len) / Self::KEYS_PER_VECTOR;
+        let aligned_keys = segment.keys().slice(head_len.into(), (segment.len() - head_len).into());
+        let (segment, sign_mode) = (*segment, SignMode::KEEP);
+        Self {
+            segment,
+            aligned_keys,
+            key_order,
+            sign_mode,
+            head_len,
+            vector_count,
+            rank,
+            group_size,
+            is_shuffled: false,
+        }
     }
 
     /// The same keys, which are loaded with or without their signs.
     #[inline(always)]
-    pub fn with_signs(self, signs: Signs) -> Self {
-        Self { signs, ..self }
+    pub fn with_sign_mode(self, sign_mode: SignMode) -> Self {
+        Self { sign_mode, ..self }
     }
 
     /// The part of the same member if the order of the turns changes, so that no period of the keys puts the
@@ -73,69 +83,77 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
 
     /// The number of vectors of the whole segment.
     #[inline(always)]
-    pub fn vectors(&self) -> u32 {
-        self.vectors
+    pub fn vector_count(&self) -> u32 {
+        self.vector_count
     }
 
     /// The index of the first key of vector `vector` of the segment.
     #[inline(always)]
-    pub fn index_of(&self, vector: u32) -> u32 {
-        self.head + vector * Self::PER_VECTOR
+    pub fn first_key_index(&self, vector: u32) -> u32 {
+        self.head_len + vector * Self::KEYS_PER_VECTOR
     }
 
     /// Loads the vectors with these numbers, each below [`Self::vectors`]. All loads are in flight together.
     /// Any thread.
     #[inline(always)]
-    pub fn load<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
+    pub fn load_vectors<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
         let vectors = if self.segment.is_contiguous() {
             let first = |number: u32| u64::from(number) * const { K::PER_VEC16 as u64 };
-            numbers.map(|number| self.aligned.load16_once(first(number)))
+            numbers.map(|number| self.aligned_keys.load16_once(first(number)))
         } else {
             numbers.map(|number| {
-                Vec16::gather(|lane| self.segment.load_key(self.index_of(number) + lane as u32))
+                Vec16::from_fn(|lane| self.segment.load_key(self.first_key_index(number) + lane as u32))
             })
         };
-        self.signs.of_vectors::<K, N>(vectors)
+        self.sign_mode.apply_to_vectors::<K, N>(vectors)
     }
 
     /// The number of this thread's first vector.
     #[inline(always)]
-    fn first(&self) -> u32 {
-        (thread::index() & !(WARP - 1)) * self.members + self.rank * WARP + thread::lane()
+    fn first_thread_vector(&self) -> u32 {
+        (thread::index() & !(WARP_SIZE - 1)) * self.group_size + self.rank * WARP_SIZE + thread::lane()
     }
 
-    /// Calls `each` with this thread's vectors, [`BATCH`] at a time. Any thread.
+    /// Calls `each` with this thread's vectors, [`VECTORS_PER_BATCH`] at a time. Any thread.
     #[inline(always)]
-    pub fn each_batch(&self, mut each: impl FnMut(&[Loaded; BATCH])) {
-        let (step, last) = (self.members * THREADS, self.vectors.wrapping_sub(1));
-        let mut next = self.first();
+    pub fn for_each_batch(&self, mut each: impl FnMut(&[LoadedVector; VECTORS_PER_BATCH])) {
+        let (step, last) = (self.group_size * THREADS, self.vector_count.wrapping_sub(1));
+        let mut next = self.first_thread_vector();
         // The lanes of a warp have the same turn.
         let turn = |next: u32| {
             if self.is_shuffled {
-                next ^ ((scrambled(next & !(self.members * WARP - 1)) >> 28 & (self.members - 1)) * WARP)
+                next ^ ((hash_u32(next & !(self.group_size * WARP_SIZE - 1)) >> 28 & (self.group_size - 1))
+                    * WARP_SIZE)
             } else {
                 next
             }
         };
-        while turn(next) < self.vectors {
-            let numbers: [u32; BATCH] = core::array::from_fn(|nth| turn(next) + nth as u32 * step);
+        while turn(next) < self.vector_count {
+            let numbers: [u32; VECTORS_PER_BATCH] =
+                core::array::from_fn(|nth| turn(next) + nth as u32 * step);
             // Beyond the end the last vector is loaded again: without a branch all loads are in flight
             // together.
-            let vectors = self.load(numbers.map(|number| number.min(last)));
-            let batch = core::array::from_fn(|nth| Loaded { vector: vectors[nth], number: numbers[nth] });
-            next += const { BATCH as u32 } * step;
+            let vectors = self.load_vectors(numbers.map(|number| number.min(last)));
+            let batch =
+                core::array::from_fn(|nth| LoadedVector { vector: vectors[nth], vector_index: numbers[nth] });
+            next += const { VECTORS_PER_BATCH as u32 } * step;
             each(&batch);
         }
     }
 
     /// The marks of a batch: those that `mark` gives for each vector, as far as there are vectors.
     #[inline(always)]
-    pub fn marked(&self, batch: &[Loaded; BATCH], mark: impl Fn(&Loaded) -> u32) -> Marks {
-        let mut all = marks::of_batch::<K>(|nth| mark(&batch[nth]));
-        if batch[BATCH - 1].number >= self.vectors {
-            let all_keys = const { marks::all::<K>() };
-            let valid =
-                marks::of_batch::<K>(|nth| if batch[nth].number < self.vectors { all_keys } else { 0 });
+    pub fn batch_mask(
+        &self,
+        batch: &[LoadedVector; VECTORS_PER_BATCH],
+        mark: impl Fn(&LoadedVector) -> u32,
+    ) -> BatchMask {
+        let mut all = batch_mask::from_vector_masks::<K>(|nth| mark(&batch[nth]));
+        if batch[VECTORS_PER_BATCH - 1].vector_index >= self.vector_count {
+            let all_keys = const { batch_mask::full_vector_mask::<K>() };
+            let valid = batch_mask::from_vector_masks::<K>(|nth| {
+                if batch[nth].vector_index < self.vector_count { all_keys } else { 0 }
+            });
             all = [all[0] & valid[0], all[1] & valid[1]];
         }
         all
@@ -143,18 +161,23 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
 
     /// Calls `act` with the index of each marked key of a batch. Any thread.
     #[inline(always)]
-    pub fn each_of(&self, batch: &[Loaded; BATCH], marks: Marks, mut act: impl FnMut(u32)) {
-        marks::each::<K>(marks, |vector, number| {
-            let vector = batch[0].number + vector * (self.members * THREADS);
-            act(self.index_of(vector) + number);
+    pub fn for_each_flagged(
+        &self,
+        batch: &[LoadedVector; VECTORS_PER_BATCH],
+        marks: BatchMask,
+        mut act: impl FnMut(u32),
+    ) {
+        batch_mask::for_each_set_bit::<K>(marks, |vector, number| {
+            let vector = batch[0].vector_index + vector * (self.group_size * THREADS);
+            act(self.first_key_index(vector) + number);
         });
     }
 
     /// Loads the key at `index` once more, and returns its ordered key. (A vector in registers can only be
     /// indexed by constants.) Any thread.
     #[inline(always)]
-    pub fn ordered(&self, index: u32) -> K::Ordered {
-        self.key_order.ordered(self.signs.of_key(self.segment.load_key(index)))
+    pub fn load_ordered(&self, index: u32) -> K::Ordered {
+        self.key_order.ordered(self.sign_mode.apply_to_key(self.segment.load_key(index)))
     }
 
     /// Asks for a part of the segment to be brought to the L2 cache: block `rank` of the group for the
@@ -163,52 +186,69 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {
         let (vectors, first) = (bytes / 16, self.rank.wrapping_mul(bytes / 16));
-        if self.segment.is_contiguous() && first < self.vectors {
-            let (first, vectors) = (first * Self::PER_VECTOR, vectors.min(self.vectors - first));
+        if self.segment.is_contiguous() && first < self.vector_count {
+            let (first, vectors) = (first * Self::KEYS_PER_VECTOR, vectors.min(self.vector_count - first));
             // SAFETY: whole vectors, which begin at addresses that are multiples of 16.
-            unsafe { bulk::prefetch(self.aligned.slice(first.into(), (vectors * Self::PER_VECTOR).into())) };
+            unsafe {
+                bulk::prefetch(
+                    self.aligned_keys.slice(first.into(), (vectors * Self::KEYS_PER_VECTOR).into()),
+                )
+            };
         }
     }
 
     /// Calls `each` with this thread's key of the edges, if it has one, and its index. Any thread.
     #[inline(always)]
-    pub fn each_edge(&self, mut each: impl FnMut(K::Ordered, u32)) {
+    pub fn for_each_edge_key(&self, mut each: impl FnMut(K::Ordered, u32)) {
         // Both edges together have fewer keys than a warp has lanes.
         const { assert!(2 * (K::PER_VEC16 - 1) <= THREADS as usize) };
         let thread = thread::index();
-        let index = if thread < self.head { thread } else { thread + self.vectors * Self::PER_VECTOR };
-        if self.rank == 0 && index < self.segment.len() && thread < 2 * Self::PER_VECTOR {
-            each(self.ordered(index), index);
+        let index =
+            if thread < self.head_len { thread } else { thread + self.vector_count * Self::KEYS_PER_VECTOR };
+        if self.rank == 0 && index < self.segment.len() && thread < 2 * Self::KEYS_PER_VECTOR {
+            each(self.load_ordered(index), index);
         }
     }
 }
 
-impl<K: Key, const THREADS: u32> Source<K::Ordered> for Keys<'_, K, THREADS> {
+impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, THREADS> {
     #[inline(always)]
-    fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
-        self.each_batch(|batch| {
-            for Loaded { vector, number } in batch {
-                if *number < self.vectors {
+    fn for_each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+        self.for_each_batch(|batch| {
+            for LoadedVector { vector, vector_index } in batch {
+                if *vector_index < self.vector_count {
                     for lane in 0..K::PER_VEC16 {
-                        each(self.key_order.ordered(vector.get(lane)), self.index_of(*number) + lane as u32);
+                        each(
+                            self.key_order.ordered(vector.get(lane)),
+                            self.first_key_index(*vector_index) + lane as u32,
+                        );
                     }
                 }
             }
         });
-        self.each_edge(each);
+        self.for_each_edge_key(each);
     }
 
     #[inline(always)]
-    fn each_that(&self, test: impl Fn(K::Ordered, u32) -> bool, mut act: impl FnMut(K::Ordered, u32)) {
-        let mark = &|Loaded { vector, number }: &Loaded| {
-            marks::of_vector::<K>(|lane| {
-                test(self.key_order.ordered(vector.get(lane)), self.index_of(*number) + lane as u32)
+    fn for_each_matching(
+        &self,
+        test: impl Fn(K::Ordered, u32) -> bool,
+        mut act: impl FnMut(K::Ordered, u32),
+    ) {
+        let mark = &|LoadedVector { vector, vector_index }: &LoadedVector| {
+            batch_mask::vector_mask::<K>(|lane| {
+                test(
+                    self.key_order.ordered(vector.get(lane)),
+                    self.first_key_index(*vector_index) + lane as u32,
+                )
             })
         };
-        self.each_batch(|batch| {
-            self.each_of(batch, self.marked(batch, mark), |index| act(self.ordered(index), index));
+        self.for_each_batch(|batch| {
+            self.for_each_flagged(batch, self.batch_mask(batch, mark), |index| {
+                act(self.load_ordered(index), index)
+            });
         });
-        self.each_edge(|ordered, index| {
+        self.for_each_edge_key(|ordered, index| {
             if test(ordered, index) {
                 act(ordered, index);
             }

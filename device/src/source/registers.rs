@@ -13,7 +13,7 @@ impl<K: Key> Segment<'_, K> {
     ///
     /// All 32 lanes call it together, each with the `first` behind that of the lane before.
     #[inline(always)]
-    pub unsafe fn ordered_keys<const ITEMS: usize, const STEP: u32>(
+    pub unsafe fn load_ordered_tile<const ITEMS: usize, const STEP: u32>(
         &self,
         first: u32,
         key_order: KeyOrder<K>,
@@ -21,9 +21,9 @@ impl<K: Key> Segment<'_, K> {
         if has_options(self.params) {
             let load = || self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| *keys);
             return key_order
-                .ordered_each(&self.seen_lines(|item| first - thread::lane() + item * STEP, load));
+                .ordered_array(&self.load_with_options(|item| first - thread::lane() + item * STEP, load));
         }
-        self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| key_order.ordered_each(keys))
+        self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| key_order.ordered_array(keys))
     }
 
     /// All keys are loaded before the first is used, without a branch for each, so that the loads are in
@@ -48,10 +48,10 @@ impl<K: Key> Segment<'_, K> {
             }
             return then(&keys);
         }
-        let (left, worst) = (self.left(first), key_order.worst());
+        let (left, worst) = (self.remaining_from(first), key_order.worst_key());
         let mut load = |step: u64| {
             for (item, key) in keys.iter_mut().enumerate() {
-                *key = from.load_once_below(item as u64 * step, item as u32 * STEP, left, worst);
+                *key = from.load_once_if_below(item as u64 * step, item as u32 * STEP, left, worst);
             }
         };
         if self.range.stride == 1 {

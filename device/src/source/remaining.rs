@@ -1,32 +1,32 @@
-use super::{Keys, Source};
+use super::{GlobalKeys, ItemSource};
 use crate::primitives::ordered_key::Key;
 
 /// What is left of a block's part of a segment: its candidates, or all of its keys.
 #[derive(Debug)]
-pub struct Remaining<'s, 'p, K: Key, S, const THREADS: u32> {
+pub struct CandidatesOrKeys<'s, 'p, K: Key, S, const THREADS: u32> {
     /// The candidates; `None` if all keys are left.
     pub candidates: Option<S>,
     /// The keys.
-    pub keys: &'s Keys<'p, K, THREADS>,
+    pub keys: &'s GlobalKeys<'p, K, THREADS>,
 }
 
-impl<K: Key, S, const THREADS: u32> Source<K::Ordered> for Remaining<'_, '_, K, S, THREADS>
+impl<K: Key, S, const THREADS: u32> ItemSource<K::Ordered> for CandidatesOrKeys<'_, '_, K, S, THREADS>
 where
-    S: Source<K::Ordered>,
+    S: ItemSource<K::Ordered>,
 {
     #[inline(always)]
-    fn each(&self, each: impl FnMut(K::Ordered, u32)) {
+    fn for_each(&self, each: impl FnMut(K::Ordered, u32)) {
         match &self.candidates {
-            Some(candidates) => candidates.each(each),
-            None => self.keys.each(each),
+            Some(candidates) => candidates.for_each(each),
+            None => self.keys.for_each(each),
         }
     }
 
     #[inline(always)]
-    fn each_that(&self, test: impl Fn(K::Ordered, u32) -> bool, act: impl FnMut(K::Ordered, u32)) {
+    fn for_each_matching(&self, test: impl Fn(K::Ordered, u32) -> bool, act: impl FnMut(K::Ordered, u32)) {
         match &self.candidates {
-            Some(candidates) => candidates.each_that(test, act),
-            None => self.keys.each_that(test, act),
+            Some(candidates) => candidates.for_each_matching(test, act),
+            None => self.keys.for_each_matching(test, act),
         }
     }
 }

@@ -2,15 +2,15 @@
 //! for each of its threads, and writes them to the output row.
 
 use crate::arch::{begin_stage, thread};
-use crate::primitives::bucket_sort::{Fallback, Network, Scratch, bucket_sort};
-use crate::primitives::items::Items;
+use crate::primitives::bucket_sort::{BitonicFallback, BucketSortScratch, FallbackSort, bucket_sort};
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
-use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
+use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy};
 
 /// Items of a thread in the kernels of the grid backend.
-pub const ITEMS: usize = 4;
+pub const SORT_ITEMS_PER_THREAD: usize = 4;
 
 /// A buffer for up to `THREADS × ITEMS` items, and what sorting them takes.
 #[derive(Clone, Copy, Debug)]
@@ -18,24 +18,24 @@ pub struct SortBuffer<W, const THREADS: u32, const ITEMS: usize> {
     /// Where its memory starts, in bytes.
     start: u32,
     /// The items.
-    pub items: Items<W, u32>,
+    pub items: SharedItems<W, u32>,
     /// The number of items that fit.
     pub capacity: u32,
 }
 
 impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREADS, ITEMS> {
-    const POLICY: OrderPolicy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
+    const POLICY: BucketSortPolicy = BucketSortPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
 
     /// A buffer for `capacity` items, `start` bytes into shared memory, a multiple of 16.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes of [`OrderMemory`], which nobody else uses.
+    /// The launch provides the bytes of [`BucketSortLayout`], which nobody else uses.
     #[inline(always)]
     pub unsafe fn carve(start: u32, capacity: u32) -> Self {
         let capacity = capacity.min(const { Self::POLICY.capacity() });
-        let memory = OrderMemory::of(Self::POLICY, W::BYTES, capacity);
-        let items = Items::carve(start + memory.items, start + memory.indices, capacity);
+        let memory = BucketSortLayout::new(Self::POLICY, W::BYTES, capacity);
+        let items = SharedItems::carve(start + memory.items, start + memory.indices, capacity);
         Self { start, items, capacity }
     }
 
@@ -53,7 +53,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         // More items than selected come only if keys have changed while the kernel ran.
         if place < self.capacity {
             self.items.set(place, ordered, index);
-        } else if self.capacity == 0 && place < segment.selected() {
+        } else if self.capacity == 0 && place < segment.selected_count() {
             segment.write_ordered(place, index, ordered, key_order);
         }
     }
@@ -71,7 +71,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         key_order: KeyOrder<K>,
         count: u32,
     ) {
-        self.write_sorted_of(
+        self.write_sorted_from(
             segment,
             key_order,
             count,
@@ -88,7 +88,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     /// All threads of the block call it together; a barrier has followed the last write to what the closures
     /// read.
     #[inline(always)]
-    pub unsafe fn write_sorted_of<K: Key<Ordered = W>>(
+    pub unsafe fn write_sorted_from<K: Key<Ordered = W>>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
@@ -97,7 +97,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         ordered: impl Fn(u32, u32) -> W,
     ) {
         let write = |offset, ordered, index| segment.write_ordered(offset, index, ordered, key_order);
-        self.sort(count, segment.len().wrapping_sub(1), index, ordered, Network, write);
+        self.sort(count, segment.len().wrapping_sub(1), index, ordered, BitonicFallback, write);
     }
 
     /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the
@@ -108,7 +108,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     ///
     /// # Safety
     ///
-    /// As for [`write_sorted_of`](Self::write_sorted_of).
+    /// As for [`write_sorted_from`](Self::write_sorted_from).
     #[inline(always)]
     pub unsafe fn sort(
         &self,
@@ -116,12 +116,12 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         last: u32,
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32, u32) -> W,
-        fallback: impl Fallback<W, u32>,
+        fallback: impl FallbackSort<W, u32>,
         each: impl Fn(u32, W, u32),
     ) {
         begin_stage!("order");
-        let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
-        let scratch = Scratch::of(Self::POLICY, &memory, self.start, count);
+        let memory = BucketSortLayout::new(Self::POLICY, W::BYTES, self.capacity);
+        let scratch = BucketSortScratch::carve(Self::POLICY, &memory, self.start, count);
         let index = |at| index(at).min(last);
         let sorted = bucket_sort::<W, u32, THREADS, ITEMS, _>(
             self.items,
@@ -133,7 +133,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
             fallback,
         );
         for own in strided(thread::index(), count, THREADS) {
-            let (offset, ordered, index) = sorted.item(own);
+            let (offset, ordered, index) = sorted.ranked_item(own);
             each(offset, ordered, index);
         }
     }

@@ -7,18 +7,18 @@ use crate::arch::block;
 use crate::arch::cluster;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
-use crate::group::Block;
+use crate::group::BlockGroup;
 #[cfg(feature = "cluster")]
-use crate::group::{Cluster, Group};
-use crate::primitives::items::Items;
+use crate::group::{ClusterGroup, Group};
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::OrderedKey;
-use crate::primitives::ties::Preference;
-use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use crate::source::Candidates;
+use crate::primitives::ties::TiePreference;
+use crate::primitives::{block_exclusive_sum, block_scan_scratch_words, strided};
+use crate::source::CandidateSource;
 #[cfg(feature = "cluster")]
-use crate::source::Source;
+use crate::source::ItemSource;
 use crate::stages::cutoff::Cutoff;
-use crate::stages::refine::{Search, refine};
+use crate::stages::refine::{KthSearch, refine};
 #[cfg(feature = "cluster")]
 use crate::stages::scatter::scatter;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy};
@@ -36,11 +36,11 @@ pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usi
     len: u32,
     /// No item beyond it is among the best.
     cutoff: Cutoff<W>,
-    items: Items<W, u32>,
-    group: Block<THREADS, BUCKETS>,
+    items: SharedItems<W, u32>,
+    group: BlockGroup<THREADS, BUCKETS>,
     /// Two areas that prefix sums use alternately, and the one that was used last.
-    sums: [Shared<u32>; 2],
-    last_sum: usize,
+    scan_scratch: [Shared<u32>; 2],
+    last_scratch_index: usize,
 }
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
@@ -49,11 +49,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
     /// Places of the buffer.
     const CAPACITY: u32 = THREADS * ITEMS as u32;
-    const MEMORY: GridMemory = GridMemory::of(Self::POLICY, W::BYTES, Self::CAPACITY, 0);
+    const MEMORY: GridMemory = GridMemory::new(Self::POLICY, W::BYTES, Self::CAPACITY, 0);
     /// The largest `k`: the buffer must hold `k` items and one more of every thread.
     pub const MAX_K: u32 = Self::CAPACITY - THREADS;
     /// Bytes of dynamic shared memory that it takes, from the front.
-    pub const SHARED_BYTES: u32 = Self::MEMORY.bytes.next_multiple_of(16) + 8 * block_scan_scratch(THREADS);
+    pub const SHARED_BYTES: u32 =
+        Self::MEMORY.bytes.next_multiple_of(16) + 8 * block_scan_scratch_words(THREADS);
 
     /// An empty selection of the `k` best items. A `k` above [`MAX_K`](Self::MAX_K) is cut to that. Choose
     /// `ITEMS` so that `k` is at most half of the buffer, `THREADS × ITEMS / 2`: for a greater `k` the
@@ -69,10 +70,10 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         const { assert!(ITEMS <= 32, "a word has a bit for each item of a thread") };
         let memory = const { Self::MEMORY };
         let sums = const { Self::MEMORY.bytes.next_multiple_of(16) };
-        let words = const { block_scan_scratch(THREADS) };
-        let items = Items::carve(memory.candidates, memory.indices, const { Self::CAPACITY });
+        let words = const { block_scan_scratch_words(THREADS) };
+        let items = SharedItems::carve(memory.candidates, memory.indices, const { Self::CAPACITY });
         // SAFETY: a group of one block does not use the exchange.
-        let group = unsafe { Block::new(&memory) };
+        let group = unsafe { BlockGroup::new(&memory) };
         let one = Shared::carve(sums, words);
         let other = Shared::carve(sums + 4 * words, words);
         Self {
@@ -81,8 +82,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             cutoff: Cutoff::ALL,
             items,
             group,
-            sums: [one, other],
-            last_sum: 0,
+            scan_scratch: [one, other],
+            last_scratch_index: 0,
         }
     }
 
@@ -159,21 +160,26 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // SAFETY: what is branched on is the same in the whole cluster.
         unsafe { cluster::sync() };
         // SAFETY: all blocks have started, and another barrier follows at the end.
-        let mut group = unsafe { Cluster::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
-        let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
+        let mut group = unsafe { ClusterGroup::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
+        let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
         // The number of all items: each counts in bucket 0, whose size `find_bucket` returns. One more is
         // counted, since an empty histogram has no first item to find.
-        group.clear();
-        source.each(|_, _| group.count(0));
+        group.clear_histogram();
+        source.for_each(|_, _| group.count_in_bucket(0));
         if group.rank() == 0 && thread::index() == 0 {
-            group.count(0);
+            group.count_in_bucket(0);
         }
         let total = group.find_bucket(1).count.wrapping_sub(1);
-        let preference = Preference::SMALLER_INDEX;
+        let preference = TiePreference::SMALLER_INDEX;
         let mut cutoff = Cutoff::ALL;
         if total > self.k {
-            let search =
-                Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
+            let search = KthSearch {
+                k: self.k,
+                min_key: W::BEST,
+                max_key: W::WORST,
+                slack: 0,
+                may_have_better: false,
+            };
             cutoff = refine(&mut group, &source, preference, search);
         }
         let selected = total.min(self.k);
@@ -186,7 +192,14 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         if selected > 0 {
             // SAFETY: nobody uses these sums now.
             unsafe {
-                scatter::<_, _, _, THREADS>(&mut group, &source, self.sums[0], cutoff, preference, write)
+                scatter::<_, _, _, THREADS>(
+                    &mut group,
+                    &source,
+                    self.scan_scratch[0],
+                    cutoff,
+                    preference,
+                    write,
+                )
             };
         }
         cluster::sync();
@@ -200,9 +213,10 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     /// As for [`new`](Self::new).
     #[inline(always)]
     unsafe fn prune(&mut self) {
-        let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
-        let preference = Preference::SMALLER_INDEX;
-        let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
+        let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
+        let preference = TiePreference::SMALLER_INDEX;
+        let search =
+            KthSearch { k: self.k, min_key: W::BEST, max_key: W::WORST, slack: 0, may_have_better: false };
         block::sync();
         self.cutoff = refine(&mut self.group, &source, preference, search);
         // The items of this thread, and a bit for each that is kept.
@@ -235,8 +249,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     #[inline(always)]
     unsafe fn prefix_sum(&mut self, value: u32) -> (u32, u32) {
         // Some threads may still be reading the area that was used before.
-        self.last_sum ^= 1;
-        let scratch = if self.last_sum == 0 { self.sums[0] } else { self.sums[1] };
+        self.last_scratch_index ^= 1;
+        let scratch = if self.last_scratch_index == 0 { self.scan_scratch[0] } else { self.scan_scratch[1] };
         block_exclusive_sum::<THREADS>(scratch, value)
     }
 }

@@ -1,7 +1,7 @@
 //! The choice of the GPU engine's backend, and the compile-time check that it serves a request.
 
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Unsupported, select_all};
+use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, UnsupportedRequest, check_all_supported};
 
 pub use cluster_topk_abi::selector::BackendOverride;
 
@@ -79,10 +79,10 @@ pub(crate) const fn unserved(
     static_max_segment_size: i64,
     backend: BackendOverride,
 ) -> Option<&'static str> {
-    match select_all(architectures, static_max_segment_size as u64, backend) {
+    match check_all_supported(architectures, static_max_segment_size as u64, backend) {
         Ok(()) => None,
-        Err(Unsupported::BaselineTooSmall { .. }) => Some(BASELINE_FORCED),
-        Err(Unsupported::ForcedClusterNeedsClusters { .. }) => Some(CLUSTER_FORCED),
+        Err(UnsupportedRequest::BaselineTooSmall { .. }) => Some(BASELINE_FORCED),
+        Err(UnsupportedRequest::ForcedClusterNeedsClusters { .. }) => Some(CLUSTER_FORCED),
         Err(_) => Some(OTHER),
     }
 }

@@ -45,7 +45,7 @@ impl Gpu {
     pub fn with_variant(mut self, name: impl Into<Forced>) -> Self {
         match name.into() {
             Forced::Variant(variant) => self.pinned = Some(variant),
-            Forced::Family(family) => self.planner.forced = Some(family),
+            Forced::Family(family) => self.planner.forced_family = Some(family),
             Forced::Width(width) => self.planner.policy.forced_width = Some(width),
             Forced::ServingMode(mode) => self.planner.serving_mode = mode,
         }

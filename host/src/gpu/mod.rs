@@ -196,7 +196,7 @@ impl Gpu {
             let argument = ArgumentName::Multiprocessors;
             return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi: u32::MAX.into(), value: 0 });
         }
-        self.planner.limits.multiprocessors = self.planner.limits.multiprocessors.min(multiprocessors);
+        self.planner.limits.sm_count = self.planner.limits.sm_count.min(multiprocessors);
         Ok(self.with_max_cluster_width(multiprocessors))
     }
 
@@ -218,8 +218,8 @@ impl Gpu {
     #[must_use]
     pub fn with_max_cooperative_multiprocessors(mut self, multiprocessors: u32) -> Self {
         let limits = &mut self.planner.limits;
-        if multiprocessors < limits.max_cooperative_blocks.unwrap_or(limits.multiprocessors) {
-            limits.max_cooperative_blocks = Some(multiprocessors);
+        if multiprocessors < limits.max_grid_kernel_blocks.unwrap_or(limits.sm_count) {
+            limits.max_grid_kernel_blocks = Some(multiprocessors);
         }
         self
     }

@@ -7,7 +7,7 @@ use crate::gpu::{Beside, DeviceMemory, Part};
 use crate::key::Key;
 use crate::table::Mask;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{Eligibility, MarkParams, TableRows};
+use cluster_topk_abi::params::{Eligibility, IdMaskParams, TableRows};
 use cluster_topk_abi::plan::KernelName;
 
 /// Where a kernel finds ids.
@@ -49,7 +49,7 @@ impl Marks<Part<u32>> {
     pub(crate) const fn lowered(&self) -> Eligibility {
         let words = self.length.div_ceil(32);
         let rows = TableRows { pitch: words as u64, count: self.rows as u64, ..TableRows::SHARED };
-        Eligibility { mask: self.words.address, rows, words: words as u32, ..Eligibility::ALL }
+        Eligibility { mask: self.words.address, rows, words_per_row: words as u32, ..Eligibility::ALL }
     }
 
     /// Writes them. The launch has turned to the [kernel](mark_kernel).
@@ -61,13 +61,13 @@ impl Marks<Part<u32>> {
         &self,
         launch: &Beside<'_>,
         ids: IdTable,
-        given: Eligibility,
+        input_mask: Eligibility,
     ) -> Result<(), Error> {
-        let of_threads = |threads_log2| MarkParams {
+        let of_threads = |threads_log2| IdMaskParams {
             ids: ids.address,
             id_pitch: ids.pitch,
-            given,
-            words: self.words.address,
+            input_mask,
+            mask_out: self.words.address,
             rows: self.rows as u32,
             length: self.length as u32,
             threads_log2,

@@ -111,12 +111,12 @@ impl<'i, K: Key> Join<'_, 'i, K> {
     /// Without room for these, one team copies a whole query.
     fn teams(self, places: u32, scratch: &mut Scratch) -> (JoinTeams, u64) {
         let queries = self.goal.queries;
-        let teams = JoinTeams::of(queries as u32, places, self.gpu.multiprocessors());
+        let teams = JoinTeams::new(queries as u32, places, self.gpu.multiprocessors());
         let spans = queries * teams.spans as usize;
         if teams.spans > 1 && scratch.has_room_for::<u32>(spans) {
             (teams, scratch.take::<u32>(spans).address)
         } else {
-            (JoinTeams { spans: 1, span_places: places, ..teams }, 0)
+            (JoinTeams { spans: 1, slots_per_span: places, ..teams }, 0)
         }
     }
 
@@ -182,11 +182,11 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             _ => (IdTable::ABSENT, 0),
         };
         let params = JoinParams {
-            held_keys: keys_out.address,
-            held_ids: ids_out.address,
+            prior_keys: keys_out.address,
+            prior_ids: ids_out.address,
             keys: launch.read(BufferName::Keys, &lists.keys, given_items)?,
             ids,
-            no_id: lists.no_id as i64,
+            empty_id: lists.no_id as i64,
             table: table.address,
             table_len: columns as u64,
             table_pitch: table.pitch,
@@ -196,10 +196,10 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             row_lengths: rows.lengths,
             span_lengths: rows.span_lengths,
             teams,
-            held: held as u32,
-            parts: parts as u32,
+            prior_len: held as u32,
+            list_count: parts as u32,
             queries: queries as u32,
-            length: length as u32,
+            list_len: length as u32,
             id_type,
             closes_gaps: 0,
             reserved: [0; 6],

@@ -18,7 +18,7 @@ use crate::segments::Segments;
 use crate::table::Mask;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{
-    CountParams, Flags, KernelParams, PackParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
+    CountItemsParams, Flags, KernelParams, PackParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
 };
 use cluster_topk_abi::plan::KernelName;
 
@@ -70,9 +70,9 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             segment_form: SegmentForm::Offsets,
             ..KernelParams::empty(K::TYPE, whole.direction, contract)
         };
-        call.options.eligible = launch.mask(&whole.eligible.mask, [shape.segments, shape.longest])?;
+        call.options.eligibility = launch.mask(&whole.eligible.mask, [shape.segments, shape.longest])?;
         if self.are_global {
-            call.options.map.offset = call.offsets;
+            call.options.index_map.offset = call.offsets;
         }
         let offsets_out =
             launch.write(BufferName::OffsetsOut, &mut self.offsets_out, shape.segments + 1)?.address;
@@ -83,10 +83,10 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         launch.begin(&scratch)?;
         if let Some(counts) = counts {
             launch.turn_to(Self::COUNT)?;
-            let block = [CountParams::THREADS, CountParams::SHARED_BYTES];
+            let block = [CountItemsParams::THREADS, CountItemsParams::SHARED_BYTES];
             // SAFETY: a block for each segment, as the kernel asks. `checked` has found the offsets and the
             // mask long enough, and a count was taken for each.
-            unsafe { launch.launch(call.num_segments, block, &CountParams { call, counts }) }?;
+            unsafe { launch.launch(call.num_segments, block, &CountItemsParams { call, counts }) }?;
             call.k =
                 ScalarSource::deferred_sequence(counts, shape.segments as u64, ScalarType::U32, i64::MAX);
         }
@@ -149,12 +149,12 @@ fn classes<'i, K: Key>(
             begins: begins.address,
             ends: ends.address,
             ks: ks.address,
-            numbers: numbers.address,
+            segment_indices: numbers.address,
             mask_rows: mask_rows.map_or(0, |rows| rows.address),
             selected: selected.address,
             pitch: pitch as u32,
             slots: slots as u32,
-            lengths: [shortest as u32, longest as u32],
+            length_range: [shortest as u32, longest as u32],
             threads_log2: 0,
             reserved: 0,
         };

@@ -96,5 +96,7 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
 /// How many of the first `length` bits are set.
 fn allowed_keys(words: &[u32], length: usize) -> usize {
     let words = (0..).zip(&words[..length.div_ceil(32)]);
-    words.map(|(nth, &word)| Eligibility::within(word, nth, 0, length as u32).count_ones() as usize).sum()
+    words
+        .map(|(nth, &word)| Eligibility::clip_mask_word(word, nth, 0, length as u32).count_ones() as usize)
+        .sum()
 }

@@ -14,8 +14,8 @@ impl Estimates {
     #[cfg_attr(not(feature = "gpu"), allow(dead_code, reason = "only the GPU engine has a planner"))]
     pub(crate) fn of(chosen: &Choice, next_best: Option<Choice>) -> Self {
         Self {
-            chosen: (chosen.variant, chosen.time),
-            next_best: next_best.map(|rival| (rival.variant, rival.time)),
+            chosen: (chosen.variant, chosen.time_ns),
+            next_best: next_best.map(|rival| (rival.variant, rival.time_ns)),
         }
     }
 }
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn they_are_printed_in_microseconds() {
         let [warp, network] =
-            [Family::Warp, Family::Network].map(|family| Variant::of(family).next().unwrap());
+            [Family::Warp, Family::Network].map(|family| Variant::for_family(family).next().unwrap());
         let both = Estimates { chosen: (warp, 2449), next_best: Some((network, 13_060)) };
         assert_eq!(
             both.to_string(),

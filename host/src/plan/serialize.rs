@@ -56,7 +56,7 @@ mod tests {
             compute_capability: ComputeCapability::new(9, 0),
             backend: Backend::Cluster,
             why: "forced",
-            worker: cluster_topk_abi::plan::Family::ClusterRadix.words().worker,
+            worker: cluster_topk_abi::plan::Family::ClusterRadix.description().worker,
             kernel: "radix_resident_32",
             keys_per_worker: 4096,
             blocks: 16,

@@ -11,7 +11,7 @@ use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::validate::HostShape;
-use cluster_topk_abi::sampling::DrawRule;
+use cluster_topk_abi::sampling::SamplingRule;
 use core::ops::Range;
 
 /// Whole rows of up to so many logits are sorted, many at a time.
@@ -35,7 +35,7 @@ impl<K: Logit> Best<K> {
     /// to find by a search gets only the best, unless it `must_sort`.
     pub(super) fn new(rules: &[RowRule], length: usize, must_sort: bool) -> Result<Self, Error> {
         let count = |&RowRule { draw, k }: &RowRule| {
-            let k = DrawRule { best: 0.0, ..draw }.candidates(k.into(), k) as usize;
+            let k = SamplingRule { best_logit: 0.0, ..draw }.candidate_count(k.into(), k) as usize;
             let is_many = k == length || k > MOST_SORTED.min((length / 16).max(1024));
             if is_many && k > LONGEST_SORTED_ROW && !must_sort { 1 } else { k as u32 }
         };
@@ -98,9 +98,9 @@ impl<K: Logit> Best<K> {
         self.logits.get(row * self.pitch).map_or(f32::NEG_INFINITY, |&best| best.into())
     }
 
-    /// The [place](DrawRule::place) of the best token of a row that has one.
+    /// The [place](SamplingRule::place) of the best token of a row that has one.
     pub(super) fn place(&self, row: usize) -> u64 {
-        DrawRule::place(self.logit(row), self.tokens[row * self.pitch] as u32)
+        SamplingRule::sort_key(self.logit(row), self.tokens[row * self.pitch] as u32)
     }
 
     /// The `k` first logits and tokens of a row, unless it has to be searched for them.

@@ -24,7 +24,8 @@ use crate::table::Stated;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{
-    DrawParams, Eligibility, HandedOver, LogSoftmaxParams, RowParameter, ScalarSource, TableRows, Vocabulary,
+    Eligibility, LogSoftmaxParams, LogitRows, PassedLogit, RowParameter, SamplingParams, ScalarSource,
+    TableRows,
 };
 use cluster_topk_abi::plan::KernelName;
 
@@ -41,33 +42,33 @@ pub(super) fn vocabulary<'s, K: Logit>(
     (logits, form, stride): &'s (DeviceView<'_, K>, Form<'_, DeviceMemory>, usize),
     [rows, length]: [usize; 2],
     launch: &mut Beside<'s>,
-) -> Result<Vocabulary, Error> {
+) -> Result<LogitRows, Error> {
     let Form::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
-    let (pitch, length) = (pitch.unwrap_or(length) as u64, length as u64);
+    let (pitch, row_length) = (pitch.unwrap_or(length) as u64, length as u64);
     let elements = match starts {
         Some(_) => DeviceMemory::view_len(logits),
-        None => row_elements(rows as u64, pitch, length, *stride) as usize,
+        None => row_elements(rows as u64, pitch, row_length, *stride) as usize,
     };
-    let starts = match starts {
+    let row_starts = match starts {
         Some(starts) => launch.sequence(BufferName::Starts, starts, rows)?,
         None => ScalarSource::immediate(0),
     };
-    Ok(Vocabulary {
-        logits: launch.read(BufferName::Keys, logits, elements)?,
-        elements: elements as u64,
+    Ok(LogitRows {
+        address: launch.read(BufferName::Keys, logits, elements)?,
+        buffer_len: elements as u64,
         pitch,
         stride: *stride as u64,
-        starts,
+        row_starts,
         mask: 0,
         mask_rows: TableRows::SHARED,
-        length,
+        row_length,
     })
 }
 
 /// The same rows under a mask. One without a row is not read: no token is left where a map names one.
-pub(super) const fn masked(vocabulary: Vocabulary, eligible: Eligibility) -> Vocabulary {
+pub(super) const fn masked(vocabulary: LogitRows, eligible: Eligibility) -> LogitRows {
     let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
-    Vocabulary { mask, mask_rows: eligible.rows, ..vocabulary }
+    LogitRows { mask, mask_rows: eligible.rows, ..vocabulary }
 }
 
 /// The plan of a job that searches whole rows, with the bound of `k` and the pitch of its output.
@@ -267,13 +268,13 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 
     /// What the draw leaves for the log-softmax behind it.
-    const fn handed_over(&self) -> HandedOver {
+    const fn handed_over(&self) -> PassedLogit {
         if !self.wants_log_softmax() {
-            HandedOver::Nothing
+            PassedLogit::None
         } else if self.candidates.mask.is_some() || self.ids.of_columns.is_some() {
-            HandedOver::DrawnLogit
+            PassedLogit::Sampled
         } else {
-            HandedOver::BestLogit
+            PassedLogit::Best
         }
     }
 
@@ -290,14 +291,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let mut search = self.chosen_search(gpu, shape)?;
         // After any first call on short rows, a graph can capture a batch of any size.
         let substitute = self.may_do_either(shape).then(|| self.search(gpu, shape)).transpose()?;
-        let (mut workspace, hands_over) = (self.workspace.take(), self.handed_over());
+        let (mut workspace, passed_logit) = (self.workspace.take(), self.handed_over());
         let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
         [search.or(substitute), log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
         gpu.prepare_kernel(Self::SORTED)?;
         let mut scratch = launch.scratch(&mut workspace)?;
         let sorting = search.is_none().then(|| self.sorting(gpu, shape, &mut scratch)).transpose()?;
-        let (marks, [logits, candidates]) =
+        let (marks, [candidate_logits, candidate_columns]) =
             sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.marks, sorting.outputs));
         let ids = match &self.ids.of_columns {
             Some(ids) => ids.lower(&mut launch, [rows, length])?,
@@ -314,10 +315,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let (k, [temperature, min_p, top_p]) = self.rule.lower(&mut launch, rows)?;
         let unmasked = vocabulary(&whole_rows, [rows, length], &mut launch)?;
         let needs_vocabulary = self.rule.needs_vocabulary();
-        let for_candidates = (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS);
-        let params = DrawParams {
-            logits,
-            candidates,
+        let for_candidates = (max_k as u32).next_multiple_of(32).clamp(32, SamplingParams::MAX_THREADS);
+        let params = SamplingParams {
+            candidate_logits,
+            candidate_columns,
             ids: ids.address,
             id_pitch: ids.pitch,
             tokens: launch.write(BufferName::Tokens, &mut self.tokens, rows)?.address,
@@ -327,7 +328,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: masked(unmasked, marks.map_or(given, |marks| marks.lowered())),
+            logit_rows: masked(unmasked, marks.map_or(given, |marks| marks.lowered())),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -336,11 +337,11 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             top_p,
             max_k: max_k as u32,
             pitch: max_k as u32,
-            threads: if needs_vocabulary { DrawParams::THREADS } else { for_candidates },
+            threads: if needs_vocabulary { SamplingParams::MAX_THREADS } else { for_candidates },
             is_bf16: (K::TYPE == KeyType::BF16).into(),
-            is_top_p_of_vocabulary: needs_vocabulary.into(),
+            is_top_p_over_vocabulary: needs_vocabulary.into(),
             first_id: self.ids.offset as u32,
-            hands_over,
+            passed_logit,
         };
         launch.begin(&scratch)?;
         if let Some(marks) = marks {
@@ -365,23 +366,29 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             None => {
                 // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found
                 // all buffers long enough, and the selection the mask.
-                unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?
+                unsafe {
+                    launch.launch(rows as u32, [params.threads, SamplingParams::REDUCTION_BYTES], &params)
+                }?
             }
         }
         if let Some(sum) = log_softmax {
             launch.turn_to(sum.kernel)?;
             let params = LogSoftmaxParams {
-                vocabulary: unmasked,
+                logit_rows: unmasked,
                 ids: ids.address,
                 id_pitch: ids.pitch,
-                temperature: RowParameter { address: 0, step: 0, bits: 1f32.to_bits().into() },
+                temperature: RowParameter {
+                    address: 0,
+                    stride_bytes: 0,
+                    immediate_bits: 1f32.to_bits().into(),
+                },
                 tokens: params.tokens,
                 log_probabilities: params.log_probabilities,
                 log_sum_exps: 0,
                 k: 1,
-                token_words: 1,
+                words_per_token: 1,
                 first_id: params.first_id,
-                handed_over: hands_over,
+                passed_logit: passed_logit,
                 is_bf16: params.is_bf16,
                 reserved: 0,
             };
@@ -439,11 +446,13 @@ impl<T: Copy> Parameter<'_, T, DeviceMemory> {
         rows: usize,
         bits: fn(T) -> u64,
     ) -> Result<RowParameter, Error> {
-        let (view, count, step) = match &self.0 {
-            Place::Immediate(value) => return Ok(RowParameter { address: 0, step: 0, bits: bits(*value) }),
+        let (view, count, stride_bytes) = match &self.0 {
+            Place::Immediate(value) => {
+                return Ok(RowParameter { address: 0, stride_bytes: 0, immediate_bits: bits(*value) });
+            }
             Place::Shared(view) => (view, 1, 0),
             Place::Rows(view) => (view, rows, size_of::<T>() as u64),
         };
-        Ok(RowParameter { address: launch.read(name, view, count)?, step, bits: 0 })
+        Ok(RowParameter { address: launch.read(name, view, count)?, stride_bytes, immediate_bits: 0 })
     }
 }

@@ -12,7 +12,7 @@ use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
-use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
+use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 use std::sync::OnceLock;
 
 /// What a row has drawn.
@@ -21,11 +21,12 @@ struct Drawn {
     token: i32,
     log_probability: f32,
     /// The number of survivors and their units, if the candidates are sorted.
-    survivors: (usize, Mass),
+    survivors: (usize, WideSum),
 }
 
 impl Drawn {
-    const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, Mass::of(0)) };
+    const NOTHING: Self =
+        Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, WideSum::from_u64(0)) };
 }
 
 /// The marks of a draw whose ids leave some places empty.
@@ -95,7 +96,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
                 out[row] = log_probability;
             }
             if let Some(Survivors { tokens, probabilities }) = &mut self.survivors {
-                let rule = DrawRule { best: best.logit(row), ..rules[row].draw };
+                let rule = SamplingRule { best_logit: best.logit(row), ..rules[row].draw };
                 let Sorted { logits, tokens: candidates } =
                     best.sorted(row, count as u32).expect("survivors are sorted");
                 for rank in 0..max_k {
@@ -149,18 +150,18 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         ([allowed, all], best): ([Candidates<'_, K, HostMemory>; 2], &Best<K>),
         scratch: &mut Scratch,
     ) -> Result<Drawn, Error> {
-        let rule = DrawRule { best: best.logit(number), ..draw };
-        let k = rule.candidates(k.into(), max_k as u32);
+        let rule = SamplingRule { best_logit: best.logit(number), ..draw };
+        let k = rule.candidate_count(k.into(), max_k as u32);
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
         let race = || {
             let (seed, position) = (self.seed.of(number), self.position.of(number));
-            let race = Race::new(seed, position, number as u32, !self.seed.is_per_row());
+            let race = ExponentialRace::new(seed, position, number as u32, !self.seed.is_per_row());
             let ids = self.ids.of_columns.map(|ids| ids.of(number, length));
-            RowRace { race: Race { first_id: self.ids.offset as u32, ..race }, ids }
+            RowRace { race: ExponentialRace { first_id: self.ids.offset as u32, ..race }, ids }
         };
         let needs_vocabulary = self.rule.needs_vocabulary() && rule.top_p < 1.0;
         let in_vocabulary = |logit: f32| {
-            let best = self.candidates.mask.is_none().then_some(rule.best);
+            let best = self.candidates.mask.is_none().then_some(rule.best_logit);
             let mut log_probability = [logit];
             all.row(number, length).log_softmax(best, 1.0, &mut log_probability);
             log_probability[0]

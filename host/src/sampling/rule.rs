@@ -9,7 +9,7 @@ use crate::memory::{HostMemory, Memory};
 use crate::rows::most_items;
 use crate::validate::filters::{RANGES, Range};
 use crate::validate::known_k;
-use cluster_topk_abi::sampling::DrawRule;
+use cluster_topk_abi::sampling::SamplingRule;
 
 #[derive(Clone, Copy)]
 pub(super) struct Rule<'i, M: Memory> {
@@ -78,7 +78,7 @@ impl<'i, M: Memory> Rule<'i, M> {
 #[derive(Clone, Copy)]
 pub(super) struct RowRule {
     /// Its best logit is not yet known.
-    pub(super) draw: DrawRule,
+    pub(super) draw: SamplingRule,
     /// The most candidates.
     pub(super) k: u32,
 }
@@ -108,7 +108,7 @@ impl Rule<'_, HostMemory> {
             let floats = [self.temperature, self.min_p, self.top_p].map(|parameter| parameter.of(row));
             let draw = match before {
                 Some((same, draw)) if same == floats => draw,
-                _ => before.insert((floats, DrawRule::new(floats))).1,
+                _ => before.insert((floats, SamplingRule::new(floats))).1,
             };
             RowRule { draw, k: top_k(self.k.source.get(row).unwrap_or(0), max_k) as u32 }
         }))
@@ -117,5 +117,5 @@ impl Rule<'_, HostMemory> {
 
 /// A `k` of `u64` keeps its bits, as in a kernel. No row has more than 2^31 − 1 logits.
 const fn top_k(k: i128, most: usize) -> usize {
-    DrawRule::top_k(k as i64, most as u32) as usize
+    SamplingRule::effective_top_k(k as i64, most as u32) as usize
 }

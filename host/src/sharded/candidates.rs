@@ -18,7 +18,7 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use crate::validate::{long_enough, output_rows};
-use cluster_topk_abi::params::Samples;
+use cluster_topk_abi::params::RegularSamples;
 
 /// The alignment of both parts of the buffer, in bytes; the buffer's size is a multiple of it.
 pub(super) const ALIGN: usize = 16;
@@ -36,7 +36,7 @@ pub(super) struct Candidates {
     key_bytes: usize,
     payload: PayloadCode,
     /// The samples that the ranks exchange first, if they do.
-    samples: Option<Samples>,
+    samples: Option<RegularSamples>,
 }
 
 /// Where the payloads of `items` keys begin, in bytes.
@@ -79,16 +79,16 @@ impl Candidates {
     }
 
     /// The samples of these candidates, if exchanging them first saves more than `worth` bytes.
-    fn useful_samples(&self, tie_break: TieBreak, worth: usize) -> Option<Samples> {
+    fn useful_samples(&self, tie_break: TieBreak, worth: usize) -> Option<RegularSamples> {
         let ranks = self.columns.len() - 1;
         // Of equal keys the last ones would be candidates, but lists have them in the order of their indices.
         if self.items() == 0 || tie_break == TieBreak::PreferLargerIndex {
             return None;
         }
-        let samples = Samples::new(u32::try_from(ranks).ok()?, self.k as u32);
-        let lists = (0..ranks).map(|rank| samples.of_list(self.list(rank) as u32) as usize);
+        let samples = RegularSamples::new(u32::try_from(ranks).ok()?, self.k as u32);
+        let lists = (0..ranks).map(|rank| samples.count_in_list(self.list(rank) as u32) as usize);
         let most = usize::try_from(samples.max_candidates()).ok()?;
-        if lists.sum::<usize>() < samples.wanted as usize || most >= self.row() {
+        if lists.sum::<usize>() < samples.samples_for_k as usize || most >= self.row() {
             return None;
         }
         let saved = (self.row() - most) * (self.key_bytes + self.payload.bytes());
@@ -97,7 +97,7 @@ impl Candidates {
     }
 
     /// The samples that the ranks exchange first.
-    pub(super) const fn samples(&self) -> Option<Samples> {
+    pub(super) const fn samples(&self) -> Option<RegularSamples> {
         self.samples
     }
 

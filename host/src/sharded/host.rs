@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::key_order::{KeyBits, Ranking};
-use cluster_topk_abi::params::Samples;
+use cluster_topk_abi::params::RegularSamples;
 
 /// Items: their keys, then their payloads, aligned for every type.
 struct Items {
@@ -139,11 +139,11 @@ fn select_own<K: Key>(
 }
 
 /// The samples of all ranks' lists, of which `lists` are this rank's: for each segment
-/// [`Samples::max_per_list`] places for each rank.
+/// [`RegularSamples::max_per_list`] places for each rank.
 fn exchange_samples<K: Key>(
     communicator: &impl Communicator,
     candidates: &Candidates,
-    samples: Samples,
+    samples: RegularSamples,
     lists: &Items,
 ) -> Result<Items, Error> {
     let (rank, max_per_list, step) =
@@ -164,7 +164,7 @@ fn exchange_samples<K: Key>(
 /// lower rank come first, since their items have the lower indices.
 fn count_best_samples<K: Key>(
     row: &[K],
-    samples: Samples,
+    samples: RegularSamples,
     lists: &[u32],
     ranking: Ranking,
     best: &mut [u32],
@@ -177,9 +177,9 @@ fn count_best_samples<K: Key>(
     let mut all = Vec::new();
     reserve(&mut all, row.len())?;
     for (rank, (keys, &items)) in places {
-        all.extend(keys[..samples.of_list(items) as usize].iter().map(|key| (rank_of(key), rank)));
+        all.extend(keys[..samples.count_in_list(items) as usize].iter().map(|key| (rank_of(key), rank)));
     }
-    let wanted = samples.wanted as usize;
+    let wanted = samples.samples_for_k as usize;
     // There are as many, or the ranks exchange no samples.
     all.select_nth_unstable(wanted - 1);
     all[..wanted].iter().for_each(|(_, rank)| best[*rank] += 1);
@@ -191,7 +191,7 @@ fn count_best_samples<K: Key>(
 /// best.
 fn copy_candidates<K: Key>(
     candidates: &Candidates,
-    samples: Samples,
+    samples: RegularSamples,
     best: &[u32],
     lists: &mut Items,
     all: &mut Items,
@@ -201,8 +201,11 @@ fn copy_candidates<K: Key>(
     let (from_keys, from_payload) = lists.parts::<K>();
     let (to_keys, to_payload) = all.parts::<K>();
     let segment = |(segment, best): (usize, &[u32])| {
-        let parts =
-            candidates.lists().into_iter().zip(best).map(|(items, &best)| samples.candidates(items, best));
+        let parts = candidates
+            .lists()
+            .into_iter()
+            .zip(best)
+            .map(|(items, &best)| samples.candidates_in_list(items, best));
         let parts: Vec<u32> = parts.collect();
         let before: u32 = parts[..candidates.rank()].iter().sum();
         let (from, to) = (segment * own, segment * row + before as usize);

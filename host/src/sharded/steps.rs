@@ -12,7 +12,7 @@ use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu, Lifetimes, Sample
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
-use cluster_topk_abi::params::Samples;
+use cluster_topk_abi::params::RegularSamples;
 
 /// A buffer of that length, for calls that are planned and never launched.
 const fn nowhere<'a, T>(len: usize) -> DeviceViewMut<'a, T> {
@@ -207,7 +207,7 @@ unsafe fn select_own<K: Key>(
 struct Copying<'a> {
     gpu: &'a Gpu,
     candidates: &'a Candidates,
-    samples: Samples,
+    samples: RegularSamples,
     direction: Direction,
     nans: NanOrder,
     lifetimes: Lifetimes,
@@ -248,9 +248,9 @@ impl Copying<'_> {
     ///
     /// That of [`enqueue`].
     unsafe fn samples<K: Key>(self, lists: Items, to: Bytes) -> Result<(), Error> {
-        let Samples { lists: ranks, step, max_per_list, .. } = self.samples;
+        let RegularSamples { lists: ranks, step, max_per_list, .. } = self.samples;
         let (step, max_per_list) = (step as usize, max_per_list as usize);
-        if self.samples.of_list(self.candidates.list(self.candidates.rank()) as u32) == 0 {
+        if self.samples.count_in_list(self.candidates.list(self.candidates.rank()) as u32) == 0 {
             return Ok(());
         }
         let to = to.from(self.candidates.rank() * max_per_list * size_of::<K>());

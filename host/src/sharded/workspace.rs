@@ -105,4 +105,4 @@ impl Items {
 }
 
 // Every call checks its workspace for this alignment.
-const _: () = assert!(ALIGN == cluster_topk_abi::policy::Workspace::ALIGN as usize);
+const _: () = assert!(ALIGN == cluster_topk_abi::policy::SortWorkspace::ALIGN as usize);

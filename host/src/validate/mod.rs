@@ -15,7 +15,7 @@ pub(crate) use tables::{IndexRange, mask_words, pages_per_segment};
 
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
-use cluster_topk_abi::params::Axis;
+use cluster_topk_abi::params::AxisStrides;
 
 /// The bounds of an argument: 0 ≤ hi ≤ 2^31 − 1 and lo ≤ hi. A lower bound below 0 is no fault.
 pub(crate) fn usable_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result<u64, Error> {
@@ -151,19 +151,19 @@ pub(crate) fn along_axis(
     [outer, length, inner]: [i128; 3],
     element_stride: usize,
     max_length: i128,
-) -> Result<(u64, Axis), Error> {
+) -> Result<(u64, AxisStrides), Error> {
     let lines = segment_count(outer.saturating_mul(inner), 1)?;
     usable_bounds(ArgumentName::SegmentSize, 0, max_length)?;
     known_size(None, length, 0, max_length)?;
     let outer_stride = length.saturating_mul(inner).saturating_mul(element_stride as i128);
     let outer_stride = u64::try_from(outer_stride).unwrap_or(u64::MAX);
     // Not more than there are lines, unless there are none.
-    let inner = u32::try_from(inner.max(1)).unwrap_or(1);
-    Ok((lines, Axis { outer_stride, inner_stride: element_stride as u64, inner, reserved: 0 }))
+    let inner_size = u32::try_from(inner.max(1)).unwrap_or(1);
+    Ok((lines, AxisStrides { outer_stride, inner_stride: element_stride as u64, inner_size, reserved: 0 }))
 }
 
 /// The elements of the key buffer up to the last key of `lines` lines of `length` keys along an axis.
-pub(crate) fn elements_along(axis: Axis, lines: u64, length: u64) -> u128 {
+pub(crate) fn elements_along(axis: AxisStrides, lines: u64, length: u64) -> u128 {
     if lines == 0 || length == 0 {
         return 0;
     }
@@ -171,9 +171,9 @@ pub(crate) fn elements_along(axis: Axis, lines: u64, length: u64) -> u128 {
     u128::from(lines) * u128::from(length) * u128::from(axis.inner_stride) - u128::from(axis.inner_stride) + 1
 }
 
-/// [`output_rows`] along an axis: `pitch` items lie between lines that are [`Axis::inner`] apart.
+/// [`output_rows`] along an axis: `pitch` items lie between lines that are [`AxisStrides::inner`] apart.
 pub(crate) fn output_along(
-    axis: Axis,
+    axis: AxisStrides,
     segments: u64,
     max_k: u64,
     max_size: u64,
@@ -181,7 +181,7 @@ pub(crate) fn output_along(
     pitch: Option<usize>,
     is_filled: bool,
 ) -> Result<OutputRows, Error> {
-    let inner = u64::from(axis.inner);
+    let inner = u64::from(axis.inner_size);
     let rows = output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, is_filled)?;
     Ok(OutputRows { elements: rows.elements * u128::from(inner), ..rows })
 }
@@ -298,8 +298,11 @@ mod tests {
     #[test]
     fn lines_of_an_array() {
         let (lines, axis) = along_axis([2, 5, 3], 2, MOST).unwrap();
-        assert_eq!((lines, axis), (6, Axis { outer_stride: 30, inner_stride: 2, inner: 3, reserved: 0 }));
-        let last = (0..lines).map(|line| axis.first(line) + 4 * 3 * 2).max().unwrap();
+        assert_eq!(
+            (lines, axis),
+            (6, AxisStrides { outer_stride: 30, inner_stride: 2, inner_size: 3, reserved: 0 })
+        );
+        let last = (0..lines).map(|line| axis.first_key_offset(line) + 4 * 3 * 2).max().unwrap();
         assert_eq!(elements_along(axis, lines, 5), u128::from(last + 1));
         let argument = ArgumentName::OutputPitch;
         let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, filled);

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A bit for each GPU that the library has refused; torch counts at most 128. To ask again could compile a
 /// kernel in every call.
-static REFUSED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+static MIN_P_REJECTED_BUCKET: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
 fn refusal_of(index: i32) -> (&'static AtomicU64, u64) {
-    (&REFUSED[index as usize / 64], 1 << (index % 64))
+    (&MIN_P_REJECTED_BUCKET[index as usize / 64], 1 << (index % 64))
 }
 
 /// Leaves all later calls on that GPU to torch, if the error is one of the GPU or its driver and not of the

@@ -10,7 +10,7 @@ use crate::array::Dims;
 use crate::buffer::Buffer;
 use crate::topk::plain::Plain;
 use crate::topk::rows::{Reading, Rows, around};
-use crate::topk::uneven::{Demand, Uneven};
+use crate::topk::uneven::{Problem, Uneven};
 use cluster_topk::numbers::within_limits;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
@@ -98,7 +98,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
     }
     let gpu = (place.kind != torch.cpu).then(|| engines::gpu(torch, place.index, work)).transpose()?;
 
-    let demand = Demand { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
+    let demand = Problem { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
     let found = in_place(x, key_type, demand)?;
     // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in
     // place.
@@ -191,7 +191,7 @@ pub(super) fn select(x: &Tensor, arguments: Arguments) -> Result<[Tensor; 2], De
 fn in_place(
     x: &Tensor,
     key_type: KeyType,
-    demand: Demand,
+    demand: Problem,
 ) -> Result<Option<(Rows, Buffer, Option<Uneven>)>, Failed> {
     let Some(view) = x.view(key_type)? else { return Ok(None) };
     Ok(match Rows::in_place(view, demand.dim, Reading::Any) {

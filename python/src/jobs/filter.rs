@@ -1,6 +1,6 @@
 //! `filter_logits`.
 
-use super::parameters::Filters;
+use super::parameters::RowFilters;
 use super::{LOGITS, MaskedRows, Source, in_place, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
@@ -30,7 +30,7 @@ pub(crate) fn filter_logits<'py>(
         let dtype = logits.dtype;
         let keeps_ties = arguments.get("keep_ties")?.flag()?;
         let inputs = &mut Inputs::new(&framework);
-        let filters = Filters::of(inputs, &arguments, &of_rows, length)?;
+        let filters = RowFilters::of(inputs, &arguments, &of_rows, length)?;
         let out = arguments
             .optional("out", |Argument { name, value }| framework.output(name, value, &shape, &[dtype]))?;
         let keys = Masked { shape: &shape, dim: of_rows.len(), options: None };
@@ -64,7 +64,7 @@ pub(crate) fn filter_logits<'py>(
 struct Call<'f> {
     source: Source,
     mask: Option<Table>,
-    filters: &'f Filters,
+    filters: &'f RowFilters,
     keeps_ties: bool,
     out: Buffer,
     pitch: usize,

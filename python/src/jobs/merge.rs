@@ -5,7 +5,7 @@ use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::{raised, without_panic};
-use crate::framework::{Framework, Held};
+use crate::framework::{Framework, RegisterItem};
 use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::topk::keys::{LargeK, checked};
 use crate::topk::options::nan_order;
@@ -29,7 +29,7 @@ struct Goal {
 }
 
 impl Goal {
-    fn new(k: usize, arguments: &Arguments<'_>, [values, ids]: &[Held<'_>; 2]) -> PyResult<Self> {
+    fn new(k: usize, arguments: &Arguments<'_>, [values, ids]: &[RegisterItem<'_>; 2]) -> PyResult<Self> {
         let direction =
             if arguments.get("largest")?.flag()? { Direction::Largest } else { Direction::Smallest };
         let nans = nan_order(arguments.get("nans")?)?;
@@ -44,7 +44,7 @@ fn k_of(arguments: &Arguments<'_>) -> PyResult<usize> {
     Ok(k)
 }
 
-fn results<'py>(framework: &Framework<'py>, shape: &[usize], dtype: KeyType) -> PyResult<[Held<'py>; 2]> {
+fn results<'py>(framework: &Framework<'py>, shape: &[usize], dtype: KeyType) -> PyResult<[RegisterItem<'py>; 2]> {
     Ok([framework.allocate(shape, dtype, None)?, framework.allocate(shape, KeyType::I64, None)?])
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn accumulate<'py>(
         let held = |name, object, dtype| {
             let array = framework.output(name, object, &shape, &[dtype])?;
             match array.contiguous.filter(|buffer| !inputs.overlaps(*buffer)) {
-                Some(buffer) => Ok(Held { array, buffer }),
+                Some(buffer) => Ok(RegisterItem { array, buffer }),
                 None => {
                     Err(PyValueError::new_err(format!("{name} has gaps, or shares memory with an argument")))
                 }

@@ -5,11 +5,11 @@ use crate::buffer::{Addressed, Buffer};
 use crate::inputs::{Elements, Inputs, is_array, within};
 use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, Lowered, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
-use cluster_topk_abi::sampling::DrawRule;
+use cluster_topk_abi::sampling::SamplingRule;
 use pyo3::prelude::*;
 
 /// Those that say which tokens survive.
-pub(super) struct Filters {
+pub(super) struct RowFilters {
     /// The columns of the survivors. They may exceed the vocabulary, so that one `k` gives one shape.
     pub(super) k: usize,
     /// The most candidates of a row.
@@ -33,7 +33,7 @@ pub(crate) const fn least_k(max_k: usize, length: usize) -> usize {
     (max_k < length) as usize
 }
 
-impl Filters {
+impl RowFilters {
     /// Those for `rows` of `length` logits.
     pub(super) fn of<'py>(
         inputs: &mut Inputs<'_, 'py>,
@@ -44,7 +44,7 @@ impl Filters {
         // The package has checked that a call has only one of them.
         let k = arguments.optional("k", |k| k.integer())?;
         let k = k.or(arguments.optional("max_k", |k| k.integer())?).unwrap_or(0);
-        let candidates = DrawRule::top_k(k as i64, length as u32) as usize;
+        let candidates = SamplingRule::top_k(k as i64, length as u32) as usize;
         let k = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
         let mut float =
             |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, Argument::single);

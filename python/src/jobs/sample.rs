@@ -1,6 +1,6 @@
 //! `sample`.
 
-use super::parameters::{Filters, Given, among};
+use super::parameters::{RowFilters, Given, among};
 use super::{LOGITS, MaskedRows, id_rows, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
@@ -29,7 +29,7 @@ pub(crate) fn sample<'py>(
         let among = arguments.optional("log_probabilities", among)?;
         let with_survivors = arguments.get("survivors")?.flag()?;
         let inputs = &mut Inputs::new(&framework);
-        let filters = Filters::of(inputs, &arguments, &shape, length)?;
+        let filters = RowFilters::of(inputs, &arguments, &shape, length)?;
         // A negative number has the bits that it has in an array of int64.
         let bits = |number: &Argument<'py>| Ok(number.integer()? as u64);
         let mut integer = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::BITS, bits);
@@ -65,7 +65,7 @@ pub(crate) fn sample<'py>(
         })?;
         let mut results = Vec::from_iter(results.into_iter().map(|held| held.array.object));
         // The engine writes a column for each candidate, but the shape of these two follows from `k` alone.
-        let Filters { k, candidates, .. } = call.filters;
+        let RowFilters { k, candidates, .. } = call.filters;
         if with_survivors
             && candidates < k
             && let [.., survivors, probabilities] = &mut results[..]
@@ -82,7 +82,7 @@ struct Call {
     /// With the distance between their rows.
     ids: Option<(Buffer, usize)>,
     id_offset: usize,
-    filters: Filters,
+    filters: RowFilters,
     integers: [Given<u64>; 2],
     tokens: Buffer,
     log_probabilities: Option<(Among, Buffer)>,

@@ -3,7 +3,7 @@
 use super::options::{IndexOffsets, Lengths, Options, Tables};
 use super::ragged::Ragged;
 use super::rows::{Reading, Rows, around};
-use super::uneven::{Cover, Demand, Uneven};
+use super::uneven::{Cover, Problem, Uneven};
 use crate::argument::Argument;
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
@@ -47,7 +47,7 @@ pub(super) struct Keys<'py> {
 pub(super) struct Terms {
     /// Whether `k` may exceed the length of the rows.
     pub(super) may_exceed: bool,
-    /// See [`Demand`].
+    /// See [`Problem`].
     pub(super) has_row_results: bool,
 }
 
@@ -107,7 +107,7 @@ impl<'py> Keys<'py> {
             || k > length;
         // What an option has for each row would have to follow the rows of each call.
         let is_plain = !may_be_short && k > 0 && tables.index_offsets.is_none() && tables.pages.is_none();
-        let demand = Demand { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
+        let demand = Problem { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
         let (rows, buffer, uneven, copy) =
             if let Some((rows, buffer)) = x.view().and_then(|x| Rows::in_place(x, dim, reading)) {
                 (rows, buffer, None, None)
@@ -183,7 +183,7 @@ fn cut_to_pages<'py>(
     };
     let slots = table.width().saturating_mul(page_size).min(i64::MAX as usize);
     let (begins, sizes) = inputs.framework.rows_in_pages(given, rows, slots)?;
-    let mut imported = |each| inputs.of_shape(Argument::new("lengths", each), rows, Elements::PLACES);
+    let mut imported = |each| inputs.of_shape(Argument::new("lengths", each), rows, Elements::LIST_CAPACITY);
     let sizes = imported(sizes)?;
     if let (Some(ragged), Some(begins)) = (ragged, begins) {
         *ragged = ragged.between(imported(begins)?, sizes);

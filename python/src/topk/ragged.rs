@@ -50,7 +50,7 @@ impl Ragged {
         if x.shape.len() != 1 {
             return Err(PyValueError::new_err(format!("{name} needs an x of one dimension")));
         }
-        let begins = inputs.given(&begins, Elements::PLACES)?;
+        let begins = inputs.given(&begins, Elements::LIST_CAPACITY)?;
         let [count] = begins.shape[..] else {
             let shape = &begins.shape;
             return Err(PyValueError::new_err(format!(
@@ -59,8 +59,8 @@ impl Ragged {
         };
         within_limits(count.saturating_sub(ends.is_none().into()), 0).map_err(raised)?;
         let ragged = Self {
-            begins: inputs.readable(begins, Elements::PLACES)?,
-            ends: ends.map(|ends| inputs.of_shape(ends, &[count], Elements::PLACES)).transpose()?,
+            begins: inputs.readable(begins, Elements::LIST_CAPACITY)?,
+            ends: ends.map(|ends| inputs.of_shape(ends, &[count], Elements::LIST_CAPACITY)).transpose()?,
             max_length: max_length.map(|most| most.count()).transpose()?,
         };
         // The selection would refuse them, too, but only after a broadcast had been copied, a mask packed, and

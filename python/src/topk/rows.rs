@@ -2,7 +2,7 @@
 
 use crate::array::{Array, View};
 use crate::buffer::Buffer;
-use crate::framework::{Framework, Held};
+use crate::framework::{Framework, RegisterItem};
 use crate::inputs::element_count;
 use pyo3::PyResult;
 
@@ -35,7 +35,7 @@ impl Rows {
             return Ok((rows, buffer, None));
         }
         let moved = (dim + 1 < x.shape.len()).then(|| framework.moved_last(x, dim)).transpose()?;
-        let Held { array, buffer } = framework.copy(moved.as_ref().unwrap_or(x))?;
+        let RegisterItem { array, buffer } = framework.copy(moved.as_ref().unwrap_or(x))?;
         let [outer, length, inner] = around(&x.shape, dim);
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }

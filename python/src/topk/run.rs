@@ -29,7 +29,7 @@ pub(super) enum Goal<'t> {
     /// Where the call stands with the tuning table.
     Status,
     /// The results and a report; or neither, during a capture.
-    Tuning(&'t Terms),
+    RadixTuning(&'t Terms),
 }
 
 /// Boxed, since most calls have none to move.
@@ -89,7 +89,7 @@ pub(super) unsafe fn run(
                 && let Some(tuner) = Tuner::of_thread(py)
                 && let Answer::Status(status) = reach(Goal::Status, None).map_err(raised)?
                 && let Some(terms) = tuner.terms(&status)?
-                && let Answer::Report(report) = reach(Goal::Tuning(&terms), None).map_err(raised)?
+                && let Answer::Report(report) = reach(Goal::RadixTuning(&terms), None).map_err(raised)?
             {
                 return tuner.keep(*status, *report).map(|()| Answer::None);
             }
@@ -175,7 +175,7 @@ impl<'a> Action<'a, HostMemory> for OnCpu<'_> {
         match self.1 {
             Goal::Plan => request.plan(&self.0).map(|plan| Answer::Plan(plan.into())),
             Goal::Results => request.run(&self.0).map(|()| Answer::None),
-            Goal::Kernels | Goal::Variants | Goal::Status | Goal::Tuning(_) => Ok(Answer::None),
+            Goal::Kernels | Goal::Variants | Goal::Status | Goal::RadixTuning(_) => Ok(Answer::None),
         }
     }
 }
@@ -226,8 +226,8 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
             Goal::Kernels => request.prepare(env).map(|()| Answer::None),
             Goal::Variants => request.variants(env).map(Answer::Variants),
             Goal::Status => request.tuning_status(env).map(|status| Answer::Status(Box::new(status.into()))),
-            Goal::Tuning(_) if is_capturing(env.engine()) => Ok(Answer::None),
-            Goal::Tuning(Terms { limit, rivals }) => {
+            Goal::RadixTuning(_) if is_capturing(env.engine()) => Ok(Answer::None),
+            Goal::RadixTuning(Terms { limit, rivals }) => {
                 request.tune_among(env, *limit, rivals.as_deref()).map(|report| Answer::Report(report.into()))
             }
             Goal::Results if is_capturing(env.engine()) => {

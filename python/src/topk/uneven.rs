@@ -43,7 +43,7 @@ pub(crate) struct Cover {
 
 /// The call whose keys are in question.
 #[derive(Clone, Copy)]
-pub(crate) struct Demand {
+pub(crate) struct Problem {
     pub(crate) dim: usize,
     pub(crate) k: usize,
     pub(crate) is_on_gpu: bool,
@@ -75,7 +75,7 @@ impl Uneven {
     /// For a view that [`Rows::in_place`] has refused: the rows of each call, and what else it takes. None if
     /// the keys must be copied, or if that is much faster.
     #[cold]
-    pub(crate) fn of(x: View<'_>, demand: Demand) -> Option<(Rows, Self)> {
+    pub(crate) fn of(x: View<'_>, demand: Problem) -> Option<(Rows, Self)> {
         let all = Levels::of(x, demand.dim).filter(|all| all.bytes() >= FEWEST_BYTES)?;
         if demand.is_on_gpu {
             return all.for_gpu(x, demand);
@@ -158,7 +158,7 @@ impl Levels {
     }
 
     /// The way that adds the least to the time of a dense call. It is counted as [`LAUNCH`] is.
-    fn for_gpu(&self, x: View<'_>, demand: Demand) -> Option<(Rows, Uneven)> {
+    fn for_gpu(&self, x: View<'_>, demand: Problem) -> Option<(Rows, Uneven)> {
         /// A selection also leaves a part of the GPU idle at its start and its end.
         const CALL: usize = 20 * MIB;
         const ITEM_BYTES: usize = 12;

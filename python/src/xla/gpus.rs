@@ -10,10 +10,10 @@ use std::ptr;
 use std::sync::{Mutex, PoisonError};
 
 /// By context. Nothing is ever dropped, since XLA does not say when it destroys a stream or a graph.
-static CONTEXTS: Mutex<BTreeMap<usize, Kept>> = Mutex::new(BTreeMap::new());
+static CONTEXTS: Mutex<BTreeMap<usize, GroupCandidateSummary>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
-struct Kept {
+struct GroupCandidateSummary {
     /// By stream. They share their kernels.
     engines: BTreeMap<usize, Gpu>,
     prepared: HashSet<Shape>,
@@ -62,7 +62,7 @@ impl Stream {
     }
 
     /// `use_it` holds the lock of all GPUs, so it must not load a kernel or wait for a device.
-    fn with_kept<T>(&self, use_it: impl FnOnce(&mut Kept) -> T) -> T {
+    fn with_kept<T>(&self, use_it: impl FnOnce(&mut GroupCandidateSummary) -> T) -> T {
         let mut contexts = CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner);
         use_it(contexts.entry(self.context.addr()).or_default())
     }

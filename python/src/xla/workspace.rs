@@ -5,7 +5,7 @@ use super::engines::CONTRACT;
 use crate::dtype;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyKind;
-use cluster_topk_abi::plan::{CallFlags, Demand, DeviceLimits, Planner};
+use cluster_topk_abi::plan::{CallFlags, Problem, DeviceLimits, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -26,9 +26,9 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     let mut flags = CallFlags::empty();
     flags.set(CallFlags::SORTED, CONTRACT.is_sorted());
     flags.set(CallFlags::FLOATS | CallFlags::FAST_ROWS, key_type.kind() == KeyKind::Float);
-    let demand = Demand::of(key_type.width(), [rows, length, k], flags);
+    let demand = Problem::of(key_type.width(), [rows, length, k], flags);
     let most_on = |planner: Planner| {
-        planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.whole_workspace()).max()
+        planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.total_workspace_bytes()).max()
     };
     Ok(largest_gpus().filter_map(most_on).max().unwrap_or(0))
 }

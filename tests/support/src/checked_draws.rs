@@ -3,7 +3,7 @@
 use crate::sampling::Case;
 use crate::stored_draws::{Batch, Kind};
 use cluster_topk::sampling::Among;
-use cluster_topk_abi::sampling::Race;
+use cluster_topk_abi::sampling::ExponentialRace;
 
 /// Steps of an `f32` from the share of the tokens before the leader. Top-p begins to keep it at about 8.
 const STEPS: [i32; 9] = [-9000, -300, 0, 6, 7, 8, 9, 10, 9000];
@@ -83,8 +83,9 @@ fn around(share: f64) -> [f32; STEPS.len()] {
 
 /// The rank of the first in the race.
 fn leader(candidates: &[(i32, f64)], seed: u64) -> usize {
-    let race = Race::new(seed, 0, 0, false);
-    let scores = candidates.iter().map(|&(token, weight)| weight / f64::from(race.variate(token as u32)));
+    let race = ExponentialRace::new(seed, 0, 0, false);
+    let scores =
+        candidates.iter().map(|&(token, weight)| weight / f64::from(race.random_variate(token as u32)));
     scores.enumerate().max_by(|one, other| one.1.total_cmp(&other.1)).unwrap().0
 }
 

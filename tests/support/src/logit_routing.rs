@@ -4,7 +4,7 @@ use crate::generators::{pick, rng};
 use cluster_topk::memory::Memory;
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
 use cluster_topk::{Env, Logit};
-use cluster_topk_abi::policy::RouterBlock;
+use cluster_topk_abi::policy::RouterBlockPolicy;
 use rand::RngExt;
 
 /// A router, and the logits of some tokens.
@@ -23,7 +23,7 @@ pub struct Case {
     pub is_by_logits: bool,
 }
 
-const MOST_GROUPS: usize = RouterBlock::MAX_WARPS as usize;
+const MOST_GROUPS: usize = RouterBlockPolicy::MAX_WARPS as usize;
 const SCALE: f32 = 2.5;
 /// All of them.
 pub const ACTIVATIONS: [Activation; 4] =

@@ -5,7 +5,7 @@ use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample};
 use cluster_topk::{Logit, MaskBits};
-use cluster_topk_abi::sampling::Race;
+use cluster_topk_abi::sampling::ExponentialRace;
 use rand::RngExt;
 use std::ops::RangeInclusive;
 
@@ -355,8 +355,8 @@ impl Case {
                 rank.map_or(count == 0 && *token == -1, |rank| probabilities[rank] > 0.0),
                 "row {row}: token {token}"
             );
-            let race = Race::new(self.seeds[row], self.positions[row], 0, false);
-            let score = |&(token, weight): &(i32, f64)| weight / f64::from(race.variate(token as u32));
+            let race = ExponentialRace::new(self.seeds[row], self.positions[row], 0, false);
+            let score = |&(token, weight): &(i32, f64)| weight / f64::from(race.random_variate(token as u32));
             let highest = candidates[..count].iter().map(score).max_by(f64::total_cmp);
             let own = rank.map(|rank| score(&candidates[rank]) * (1.0 + 2e-5));
             assert!(own >= highest, "row {row}: token {token} has not won");

@@ -2,9 +2,9 @@
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, ClusterSizing, SortedBy};
+use cluster_topk_abi::policy::{ClusterSizing, MAX_FUSED_SORT_ITEMS, SortedBy};
 use cluster_topk_abi::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride, select};
+use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride, select_backend};
 use std::collections::BTreeSet;
 
 const PAGE: &str = include_str!("../../../docs/gpu.md");
@@ -29,15 +29,15 @@ const LENGTHS: [(&str, u64); 2] =
 
 /// Who serves a request, in the table's words.
 fn answer((major, minor): (u8, u8), length: u64, contract: Contract) -> String {
-    match select(ComputeCapability::new(major, minor), length, BackendOverride::Automatic) {
+    match select_backend(ComputeCapability::new(major, minor), length, BackendOverride::Automatic) {
         Err(_) => "no".into(),
         Ok(Backend::Baseline) => "baseline".into(),
         Ok(backend @ (Backend::Cluster | Backend::Grid)) => {
             let name = if backend == Backend::Grid { "grid" } else { "cluster" };
             // Without a workspace the grid gives each segment a block of its own, which exchanges nothing.
-            match SortedBy::of(contract.is_sorted(), length, ClusterSizing::Searched) {
-                SortedBy::OrderKernel => {
-                    format!("{name}, with a workspace for `k` above {CLUSTER_SORTS_UP_TO}")
+            match SortedBy::for_items(contract.is_sorted(), length, ClusterSizing::Searched) {
+                SortedBy::SortKernel => {
+                    format!("{name}, with a workspace for `k` above {MAX_FUSED_SORT_ITEMS}")
                 }
                 _ => name.into(),
             }
@@ -108,7 +108,7 @@ fn rows_cover_all_lengths() {
             for (_, ordering) in ORDERINGS {
                 let expected = row.map_or("no".into(), |(_, longest)| cell(architecture, *longest, ordering));
                 // A segment of one key is in order by itself.
-                if length > CLUSTER_SORTS_UP_TO {
+                if length > MAX_FUSED_SORT_ITEMS {
                     assert_eq!(cell(architecture, length, ordering), expected, "{length} keys");
                 }
             }

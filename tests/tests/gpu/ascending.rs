@@ -7,7 +7,7 @@ use super::kernels::{calls, forcing, kernels_of, named};
 use super::work::indexer::Indexer;
 use cluster_topk::Gpu;
 use cluster_topk::requirement::OutputOrdering;
-use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::ServingBlockSize::T256;
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
@@ -59,7 +59,8 @@ fn select(gpu: &Gpu, pair: Pair, keys: Vec<f32>, k: usize) {
 fn ties(device: &Device) {
     for (family, row) in [(Family::Serving(T256), 4096), (Family::ServingCluster(T256), 16_000)] {
         let Some(gpu) = forcing(device.runner.gpu(), family) else { continue };
-        for gpu in [ServingMode::Usual, ServingMode::General].map(|mode| gpu.clone().with_variant(mode)) {
+        for gpu in [ServingMode::Default, ServingMode::GeneralPath].map(|mode| gpu.clone().with_variant(mode))
+        {
             for pair in [Pair::Smaller, Pair::Larger] {
                 // One key in 100 is better than the ties.
                 for (period_of_ties, k) in [(80, row / 100 + row / 140), (4, row / 6)] {

@@ -3,7 +3,7 @@
 use super::eligible::run_case;
 use super::harness::Tests;
 use cluster_topk::Gpu;
-use cluster_topk_abi::plan::{BlockSize, Family};
+use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_tests::generators::{Case, Distribution, keys, log_uniform, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{
@@ -114,7 +114,7 @@ fn interleaved_rows(gpu: &Gpu) {
     let (count, length, stride) = (13, 20_167, 16);
     let form = Form::Rows { count, size: Number::plain(length), pitch: Some(1) };
     let keys = keys::<f16>(&mut rng(0), Distribution::random(&mut rng(1)), (length - 1) * stride + count);
-    let gpu = &gpu.clone().with_variant(Family::Serving(BlockSize::T512));
+    let gpu = &gpu.clone().with_variant(Family::Serving(ServingBlockSize::T512));
     let kernel = run_case(gpu, &Case { request: Request { form, stride, ..Request::single(40) }, keys });
     assert!(kernel.starts_with("serving"), "{kernel}");
 }

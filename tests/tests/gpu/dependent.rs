@@ -10,7 +10,7 @@ use super::kernels::divided;
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::{BlockSize, Family, Variant};
+use cluster_topk_abi::plan::{Family, ServingBlockSize, Variant};
 use cluster_topk_tests::check::assert_are_best;
 use cluster_topk_tests::generators::normal;
 
@@ -44,9 +44,9 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// A block, a cluster and a divided launch whose registers hold at most 16,384 keys.
 fn streaming() -> [Variant; 3] {
-    let narrowest = |family| Variant::of(family).next().expect("a family has a variant");
-    let blocks = Family::Serving(BlockSize::T512);
-    [narrowest(blocks), narrowest(Family::ServingCluster(BlockSize::T512)), divided(blocks)]
+    let narrowest = |family| Variant::for_family(family).next().expect("a family has a variant");
+    let blocks = Family::Serving(ServingBlockSize::T512);
+    [narrowest(blocks), narrowest(Family::ServingCluster(ServingBlockSize::T512)), divided(blocks)]
 }
 
 /// Enqueues the calls. Each selects from the keys that the one before it has written.

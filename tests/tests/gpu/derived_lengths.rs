@@ -7,8 +7,8 @@ use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Key};
-use cluster_topk_abi::plan::BlockSize::{T256, T512};
-use cluster_topk_abi::plan::{Family, PrefillSize};
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
 use std::assert_matches;
@@ -29,7 +29,7 @@ fn in_each_kernel(gpu: &Gpu) {
             (gpu, Family::Warp, [7, 200, 9], "warp_options"),
             (gpu, Family::Serving(T256), [7, 2000, 100], "serving_32"),
             (gpu, Family::ServingCluster(T256), [3, 12_000, 100], "serving_cluster"),
-            (gpu, Family::Prefill(PrefillSize::T64), [7, 2000, 100], "prefill_32"),
+            (gpu, Family::Prefill(PrefillBlockSize::T64), [7, 2000, 100], "prefill_32"),
             (gpu, Family::SampledCooperative, [2, 20_000, 30], "sampled_cooperative"),
             // Rows that a block streams, and that several blocks divide by their lengths.
             (&few, Family::Serving(T512), [4, 40_000, 30], "serving_32"),

@@ -9,8 +9,8 @@ use super::kernels::{
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::plan::{BlockSize, Family, TILES};
-use cluster_topk_abi::policy::Subwarps;
+use cluster_topk_abi::plan::{Family, ServingBlockSize, TILES};
+use cluster_topk_abi::policy::SubwarpPolicy;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
@@ -43,7 +43,7 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// So many segments that short ones share warps. The last warp has one.
 fn enough_for_subwarps(device: &Device) -> usize {
-    Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * device.multiprocessors() + 1
+    SubwarpPolicy::MIN_SEGMENTS_PER_SM as usize * device.multiprocessors() + 1
 }
 
 /// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
@@ -124,7 +124,7 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
 /// Warps go before the serving kernel if each multiprocessor has many segments, and most of them are short.
 fn warps_by_length<K: TestKey>(runner: &GpuRunner) {
     let gpu = runner.gpu().clone().with_max_multiprocessors(1).unwrap();
-    let runner = runner.with(gpu.with_variant(Family::Serving(BlockSize::T256)));
+    let runner = runner.with(gpu.with_variant(Family::Serving(ServingBlockSize::T256)));
     let mut offsets = vec![0];
     for (nth, len) in [0, 1, 30, 64, 65, 200, 256, 257, 700, 1024, 1025].into_iter().enumerate() {
         offsets.push(offsets[nth] + len);

@@ -9,7 +9,7 @@ use cluster_topk::env::ForceCluster;
 use cluster_topk::plan::{GpuPlan, KernelPath};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Mask, PageTable, Plan};
-use cluster_topk_abi::plan::{BlockSize, Family, PrefillSize};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize, ServingBlockSize};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 const ROWS: usize = 4;
@@ -26,7 +26,7 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// The serving kernel takes every call that it can, whatever the estimates.
 fn env() -> Env<cluster_topk::Gpu> {
-    env_of(Family::Serving(BlockSize::T512))
+    env_of(Family::Serving(ServingBlockSize::T512))
 }
 
 fn env_of(family: Family) -> Env<cluster_topk::Gpu> {
@@ -120,7 +120,7 @@ fn obstacles() {
 fn prefills() {
     let (keys, lengths, mut out) = (zeros::<f32>(4096 * 4096), zeros::<i64>(4096), zeros::<i64>(4096 * 1024));
     let rows = || Segments::rows(&keys, 4096, DeferredSequence::new(&lengths).bounds(0..=4096));
-    let prefill = env_of(Family::Prefill(PrefillSize::T128));
+    let prefill = env_of(Family::Prefill(PrefillBlockSize::T128));
     let ascending = prefill.clone().require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     assert_eq!(path(max_indices(rows(), 1024, &mut out).plan(&ascending)), KernelPath::Prefill);
     // The planner would take the prefill kernel for this shape, and the serving kernel stands in.

@@ -12,9 +12,9 @@ use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
-use cluster_topk_abi::params::FastRows;
-use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
-use cluster_topk_abi::plan::{Family, PrefillSize, ServingMode};
+use cluster_topk_abi::params::FastPathParams;
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize, ServingMode};
 use cluster_topk_tests::generators::{
     Case, Shape, case, known_rows, log_uniform, pick, rng, with_mapped_indices,
 };
@@ -175,7 +175,7 @@ impl Recipe {
             shape: Shape { segments, row, k: pick(rng, &[512, 1024, 2048, 2048, any, any]) },
             multiprocessors: pick(rng, &[2, 8, 20, u32::MAX, u32::MAX]),
             forced: rng.random_bool(0.4).then(|| *pick(rng, &Vec::from_iter(serving))),
-            mode: if rng.random_bool(0.2) { ServingMode::Misled } else { ServingMode::Usual },
+            mode: if rng.random_bool(0.2) { ServingMode::UnreliableSample } else { ServingMode::Default },
             ..Self::of_any_job(seed, rng)
         }
     }
@@ -204,7 +204,7 @@ impl Recipe {
         let rng = &mut rng(seed << 1 | 3 << 62 | 1);
         let any = Self::of_any_job(seed, rng);
         let size = pick(rng, &[T256, T256, T256, T256, T512, T512, T1024]);
-        let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * FastRows::KEYS_OF_THREAD * size.threads();
+        let in_registers = pick(rng, &[1, 1, 2, 2, 3, 5]) * FastPathParams::KEYS_PER_THREAD * size.threads();
         let beyond = 8 * log_uniform(rng, 1000);
         let row = in_registers as usize + if rng.random_bool(0.15) { 0 } else { beyond };
         let row = if rng.random_bool(0.15) { row / 8 } else { row };
@@ -245,7 +245,7 @@ impl Recipe {
                 row,
                 k: pick(rng, &choices).clamp(1, 4096),
             },
-            forced: Some(Family::Prefill(pick(rng, &PrefillSize::ALL))),
+            forced: Some(Family::Prefill(pick(rng, &PrefillBlockSize::ALL))),
             by_magnitude: false,
             ..any
         }
@@ -284,7 +284,12 @@ impl Recipe {
             forced: rng.random_bool(0.8).then(|| pick(rng, &families)),
             mode: pick(
                 rng,
-                &[ServingMode::Usual, ServingMode::Streams, ServingMode::Misled, ServingMode::Misled],
+                &[
+                    ServingMode::Default,
+                    ServingMode::ForceStreaming,
+                    ServingMode::UnreliableSample,
+                    ServingMode::UnreliableSample,
+                ],
             ),
             ..self
         }
@@ -322,7 +327,7 @@ impl Recipe {
             without,
             multiprocessors,
             has_clusters: rng.random_bool(0.9),
-            mode: ServingMode::Usual,
+            mode: ServingMode::Default,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
             divides: seed % 5 < 3,
             has_counters: seed % 7 < 5,

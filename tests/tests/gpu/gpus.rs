@@ -7,7 +7,7 @@ use cluster_topk::gpu::{DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Key, PageTable};
-use cluster_topk_abi::plan::{BlockSize, Family};
+use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::request::{Pages, Part};
 use cluster_topk_tests::runner::gpu::of_gpu;
@@ -101,7 +101,7 @@ fn the_indexers_call() {
             let rows = Segments::rows(&keys, 1, DeferredSequence::new(&numbers).bounds(0..=shape.row));
             let request =
                 max_indices(rows, shape.k, &mut out).paged(PageTable::rows(&numbers, 2048), 64).fill_with(0);
-            let env = Env::gpu(gpu.clone().with_variant(Family::Serving(BlockSize::T512)))
+            let env = Env::gpu(gpu.clone().with_variant(Family::Serving(ServingBlockSize::T512)))
                 .require_contract(Contract::WEAKEST)
                 .unwrap();
             let plan = request.workspace(&mut workspace).plan(&env).unwrap();

@@ -51,7 +51,8 @@ pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
             nans: NanOrder::ALL[nth / 2 % 4],
             ..Options::NONE
         };
-        let variant = Variant::of(Family::SampledCooperative).nth((nth / 7 + usize::from(k > 2000)) % 2);
+        let variant =
+            Variant::for_family(Family::SampledCooperative).nth((nth / 7 + usize::from(k > 2000)) % 2);
         let kernel = run_case(&grid(gpu, blocks as u32).with_variant(variant.unwrap()), &case);
         assert!(kernel.starts_with("sampled_cooperative_options"), "{kernel}");
     }
@@ -60,7 +61,7 @@ pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
 /// An empty row, one with fewer keys than its `k`, and a full one, each with two blocks.
 fn of_unequal_rows(gpu: &Gpu) {
     const ROW: usize = 17_001;
-    for (seed, variant) in (0..).zip(Variant::of(Family::SampledCooperative)) {
+    for (seed, variant) in (0..).zip(Variant::for_family(Family::SampledCooperative)) {
         let mut case = plain::<f32>(seed, Shape { segments: 3, row: ROW, k: 900 });
         case.request = Request {
             requirement: Requirement::of(PAIRS[seed as usize], Order::Unsorted),

@@ -8,7 +8,7 @@ use super::{
 };
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
-use cluster_topk_abi::plan::{BlockSize, Family};
+use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
@@ -106,8 +106,10 @@ fn barriers(file: &str) {
     }
     columns::in_one_launch(gpu);
     // The selections within these jobs would otherwise add to the counts of whichever kernel is planned.
-    let gpu =
-        &gpu.clone().with_variant(kernels::named("warp")).with_variant(Family::Serving(BlockSize::T256));
+    let gpu = &gpu
+        .clone()
+        .with_variant(kernels::named("warp"))
+        .with_variant(Family::Serving(ServingBlockSize::T256));
     (0..12).for_each(|seed| jobs(gpu, seed));
     jobs::merge_several_spans(gpu);
     sparse::of_two_tiles(gpu);

@@ -7,9 +7,9 @@ use cluster_topk::gpu::Forced;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
-use cluster_topk_abi::params::FastRows;
+use cluster_topk_abi::params::FastPathParams;
 use cluster_topk_abi::plan::{
-    CallFlags, Demand, Family, KernelName, Launch, Planner, ServingMode, Style, Variant,
+    CallFlags, Family, KernelName, LaunchStyle, Planner, Problem, SelectionLaunch, ServingMode, Variant,
 };
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_device::{KERNELS, Kernel};
@@ -136,12 +136,12 @@ pub(crate) fn forcing(gpu: &Gpu, family: Family) -> Option<Gpu> {
 
 /// The variant of that name.
 pub(crate) fn named(name: &str) -> Variant {
-    Variant::named(name).expect("a variant has that name")
+    Variant::from_name(name).expect("a variant has that name")
 }
 
 /// The divided launch of a family, if it has one.
 pub(crate) fn divided_if_any(family: Family) -> Option<Variant> {
-    Variant::of(family).find(|variant| variant.style == Style::Divided)
+    Variant::for_family(family).find(|variant| variant.style == LaunchStyle::Divided)
 }
 
 /// The same of a family that must have one.
@@ -160,7 +160,7 @@ pub(crate) enum KernelForm {
 /// A kernel, with a row and a `k` for which its family launches it.
 #[derive(Clone, Copy)]
 pub(crate) struct Reached {
-    pub(crate) launch: Launch,
+    pub(crate) launch: SelectionLaunch,
     pub(crate) row: usize,
     pub(crate) k: usize,
 }
@@ -183,7 +183,7 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
         vec![5000]
     } else if family == Family::Sort {
         vec![1500]
-    } else if family.words().backend == Backend::Baseline {
+    } else if family.description().backend == Backend::Baseline {
         // These have a kernel for each of several lengths.
         Vec::from_iter((6..15).map(|log| (1 << log) - 1))
     } else {
@@ -201,9 +201,9 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
             KernelForm::Options => CallFlags::MAPS_INDICES,
             KernelForm::Ascending => CallFlags::BY_INDEX,
         };
-        flags.set(CallFlags::FLOAT_ROWS, K::TYPE.kind() == KeyKind::Float);
-        let demand = Demand::of(width_of::<K>(), [1, row as u64, k as u64], flags);
-        Some(Reached { launch: family.launch(&Planner::H200, &demand)?, row, k })
+        flags.set(CallFlags::PLAIN_FLOAT_ROWS, K::TYPE.kind() == KeyKind::Float);
+        let demand = Problem::new(width_of::<K>(), [1, row as u64, k as u64], flags);
+        Some(Reached { launch: family.launch_if_forced(&Planner::H200, &demand)?, row, k })
     };
     let mut all = Vec::from_iter(rows.into_iter().filter_map(of_row));
     all.dedup_by_key(|kernel| kernel.launch.kernel.entry);
@@ -255,10 +255,10 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
         (Family::Serving(_) | Family::ServingCluster(_), KernelForm::Plain) => Vec::new(),
         (Family::Serving(_) | Family::ServingCluster(_), _) => {
             let width = launch.shape.cluster_width.min(2);
-            let in_registers = (width * launch.shape.threads * FastRows::KEYS_OF_THREAD) as usize;
+            let in_registers = (width * launch.shape.threads * FastPathParams::KEYS_PER_THREAD) as usize;
             let mut calls = vec![
                 call(gpu.clone(), 1, row, Kind::Options),
-                call(gpu.clone().with_variant(ServingMode::Misled), 1, 36_000, Kind::Options),
+                call(gpu.clone().with_variant(ServingMode::UnreliableSample), 1, 36_000, Kind::Options),
                 call(gpu.clone().with_variant(Forced::Width(2)), 3, in_registers, Kind::Indexer),
                 call(gpu.clone().with_variant(Forced::Width(2)), 1, in_registers + 2000, Kind::LongRow),
             ];
@@ -268,7 +268,12 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
                     let dividing = |count| with_multiprocessors(count).with_variant(divided);
                     let entry = divided_entry(launch.kernel);
                     let divided_calls = [
-                        call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
+                        call(
+                            dividing(2).with_variant(ServingMode::UnreliableSample),
+                            1,
+                            30_000,
+                            Kind::Options,
+                        ),
                         call(dividing(2), 1, 2 * in_registers, Kind::LongRow),
                         call(dividing(1), 12, 40_000, Kind::Ragged),
                     ];

@@ -11,8 +11,8 @@ use cluster_topk::env::BestAvailable;
 use cluster_topk::gpu::Counters;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::ServingBlockSize::T512;
 use std::sync::Arc;
 use std::time::Duration;
 

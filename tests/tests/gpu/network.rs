@@ -4,7 +4,7 @@ use super::device::Device;
 use super::eligible::run_anywhere;
 use super::harness::Tests;
 use cluster_topk_abi::plan::Family;
-use cluster_topk_abi::policy::Network;
+use cluster_topk_abi::policy::NetworkPolicy;
 use cluster_topk_tests::generators::{Case, Shape, known_rows, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Filling;
@@ -47,7 +47,7 @@ fn run<K: TestKey>(device: &Device, case: &Case<K>) {
 
 /// A full tile, and one that is not.
 fn rows_of_two_tiles(row: usize) -> usize {
-    Network::SLOTS as usize / row.next_power_of_two() + 1
+    NetworkPolicy::SLOTS_PER_WARP as usize / row.next_power_of_two() + 1
 }
 
 fn every_length<K: TestKey>(device: &Device, rounds: std::ops::Range<u64>) {

@@ -7,8 +7,8 @@ use super::harness::Tests;
 use super::kernels::{divided, forcing, kernels_of};
 use cluster_topk::Gpu;
 use cluster_topk_abi::params::ServingPlan;
-use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
 use cluster_topk_tests::generators::Case;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Int, Number, Part};
@@ -72,7 +72,7 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         let serve = all.take(20 * cases as usize).map(|case| run_case(&gpu, &case));
         launched.extend(
             serve
-                .filter(|kernel| kernel.contains(&family.words().name.replace('-', "_")[..4]))
+                .filter(|kernel| kernel.contains(&family.description().name.replace('-', "_")[..4]))
                 .filter(|kernel| !kernel.contains("_ascending_"))
                 .take(cases as usize),
         );
@@ -116,7 +116,7 @@ fn mostly_short<K: TestKey>(mut case: Case<K>) -> Option<Case<K>> {
         offsets[segment + 1] = end as i128;
     }
     case.keys.truncate(end * case.request.stride);
-    (end / lengths.len() <= ServingPlan::WARP_LEN as usize / 2).then_some(case)
+    (end / lengths.len() <= ServingPlan::MAX_WARP_ROW_LEN as usize / 2).then_some(case)
 }
 
 /// So many segments that each gets a warp first.

@@ -8,7 +8,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::Family;
-use cluster_topk_abi::policy::CLUSTER_SORTS_UP_TO;
+use cluster_topk_abi::policy::MAX_FUSED_SORT_ITEMS;
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, normal, pick, rng};
@@ -178,7 +178,7 @@ fn plans(device: &'static Device) -> Outcome {
         assert_eq!(gpu.order.as_ref().map_or(0, |order| order.workspace_bytes), bytes);
         gpu.order.clone()
     };
-    let k = CLUSTER_SORTS_UP_TO as usize + 64;
+    let k = MAX_FUSED_SORT_ITEMS as usize + 64;
     let few = order(50_000, k).expect("the cluster kernel does not sort so many");
     assert_eq!((few.kernel, few.blocks), ("sort_block_32", 3));
     assert!(few.in_shared_memory);

@@ -9,8 +9,8 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::{Family, Style, Variant};
-use cluster_topk_abi::scrambled;
+use cluster_topk_abi::hash_u32;
+use cluster_topk_abi::plan::{Family, LaunchStyle, Variant};
 use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, keys, normal, of_score, rng};
 use cluster_topk_tests::key::TestKey;
@@ -53,7 +53,9 @@ pub(crate) fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
 
 /// The launch of the grid that tries no filter.
 pub(crate) fn partition() -> Variant {
-    Variant::of(Family::SampledCooperative).find(|variant| variant.style == Style::Partition).unwrap()
+    Variant::for_family(Family::SampledCooperative)
+        .find(|variant| variant.style == LaunchStyle::Partition)
+        .unwrap()
 }
 
 /// The planner may give any call to the filter, or to the partition.
@@ -61,7 +63,7 @@ fn either_form(gpu: &Gpu) {
     let shapes = [(2, 1), (33, 32), (1500, 7), (9000, 9000), (40_001, 1), (40_001, 2048), (40_001, 4096)];
     let shapes = shapes.into_iter().chain([(70_000, 35_000), (70_000, 70_000)]);
     for (seed, (row, k)) in (0..).step_by(4).zip(shapes) {
-        for variant in Variant::of(Family::SampledCooperative) {
+        for variant in Variant::for_family(Family::SampledCooperative) {
             // Even seeds are unsorted, and odd ones sorted.
             for seed in seed..seed + if k <= 4096 { 4 } else { 1 } {
                 let case = plain::<f32>(seed, Shape { segments: 1, row, k });
@@ -105,7 +107,7 @@ fn wrong_guesses(gpu: &Gpu) {
     const LEN: usize = 1 << 16;
     let mut keys = normal(1, LEN);
     for thread in 0..1024 {
-        keys[thread as usize * 64 + (scrambled(thread) >> 26) as usize] += 100.0;
+        keys[thread as usize * 64 + (hash_u32(thread) >> 26) as usize] += 100.0;
     }
     for direction in [Direction::Largest, Direction::Smallest] {
         let case = Case { request: Request { direction, ..Request::single(LEN / 2) }, keys: keys.clone() };
@@ -125,7 +127,7 @@ fn wrong_bounds<K: TestKey>(gpu: &Gpu) {
         let score = |(index, normal): (usize, f32)| normal + if is_sampled(index) { 20.0 } else { 0.0 };
         case.keys = Vec::from_iter(normal(seed, LEN).into_iter().enumerate().map(score).map(of_score));
         case.request.direction = Direction::Largest;
-        let filter = Variant::of(Family::SampledCooperative).next().unwrap();
+        let filter = Variant::for_family(Family::SampledCooperative).next().unwrap();
         run_case(&grid(gpu, [2, 2, 1][seed as usize % 3]).with_variant(filter), &case);
     }
 }

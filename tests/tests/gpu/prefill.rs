@@ -10,7 +10,7 @@ use super::limits::has_room;
 use cluster_topk::plan::Plan;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, PageTable};
-use cluster_topk_abi::plan::{Family, PrefillSize};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize};
 use cluster_topk_abi::policy::PrefillMemory;
 use cluster_topk_tests::generators::{Case, KINDS_OF_PREFILL, Shape, normal};
 use cluster_topk_tests::key::TestKey;
@@ -37,7 +37,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("prefill::starts_below_4_gib", |device| far_starts(device, 40_003));
 }
 
-fn forcing(gpu: &Gpu, size: PrefillSize) -> Gpu {
+fn forcing(gpu: &Gpu, size: PrefillBlockSize) -> Gpu {
     gpu.clone().with_variant(Family::Prefill(size))
 }
 
@@ -48,7 +48,7 @@ fn check<K: TestKey>(gpu: &Gpu, case: &Case<K>) {
 
 fn in_each_size(gpu: &Gpu, seeds: Range<u64>, segments: usize) {
     let shapes = [(800, 170), (2100, 512), (3000, 1500), (9000, 700)];
-    for (nth, (size, (row, k))) in (0..).zip(PrefillSize::ALL.into_iter().zip(shapes)) {
+    for (nth, (size, (row, k))) in (0..).zip(PrefillBlockSize::ALL.into_iter().zip(shapes)) {
         let (gpu, shape) = (&forcing(gpu, size), Shape { segments, row, k });
         for seed in seeds.clone().map(|seed| seed + 1001 * nth) {
             check(gpu, &Case::<f32>::of_prefill(seed, shape));
@@ -63,7 +63,7 @@ fn in_each_size(gpu: &Gpu, seeds: Range<u64>, segments: usize) {
 
 /// Rows that have no whole vector, or a single one, at every distance from a multiple of 16 bytes.
 fn tiny_rows(gpu: &Gpu) {
-    let gpu = &forcing(gpu, PrefillSize::T32);
+    let gpu = &forcing(gpu, PrefillBlockSize::T32);
     for (seed, row) in (0..).zip([1, 2, 3, 5, 7, 9, 15, 17, 31, 33]) {
         let shape = Shape { segments: 8, row, k: row.div_ceil(3) };
         check(gpu, &Case::<f32>::of_prefill(seed, shape));
@@ -78,7 +78,7 @@ fn sorted_rows(gpu: &Gpu) {
         case.keys.sort_by(|one, other| one.order(*other));
         check(gpu, &case);
     }
-    for (seed, size) in (0..).zip(PrefillSize::ALL) {
+    for (seed, size) in (0..).zip(PrefillBlockSize::ALL) {
         of::<f32>(&forcing(gpu, size), seed);
         of::<bf16>(&forcing(gpu, size), seed + 1);
     }
@@ -95,7 +95,7 @@ fn longest_row(gpu: &Gpu) {
         let pitch = row.div_ceil(page_size);
         case.request.index_map.offset = None;
         case.request.index_map.pages = Some(Pages::descending(pitch, pitch, page_size));
-        check(&forcing(gpu, PrefillSize::T256), &case);
+        check(&forcing(gpu, PrefillBlockSize::T256), &case);
     }
 }
 
@@ -115,7 +115,8 @@ fn wrong_numbers(gpu: &Gpu) {
     let rows = Segments::rows(&keys, 5, 4).starts(&starts).ends(&ends);
     let request = max_indices(rows, 1, &mut out).paged(PageTable::rows(&table, 1).row_map(&row_map), 4);
     let request = request.fill_with(-1);
-    let env = Env::gpu(forcing(gpu, PrefillSize::T64)).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+    let env =
+        Env::gpu(forcing(gpu, PrefillBlockSize::T64)).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     assert!(is_prefill(request.plan(&env)));
     request.run(&env).unwrap();
     assert_eq!(stream.clone_dtoh(&out).unwrap(), [42, -1, -1, 81, 80]);
@@ -139,7 +140,7 @@ fn in_a_graph(device: &'static Device) {
     let gpu = device.runner.gpu().clone().with_dependent_launches();
     let copying = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
     let selecting =
-        Env::gpu(forcing(&gpu, PrefillSize::T32)).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+        Env::gpu(forcing(&gpu, PrefillBlockSize::T32)).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     let [mut keys, mut scores] = [(); 2].map(|()| stream.alloc_zeros::<f32>(ROWS * LEN).unwrap());
     let mut out = stream.alloc_zeros::<u32>(ROWS * K).unwrap();
 
@@ -179,7 +180,7 @@ fn far_starts(device: &'static Device, far: usize) -> Outcome {
         stream.memcpy_htod(row, &mut keys.slice_mut(first..first + LEN)).unwrap();
     }
     let starts = stream.clone_htod(&starts.map(|start| start as i32)).unwrap();
-    for size in PrefillSize::ALL {
+    for size in PrefillBlockSize::ALL {
         let mut out = stream.alloc_zeros::<u32>(rows.len() * K).unwrap();
         let gpu = forcing(device.runner.gpu(), size);
         let env = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));

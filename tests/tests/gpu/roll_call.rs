@@ -46,7 +46,7 @@ fn selections() {
     let shapes =
         [(1, 40_001, 7), (2, 40_001, 2048), (1, 70_000, 35_000), (3, 20_000, 5000), (1, 40_001, 300)];
     for (seed, (segments, row, k)) in (0..).zip(shapes) {
-        for variant in Variant::of(Family::SampledCooperative) {
+        for variant in Variant::for_family(Family::SampledCooperative) {
             let mut case = plain::<f32>(seed, Shape { segments, row, k });
             let order = if k <= 2048 { Order::StableSorted } else { Order::Unsorted };
             case.request.requirement = Requirement::of(PAIRS[seed as usize % PAIRS.len()], order);
@@ -88,7 +88,7 @@ fn the_same_ties() {
 fn one_read() {
     const LEN: usize = 1 << 20;
     let stream = stream();
-    let filter = Variant::of(Family::SampledCooperative).next().unwrap();
+    let filter = Variant::for_family(Family::SampledCooperative).next().unwrap();
     let env = Env::gpu(Gpu::on(stream.clone()).unwrap().with_variant(filter));
     let env = env.require((NotGuaranteed, Unspecified, Unsorted));
     let keys = stream.clone_htod(&normal(0, LEN)).unwrap();

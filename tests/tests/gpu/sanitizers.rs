@@ -9,8 +9,8 @@ use super::harness::Tests;
 use super::kernels::divided;
 use cluster_topk::Gpu;
 use cluster_topk::gpu::Forced;
-use cluster_topk_abi::plan::BlockSize::{self, T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::ServingBlockSize::{self, T256, T512, T1024};
 use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Pages, Pair, Requirement, StartsForm};
@@ -47,8 +47,8 @@ fn long_rows_of_servers(device: &'static Device) {
     use Order::{SortedByIndex, Unsorted};
 
     let gpu = device.runner.gpu().clone().with_dependent_launches();
-    let blocks = |size: BlockSize| gpu.clone().with_variant(Family::Serving(size));
-    let dividing = |size: BlockSize| blocks(size).with_variant(divided(Family::Serving(size)));
+    let blocks = |size: ServingBlockSize| gpu.clone().with_variant(Family::Serving(size));
+    let dividing = |size: ServingBlockSize| blocks(size).with_variant(divided(Family::Serving(size)));
     assert_eq!(
         [
             indexer::<f32>(&dividing(T1024), [1, 1 << 20, 2048], Full, SortedByIndex),
@@ -60,7 +60,7 @@ fn long_rows_of_servers(device: &'static Device) {
     if device.has_clusters().is_err() {
         return;
     }
-    let clusters = |size: BlockSize, width: u32| {
+    let clusters = |size: ServingBlockSize, width: u32| {
         let width = Forced::Width(width.min(device.widest_cluster()));
         gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(width)
     };

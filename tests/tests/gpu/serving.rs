@@ -6,7 +6,7 @@ use super::harness::Tests;
 use super::kernels::forcing;
 use super::long_rows;
 use cluster_topk::NanOrder;
-use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
@@ -37,7 +37,7 @@ fn fast_rows(device: &Device, seeds: core::ops::Range<u64>) {
     ]) {
         let Some(gpu) = forcing(device.runner.gpu(), family) else { continue };
         for seed in seeds.clone().map(|seed| first + seed) {
-            let mode = if seed % 4 == 3 { ServingMode::AfterLength } else { ServingMode::Usual };
+            let mode = if seed % 4 == 3 { ServingMode::LoadAfterLength } else { ServingMode::Default };
             let gpu = gpu.clone().with_variant(mode);
             let shape = Shape { segments: 2, row, k };
             run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));

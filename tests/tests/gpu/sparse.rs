@@ -10,7 +10,7 @@ use cluster_topk::gpu::{DeviceMemory, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::BlockSize::T512;
+use cluster_topk_abi::plan::ServingBlockSize::T512;
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::check_sparse_jobs;
 use cluster_topk_tests::generators::{Case, FormKind, Shape};
@@ -77,7 +77,7 @@ pub(crate) fn add(tests: &mut Tests) {
 /// By the compaction, and by the serving kernel with keys that it holds and that it streams.
 fn magnitudes<K: TestKey>(gpu: &Gpu, first: u64) {
     let holding = gpu.clone().with_variant(Family::Serving(T512));
-    let streaming = holding.clone().with_variant(ServingMode::Streams);
+    let streaming = holding.clone().with_variant(ServingMode::ForceStreaming);
     for seed in first..first + 8 {
         let (gpu, row) =
             [(&streaming, 9000), (&holding, 300), (&holding, 300), (gpu, 300)][seed as usize % 4];

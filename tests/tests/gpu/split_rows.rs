@@ -7,9 +7,9 @@ use super::harness::Tests;
 use super::kernels::divided;
 use super::long_rows::of_scores;
 use cluster_topk::Gpu;
-use cluster_topk_abi::plan::BlockSize::T512;
+use cluster_topk_abi::hash_u32;
+use cluster_topk_abi::plan::ServingBlockSize::T512;
 use cluster_topk_abi::plan::{Family, ServingMode};
-use cluster_topk_abi::scrambled;
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Mask, Order};
@@ -31,7 +31,7 @@ fn drawn(hash: u32, count: usize) -> usize {
 }
 
 fn is_sampled(index: usize) -> bool {
-    index / 32 % 32 == drawn(scrambled(!(index as u32 / 1024)), 32)
+    index / 32 % 32 == drawn(hash_u32(!(index as u32 / 1024)), 32)
 }
 
 /// The key of an index, from a standard normal number.
@@ -79,7 +79,7 @@ fn in_trouble(gpu: &Gpu, rounds: Range<u64>) {
         assert!(run_case(gpu, &case).starts_with("serving_divided"));
     }
     for round in rounds {
-        let mode = if round % 3 == 1 { ServingMode::General } else { ServingMode::Usual };
+        let mode = if round % 3 == 1 { ServingMode::GeneralPath } else { ServingMode::Default };
         let gpu = &dividing(gpu, 2).with_variant(mode);
         for (seed, (_, key)) in (round * 101..).zip(TROUBLES) {
             match (seed + round) % 4 {
@@ -100,7 +100,7 @@ fn good_in_first_block(index: usize, normal: f32) -> f32 {
 
 /// No sample prevents that. Here the general path has a mask, keys outside its vectors, or no vectors at all.
 fn in_one_block(device: &Device) {
-    let gpu = &dividing(device.runner.gpu(), 4).with_variant(ServingMode::General);
+    let gpu = &dividing(device.runner.gpu(), 4).with_variant(ServingMode::GeneralPath);
     let shape = Shape { row: 65_539, k: 3000, ..SHAPE };
     for seed in 0..2 {
         let is_edge = |index: usize| index < 4 || index + 4 >= shape.row;

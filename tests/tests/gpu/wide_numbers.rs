@@ -6,8 +6,8 @@ use super::harness::Tests;
 use super::kernels::{divided, forcing};
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, PageTable};
-use cluster_topk_abi::plan::BlockSize::{T256, T512};
-use cluster_topk_abi::plan::{Family, PrefillSize};
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize};
 
 const FAR: i64 = 1 << 32;
 const K: usize = 5;
@@ -33,7 +33,7 @@ fn launches(device: &Device) -> Vec<(Gpu, &'static str)> {
         (&gpu, Family::Serving(T256), "serving_ascending"),
         (&dividing, Family::Serving(T512), "serving"),
         (&gpu, Family::ServingCluster(T256), "serving_cluster"),
-        (&gpu, Family::Prefill(PrefillSize::T64), "prefill"),
+        (&gpu, Family::Prefill(PrefillBlockSize::T64), "prefill"),
     ];
     all.into_iter().filter_map(|(gpu, family, kernel)| Some((forcing(gpu, family)?, kernel))).collect()
 }

@@ -13,7 +13,7 @@ use cluster_topk::plan::Backend;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
 use cluster_topk::{BufferName, Error, Gpu};
-use cluster_topk_abi::plan::{BlockSize, Family};
+use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_abi::policy::BlockMemory;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
@@ -78,7 +78,7 @@ fn baseline_needs_none(device: &'static Device) {
     // A workspace may allow faster kernels, which `workspace_bytes` then asks for.
     let needed = |plan: Result<Plan, Error>| of_gpu(&plan.expect("it is served")).workspace_bytes;
     assert_eq!(needed(max_indices(&narrow, 7000, &mut best).plan(&env)), 0);
-    let most = BlockMemory::of(8, 512, 32).sorted_capacity() as usize;
+    let most = BlockMemory::new(8, 512, 32).sorted_capacity() as usize;
     assert_eq!(needed(max_indices(&keys, most, &mut best).plan(&env)), 0);
     assert!(max_indices(&keys, most + 1, &mut best).workspace_bytes(&env).expect("it is served") > 0);
 
@@ -163,7 +163,7 @@ fn workspace(device: &'static Device) {
     b.untouched();
 
     // Where none is needed, none is looked at. No block of the serving kernel needs any.
-    let blocks = Env::gpu(device.runner.gpu().clone().with_variant(Family::Serving(BlockSize::T256)));
+    let blocks = Env::gpu(device.runner.gpu().clone().with_variant(Family::Serving(ServingBlockSize::T256)));
     let unsorted = blocks.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted));
     for keys in [&long, &b.keys] {
         let request = max_indices(keys, 4, &mut b.indices_out);

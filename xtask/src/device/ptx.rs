@@ -30,7 +30,7 @@ pub(crate) fn launch_bounds(kernel: &Kernel) -> String {
     // Most loops of the serving and the prefill kernel have one to four turns. Unrolled, it takes longer to
     // get into them than through them.
     let rolled = if kernel.is_serving || kernel.is_prefill { ".pragma \"nounroll\";\n" } else { "" };
-    format!(".maxntid {}, 1, 1\n.minnctapersm {}\n{rolled}", kernel.max_threads, kernel.min_blocks)
+    format!(".maxntid {}, 1, 1\n.minnctapersm {}\n{rolled}", kernel.max_threads, kernel.min_blocks_per_sm)
 }
 
 impl<'a> Ptx<'a> {

@@ -1,88 +1,103 @@
 //! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
 
 use crate::params::LaunchParams;
-use crate::plan::cost::{BlockWork, Load, Model, Outline, Rows, Work};
-use crate::plan::demand::Demand;
+use crate::plan::cost::{BlockWork, CostBound, LaunchWork, Model, SmLoad, UniformRows};
 use crate::plan::device::DeviceLimits;
-use crate::plan::launch::{Launch, LaunchShape};
+use crate::plan::launch::{LaunchShape, SelectionLaunch};
 use crate::plan::planner::Planner;
+use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
-use crate::policy::{ClusterFilter, ClusterLists};
+use crate::policy::{ClusterLists, SampledClusterPolicy};
 
 /// The blocks that the registers of a multiprocessor allow.
-const RESIDENT_BLOCKS: u32 = 2;
+const MAX_BLOCKS_PER_SM: u32 = 2;
 
 /// With clusters of `width` blocks. None if a block cannot sort so many items, or if its shared memory is too
 /// small.
-pub(super) fn launch(width: u32, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(width: u32, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
     let limits = &planner.limits;
-    if width > planner.gathering_width(demand)? || demand.sorted() > ClusterFilter::SORTS_UP_TO {
+    if width > planner.max_gather_width(demand)?
+        || demand.max_sorted_items() > SampledClusterPolicy::MAX_SORTED_ITEMS
+    {
         return None;
     }
-    let k = demand.items();
-    let len = demand.usual_len().max(k);
-    let candidates = ClusterFilter::row_len(demand.key_width, k, len, width);
-    let lists = ClusterLists::of_filter(ClusterFilter::of(demand.key_width), width, candidates, k);
+    let k = demand.max_items();
+    let len = demand.typical_len().max(k);
+    let candidate_capacity = SampledClusterPolicy::candidates_per_block(demand.key_width, k, len, width);
+    let lists = ClusterLists::for_policy(
+        SampledClusterPolicy::for_key_width(demand.key_width),
+        width,
+        candidate_capacity,
+        k,
+    );
     if lists.bytes > limits.smem_per_block_optin_bytes {
         return None;
     }
 
     let kernel = kernel_for!(demand.key_width, "sampled_cluster");
     let shape = LaunchShape {
-        blocks: demand.blocks(width)?,
-        threads: ClusterFilter::THREADS,
+        blocks: demand.grid_blocks(width)?,
+        threads: SampledClusterPolicy::THREADS,
         shared_bytes: lists.bytes,
         cluster_width: width,
     };
     let params = LaunchParams {
         members: width,
-        candidates,
-        listed: k,
-        selecting_bytes: lists.headers,
+        candidate_capacity,
+        list_capacity: k,
+        selection_smem_bytes: lists.headers,
         ..LaunchParams::NONE
     };
-    Some(Launch::of(Family::SampledCluster, kernel, shape, params, len.div_ceil(width)))
+    Some(SelectionLaunch::new(Family::SampledCluster, kernel, shape, params, len.div_ceil(width)))
 }
 
 /// The first block of a cluster selects from the candidates of all.
-pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+pub(super) fn work(
+    launch: &SelectionLaunch,
+    rows: UniformRows,
+    demand: &Problem,
+    limits: &DeviceLimits,
+) -> LaunchWork {
     let LaunchShape { threads, cluster_width: width, shared_bytes, .. } = launch.shape;
     let block = BlockWork {
         threads: threads.into(),
-        neighbours: (width - 1).into(),
-        peers: (width - 1).into(),
+        cluster_neighbors: (width - 1).into(),
+        row_peers: (width - 1).into(),
         keys: rows.len.div_ceil(width).into(),
-        candidates: ClusterFilter::row_len(demand.key_width, rows.items, rows.len, 1).min(rows.len).into(),
+        candidates: SampledClusterPolicy::candidates_per_block(demand.key_width, rows.items, rows.len, 1)
+            .min(rows.len)
+            .into(),
         items: rows.items.into(),
-        sorted: demand.sorted().min(rows.items).into(),
+        sorted_items: demand.max_sorted_items().min(rows.items).into(),
         ..BlockWork::default()
     };
-    let load = Load::of(rows.count, width, limits.resident_blocks(RESIDENT_BLOCKS, shared_bytes), limits);
-    Work::of(Model::SampledCluster, (block, load), rows, demand, limits)
+    let load =
+        SmLoad::new(rows.count, width, limits.resident_blocks(MAX_BLOCKS_PER_SM, shared_bytes), limits);
+    LaunchWork::new(Model::SampledCluster, (block, load), rows, demand, limits)
 }
 
-pub(super) const fn outline(width: u32, rows: Rows) -> Outline {
-    Outline {
-        models: [Some(Model::SampledCluster), None, None, None, None],
-        threads: ClusterFilter::THREADS,
-        width,
-        most_resident: RESIDENT_BLOCKS,
-        fewest_peers: width - 1,
-        fewest_keys: rows.len / width,
-        fewest_items: rows.items,
-        most_in_flight: 16,
+pub(super) const fn cost_bound(cluster_width: u32, rows: UniformRows) -> CostBound {
+    CostBound {
+        possible_models: [Some(Model::SampledCluster), None, None, None, None],
+        threads: SampledClusterPolicy::THREADS,
+        cluster_width,
+        max_blocks_per_sm: MAX_BLOCKS_PER_SM,
+        min_peers: cluster_width - 1,
+        min_keys: rows.len / cluster_width,
+        min_items: rows.items,
+        max_bytes_in_flight: 16,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::family::sampled_grid::tests::demand;
+    use crate::plan::family::sampled_grid::tests::problem;
 
     #[test]
     fn k_is_limited_by_the_policy_and_by_the_sort() {
         let is_planned = |k, sorts| {
-            Family::SampledCluster.launch(&Planner::H200, &demand(64, 1 << 17, k, sorts)).is_some()
+            Family::SampledCluster.launch_if_forced(&Planner::H200, &problem(64, 1 << 17, k, sorts)).is_some()
         };
         assert_eq!([4096, 4097].map(|k| is_planned(k, false)), [true, false]);
         assert_eq!([2048, 2049].map(|k| is_planned(k, true)), [true, false]);

@@ -1,27 +1,38 @@
 //! A thread block for each segment, which selects by sorting all its keys.
 
-use crate::plan::cost::{BlockWork, Model, Rows, Work};
-use crate::plan::demand::Demand;
+use crate::plan::cost::{BlockWork, LaunchWork, Model, UniformRows};
 use crate::plan::device::DeviceLimits;
-use crate::plan::launch::Launch;
+use crate::plan::launch::SelectionLaunch;
 use crate::plan::planner::Planner;
+use crate::plan::problem::Problem;
 use crate::plan::sort;
 use crate::plan::variant::Family;
 
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    demand.blocks(1)?;
-    let (shape, capacity) = sort::block_for_each_segment(demand, &planner.limits, demand.len())?;
+pub(super) fn launch(planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
+    demand.grid_blocks(1)?;
+    let (shape, capacity) = sort::block_per_segment_shape(demand, &planner.limits, demand.max_len())?;
     let kernel = kernel_for!(demand.key_width, "sort_block", "_segment");
-    Some(Launch::of(Family::Sort, kernel, shape, sort::params(shape, capacity), capacity))
+    Some(SelectionLaunch::new(Family::Sort, kernel, shape, sort::params(shape, capacity), capacity))
 }
 
-pub(super) fn work(launch: &Launch, rows: Rows, demand: &Demand, limits: &DeviceLimits) -> Work {
+pub(super) fn work(
+    launch: &SelectionLaunch,
+    rows: UniformRows,
+    demand: &Problem,
+    limits: &DeviceLimits,
+) -> LaunchWork {
     let block = BlockWork {
         threads: launch.shape.threads.into(),
-        slots: launch.block_keys.into(),
+        key_slots: launch.key_capacity.into(),
         keys: rows.len.into(),
         items: rows.items.into(),
         ..BlockWork::default()
     };
-    Work::of(Model::SegmentSort, (block, sort::load(launch.shape, rows.count, limits)), rows, demand, limits)
+    LaunchWork::new(
+        Model::SegmentSort,
+        (block, sort::sm_load(launch.shape, rows.count, limits)),
+        rows,
+        demand,
+        limits,
+    )
 }

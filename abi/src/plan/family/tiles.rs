@@ -1,14 +1,14 @@
 //! The table of tiles, `with_tiles!`, as the planner reads it.
 
-use crate::plan::cost::{BlockWork, Load, Rows};
-use crate::plan::demand::Demand;
+use crate::plan::cost::{BlockWork, SmLoad, UniformRows};
 use crate::plan::device::DeviceLimits;
-use crate::plan::launch::{KernelName, Launch};
+use crate::plan::launch::{KernelName, SelectionLaunch};
+use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
 
 /// A line of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tile {
+pub struct TileSpec {
     /// Whose it is.
     pub family: Family,
     /// The keys that a thread holds.
@@ -26,7 +26,7 @@ pub(super) struct TileKernel {
     has_options: bool,
     pub(super) name: KernelName,
     /// How many of its blocks the registers of a multiprocessor allow.
-    resident_blocks: u32,
+    max_blocks_per_sm: u32,
 }
 
 /// The kernel of a module that has a `suffix`.
@@ -36,7 +36,7 @@ macro_rules! tile_kernel {
             key_bits: $bits,
             has_options: $has_options,
             name: KernelName { module: $module, entry: concat!($module, $suffix) },
-            resident_blocks: $blocks,
+            max_blocks_per_sm: $blocks,
         }
     };
 }
@@ -49,7 +49,7 @@ macro_rules! tiles {
         $(| options: $($option_bits:literal => $option_blocks:literal),+)?;
     )*]) => {
         /// All tiles.
-        pub const TILES: &[Tile] = &[$(Tile {
+        pub const TILES: &[TileSpec] = &[$(TileSpec {
             family: Family::$family,
             keys_per_thread: $keys,
             threads: $threads,
@@ -76,9 +76,9 @@ const _: () = {
 };
 
 /// The keys of the largest tile, which is the last.
-pub(super) const LARGEST: u32 = TILES[TILES.len() - 1].capacity();
+pub(super) const MAX_TILE_KEYS: u32 = TILES[TILES.len() - 1].capacity();
 
-impl Tile {
+impl TileSpec {
     /// The most keys that it holds.
     #[must_use]
     pub const fn capacity(self) -> u32 {
@@ -86,7 +86,11 @@ impl Tile {
     }
 
     /// The smallest tile of a family that holds `keys` keys of a demand, with its kernel.
-    pub(super) fn smallest(family: Family, demand: &Demand, keys: u64) -> Option<(Self, TileKernel)> {
+    pub(super) fn smallest_fitting(
+        family: Family,
+        demand: &Problem,
+        keys: u64,
+    ) -> Option<(Self, TileKernel)> {
         for tile in TILES {
             if tile.family == family
                 && keys <= tile.capacity().into()
@@ -100,28 +104,29 @@ impl Tile {
 
     /// What the blocks of a launch do that holds rows in tiles.
     pub(super) fn work(
-        launch: &Launch,
-        rows: Rows,
-        demand: &Demand,
+        launch: &SelectionLaunch,
+        rows: UniformRows,
+        demand: &Problem,
         limits: &DeviceLimits,
-    ) -> (BlockWork, Load) {
-        let Launch { family, shape, block_keys, .. } = *launch;
-        let (tile, kernel) = Self::smallest(family, demand, block_keys.into()).expect("the launch has it");
+    ) -> (BlockWork, SmLoad) {
+        let SelectionLaunch { family, shape, key_capacity: block_keys, .. } = *launch;
+        let (tile, kernel) =
+            Self::smallest_fitting(family, demand, block_keys.into()).expect("the launch has it");
         let rows_of_block = shape.threads / tile.threads;
         let items = f64::from(rows_of_block * rows.items);
         let block = BlockWork {
             threads: shape.threads.into(),
-            slots: (rows_of_block * block_keys).into(),
+            key_slots: (rows_of_block * block_keys).into(),
             keys: (rows_of_block * rows.len).into(),
             items,
-            sorted: if demand.sorts || demand.by_index { items } else { 0.0 },
+            sorted_items: if demand.is_sorted || demand.is_sorted_by_index { items } else { 0.0 },
             ..BlockWork::default()
         };
-        let resident = limits.resident_blocks(kernel.resident_blocks, shape.shared_bytes);
-        (block, Load::of(rows.count.div_ceil(rows_of_block.into()), 1, resident, limits))
+        let resident = limits.resident_blocks(kernel.max_blocks_per_sm, shape.shared_bytes);
+        (block, SmLoad::new(rows.count.div_ceil(rows_of_block.into()), 1, resident, limits))
     }
 
-    fn kernel(&self, demand: &Demand) -> Option<TileKernel> {
+    fn kernel(&self, demand: &Problem) -> Option<TileKernel> {
         let key_bits = demand.key_width.bits();
         let mut kernels = self.kernels.iter().copied();
         kernels.find(|kernel| kernel.key_bits == key_bits && kernel.has_options == demand.has_options)

@@ -1,6 +1,6 @@
 //! The families, and what is known of each without a call.
 
-use super::Style;
+use super::LaunchStyle;
 use crate::selector::Backend;
 
 /// The widths that cluster radix tries, widest first.
@@ -8,7 +8,7 @@ pub const CLUSTER_WIDTHS: [u32; 5] = [16, 8, 4, 2, 1];
 
 /// The threads of a block of the serving kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum BlockSize {
+pub enum ServingBlockSize {
     /// 256 threads.
     T256,
     /// 512 threads.
@@ -17,7 +17,7 @@ pub enum BlockSize {
     T1024,
 }
 
-impl BlockSize {
+impl ServingBlockSize {
     /// Their number.
     pub const fn threads(self) -> u32 {
         match self {
@@ -30,7 +30,7 @@ impl BlockSize {
 
 /// The threads of a block of the prefill kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum PrefillSize {
+pub enum PrefillBlockSize {
     /// 32 threads.
     T32,
     /// 64 threads.
@@ -43,7 +43,7 @@ pub enum PrefillSize {
 
 /// What a family is called.
 #[derive(Clone, Copy, Debug)]
-pub struct FamilyWords {
+pub struct FamilyDescription {
     /// Its name in measurements and in saved tables.
     pub name: &'static str,
     /// The backend that a plan reports.
@@ -74,11 +74,11 @@ pub enum Family {
     /// A cluster selects by radix passes. It takes any k.
     ClusterRadix,
     /// The serving kernel, with blocks of this size and no clusters.
-    Serving(BlockSize),
+    Serving(ServingBlockSize),
     /// The serving kernel, with a cluster of such blocks for each segment.
-    ServingCluster(BlockSize),
+    ServingCluster(ServingBlockSize),
     /// The prefill kernel, with a block of this size for each segment.
-    Prefill(PrefillSize),
+    Prefill(PrefillBlockSize),
 }
 
 impl Family {
@@ -93,16 +93,16 @@ impl Family {
         Self::SampledCluster,
         Self::SampledCooperative,
         Self::ClusterRadix,
-        Self::Serving(BlockSize::T256),
-        Self::Serving(BlockSize::T512),
-        Self::Serving(BlockSize::T1024),
-        Self::ServingCluster(BlockSize::T256),
-        Self::ServingCluster(BlockSize::T512),
-        Self::ServingCluster(BlockSize::T1024),
-        Self::Prefill(PrefillSize::T32),
-        Self::Prefill(PrefillSize::T64),
-        Self::Prefill(PrefillSize::T128),
-        Self::Prefill(PrefillSize::T256),
+        Self::Serving(ServingBlockSize::T256),
+        Self::Serving(ServingBlockSize::T512),
+        Self::Serving(ServingBlockSize::T1024),
+        Self::ServingCluster(ServingBlockSize::T256),
+        Self::ServingCluster(ServingBlockSize::T512),
+        Self::ServingCluster(ServingBlockSize::T1024),
+        Self::Prefill(PrefillBlockSize::T32),
+        Self::Prefill(PrefillBlockSize::T64),
+        Self::Prefill(PrefillBlockSize::T128),
+        Self::Prefill(PrefillBlockSize::T256),
     ];
 
     /// Whether it launches the serving kernel.
@@ -140,18 +140,20 @@ impl Family {
     }
 
     /// The styles of each width.
-    pub(super) const fn styles(self) -> &'static [Style] {
+    pub(super) const fn styles(self) -> &'static [LaunchStyle] {
         match self {
-            Self::ClusterRadix => &[Style::Usual, Style::Half],
-            Self::SampledCooperative => &[Style::Usual, Style::Partition],
-            Self::Serving(BlockSize::T512) => &[Style::Usual, Style::Late, Style::Divided],
-            Self::Serving(BlockSize::T1024) => &[Style::Usual, Style::Divided],
-            _ => &[Style::Usual],
+            Self::ClusterRadix => &[LaunchStyle::Default, LaunchStyle::HalfSharedMemory],
+            Self::SampledCooperative => &[LaunchStyle::Default, LaunchStyle::Partition],
+            Self::Serving(ServingBlockSize::T512) => {
+                &[LaunchStyle::Default, LaunchStyle::LateLoads, LaunchStyle::Divided]
+            }
+            Self::Serving(ServingBlockSize::T1024) => &[LaunchStyle::Default, LaunchStyle::Divided],
+            _ => &[LaunchStyle::Default],
         }
     }
 
     /// What it is called.
-    pub const fn words(self) -> FamilyWords {
+    pub const fn description(self) -> FamilyDescription {
         let worker = match (self, self.backend()) {
             (Self::Network, _) => "a sorting network for several rows in a warp",
             (Self::Subwarp, _) => "a part of a warp per row",
@@ -160,7 +162,7 @@ impl Family {
             (_, Backend::Cluster) => "a cluster of thread blocks per row",
             (_, Backend::Grid) => "a group of thread blocks per row",
         };
-        FamilyWords { name: self.name(), backend: self.backend(), worker }
+        FamilyDescription { name: self.name(), backend: self.backend(), worker }
     }
 
     /// Saved tables hold these names, so they must not change.
@@ -175,16 +177,16 @@ impl Family {
             Self::SampledCluster => "sampled-cluster",
             Self::SampledCooperative => "sampled-cooperative",
             Self::ClusterRadix => "cluster-radix",
-            Self::Serving(BlockSize::T256) => "serving-t256",
-            Self::Serving(BlockSize::T512) => "serving-t512",
-            Self::Serving(BlockSize::T1024) => "serving-t1024",
-            Self::ServingCluster(BlockSize::T256) => "serving-cluster-t256",
-            Self::ServingCluster(BlockSize::T512) => "serving-cluster-t512",
-            Self::ServingCluster(BlockSize::T1024) => "serving-cluster-t1024",
-            Self::Prefill(PrefillSize::T32) => "prefill-t32",
-            Self::Prefill(PrefillSize::T64) => "prefill-t64",
-            Self::Prefill(PrefillSize::T128) => "prefill-t128",
-            Self::Prefill(PrefillSize::T256) => "prefill-t256",
+            Self::Serving(ServingBlockSize::T256) => "serving-t256",
+            Self::Serving(ServingBlockSize::T512) => "serving-t512",
+            Self::Serving(ServingBlockSize::T1024) => "serving-t1024",
+            Self::ServingCluster(ServingBlockSize::T256) => "serving-cluster-t256",
+            Self::ServingCluster(ServingBlockSize::T512) => "serving-cluster-t512",
+            Self::ServingCluster(ServingBlockSize::T1024) => "serving-cluster-t1024",
+            Self::Prefill(PrefillBlockSize::T32) => "prefill-t32",
+            Self::Prefill(PrefillBlockSize::T64) => "prefill-t64",
+            Self::Prefill(PrefillBlockSize::T128) => "prefill-t128",
+            Self::Prefill(PrefillBlockSize::T256) => "prefill-t256",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 mod family;
 
-pub use family::{BlockSize, CLUSTER_WIDTHS, Family, FamilyWords, PrefillSize};
+pub use family::{CLUSTER_WIDTHS, Family, FamilyDescription, PrefillBlockSize, ServingBlockSize};
 
 use crate::selector::Backend;
 use core::fmt::{self, Write};
@@ -16,22 +16,22 @@ pub struct Variant {
     /// The blocks of a cluster; 1 without clusters.
     pub width: u32,
     /// How it differs from the usual launch of that width.
-    pub style: Style,
-    /// Whether the call has options, and [launches around](super::Around) a plain kernel serve them. Its
+    pub style: LaunchStyle,
+    /// Whether the call has options, and [launches around](super::AuxiliaryLaunches) a plain kernel serve them. Its
     /// name then ends in `-around`.
-    pub options_in_other_launches: bool,
+    pub uses_auxiliary_launches: bool,
 }
 
 /// Which of a family's launches of one width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Style {
+pub enum LaunchStyle {
     /// The one that every family has.
-    Usual,
+    Default,
     /// Cluster radix with half of a multiprocessor's shared memory, so that two blocks share one.
-    Half,
+    HalfSharedMemory,
     /// The serving kernel loads no key before it knows the length of the row. Its estimate is that of the
     /// usual style, so only a tuner chooses it.
-    Late,
+    LateLoads,
     /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
     Divided,
     /// The grid's blocks partition each segment at once, without trying a filter.
@@ -39,13 +39,17 @@ pub enum Style {
 }
 
 /// How many variants there are for a call without options.
-const PLAIN: usize = 44;
+const PLAIN_VARIANT_COUNT: usize = 44;
 
 /// Those, and then the same with their options in other launches.
-const ALL: [Variant; 2 * PLAIN] = {
-    let unset =
-        Variant { family: Family::Network, width: 0, style: Style::Usual, options_in_other_launches: false };
-    let (mut all, mut count, mut families) = ([unset; 2 * PLAIN], 0, Family::ALL);
+const ALL: [Variant; 2 * PLAIN_VARIANT_COUNT] = {
+    let unset = Variant {
+        family: Family::Network,
+        width: 0,
+        style: LaunchStyle::Default,
+        uses_auxiliary_launches: false,
+    };
+    let (mut all, mut count, mut families) = ([unset; 2 * PLAIN_VARIANT_COUNT], 0, Family::ALL);
     while let &[family, ref further @ ..] = families {
         let (widths, styles) = (family.widths(), family.styles());
         let mut nth = 0;
@@ -56,12 +60,12 @@ const ALL: [Variant; 2 * PLAIN] = {
                 style: styles[nth % styles.len()],
                 ..unset
             };
-            all[PLAIN + count] = Variant { options_in_other_launches: true, ..all[count] };
+            all[PLAIN_VARIANT_COUNT + count] = Variant { uses_auxiliary_launches: true, ..all[count] };
             (count, nth) = (count + 1, nth + 1);
         }
         families = further;
     }
-    assert!(count == PLAIN, "`PLAIN` must be the number of variants");
+    assert!(count == PLAIN_VARIANT_COUNT, "`PLAIN` must be the number of variants");
     all
 };
 
@@ -76,48 +80,48 @@ impl Variant {
     }
 
     /// The one that is printed as `name`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         /// What is left of a name, if it begins with all that has been written.
-        struct Rest<'a>(&'a str);
-        impl Write for Rest<'_> {
+        struct PrefixMatcher<'a>(&'a str);
+        impl Write for PrefixMatcher<'_> {
             fn write_str(&mut self, part: &str) -> fmt::Result {
                 self.0 = self.0.strip_prefix(part).ok_or(fmt::Error)?;
                 Ok(())
             }
         }
         Self::all().find(|variant| {
-            let mut rest = Rest(name);
+            let mut rest = PrefixMatcher(name);
             write!(rest, "{variant}").is_ok() && rest.0.is_empty()
         })
     }
 
     /// Those of a family whose kernel serves all options.
-    pub fn of(family: Family) -> impl Iterator<Item = Self> {
-        Self::all().take(PLAIN).filter(move |variant| variant.family == family)
+    pub fn for_family(family: Family) -> impl Iterator<Item = Self> {
+        Self::all().take(PLAIN_VARIANT_COUNT).filter(move |variant| variant.family == family)
     }
 
     /// Whether this family chooses among it if it is forced. A test that forces one gets an undivided launch
     /// in the mode that it has set, whatever the rows.
-    pub(super) fn is_forced_by(self, family: Family) -> bool {
-        self.family == family && !matches!(self.style, Style::Divided | Style::Late)
+    pub(super) fn is_eligible_when_forcing(self, family: Family) -> bool {
+        self.family == family && !matches!(self.style, LaunchStyle::Divided | LaunchStyle::LateLoads)
     }
 }
 
 impl fmt::Display for Variant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.family.words().name)?;
+        f.write_str(self.family.description().name)?;
         if self.family.backend() == Backend::Cluster {
             write!(f, "-w{}", self.width)?;
         }
         let style = match self.style {
-            Style::Usual => "",
-            Style::Half => "-half",
-            Style::Late => "-late",
-            Style::Divided => "-divided",
-            Style::Partition => "-partition",
+            LaunchStyle::Default => "",
+            LaunchStyle::HalfSharedMemory => "-half",
+            LaunchStyle::LateLoads => "-late",
+            LaunchStyle::Divided => "-divided",
+            LaunchStyle::Partition => "-partition",
         };
         f.write_str(style)?;
-        if self.options_in_other_launches {
+        if self.uses_auxiliary_launches {
             f.write_str("-around")?;
         }
         Ok(())
@@ -132,11 +136,11 @@ mod tests {
 
     #[test]
     fn only_a_whole_name_finds_a_variant() {
-        assert!(Variant::all().all(|variant| Variant::named(&variant.to_string()) == Some(variant)));
+        assert!(Variant::all().all(|variant| Variant::from_name(&variant.to_string()) == Some(variant)));
         for name in
             ["", "cluster-radix", "cluster-radix-w", "warp-", "warp-around-around", "serving-t256-divided"]
         {
-            assert_eq!(Variant::named(name), None, "{name}");
+            assert_eq!(Variant::from_name(name), None, "{name}");
         }
     }
 }

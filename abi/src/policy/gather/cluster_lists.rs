@@ -1,7 +1,7 @@
 //! The shared memory in which the blocks of a cluster bring their candidates together.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
-use crate::policy::ClusterFilter;
+use crate::policy::SampledClusterPolicy;
 
 /// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for
 /// each.
@@ -24,15 +24,15 @@ impl ClusterLists {
     /// `rows` rows of `row_len` candidates, up to `selected` of which are selected.
     #[must_use]
     #[inline(always)]
-    pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
-        let ClusterFilter { threads, word_bytes } = filter;
-        let selection = ClusterFilter::selection_memory(threads, word_bytes, selected);
-        Self::at(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
+    pub const fn for_policy(filter: SampledClusterPolicy, rows: u32, row_len: u32, selected: u32) -> Self {
+        let SampledClusterPolicy { threads, word_bytes } = filter;
+        let selection = SampledClusterPolicy::selection_memory(threads, word_bytes, selected);
+        Self::at_offset(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
     }
 
     /// `rows` rows of `row_len` candidates from byte `headers` on, a multiple of 16.
     #[inline(always)]
-    pub const fn at(headers: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
+    pub const fn at_offset(headers: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
         let candidates = headers + 8 * Self::HEADER_WORDS * MAX_CLUSTER_WIDTH;
         let indices = candidates + 8 * rows * row_len;
         let bytes = indices + if word_bytes > 4 { 4 * rows * row_len } else { 0 };
@@ -48,11 +48,11 @@ mod tests {
     #[test]
     fn areas_are_aligned_and_apart() {
         for width in KeyWidth::ALL {
-            let filter = ClusterFilter::of(width);
+            let filter = SampledClusterPolicy::for_key_width(width);
             for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
                 let row_len = 2 * selected;
                 let ClusterLists { headers, candidates, indices, bytes } =
-                    ClusterLists::of_filter(filter, rows, row_len, selected);
+                    ClusterLists::for_policy(filter, rows, row_len, selected);
                 assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));
                 assert!(headers >= 8192);
                 assert!(candidates >= headers + 8 * ClusterLists::HEADER_WORDS * 16);

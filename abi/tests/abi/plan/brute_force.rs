@@ -5,8 +5,8 @@ use super::device::Device;
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
-use cluster_topk_abi::plan::{Demand, Loads, WidthReason};
-use cluster_topk_abi::policy::{ClusterPolicy, OrderMemory, Streaming};
+use cluster_topk_abi::plan::{LoadMethod, Problem, WidthReason};
+use cluster_topk_abi::policy::{BucketSortLayout, ClusterPolicy, Streaming};
 
 /// The most chunks that a rank owns of any segment of up to `chunks` chunks, looked at one by one; where they
 /// are very many, those in the middle, which are neither the most nor few enough to leave ranks without any,
@@ -30,7 +30,11 @@ pub(crate) struct Expected {
     pub(crate) reason: WidthReason,
 }
 
-pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Option<Vec<Expected>> {
+pub(crate) fn brute_force(
+    device: &Device,
+    policy: &ClusterPolicy,
+    demand: &Problem,
+) -> Option<Vec<Expected>> {
     let geometry = TileGeometry::of(policy, demand.key_width, 0);
     let bytes = |stages: u64| geometry.bytes_for_stages(stages) + u64::from(order_bytes(policy, demand));
     let limits = device.limits();
@@ -41,7 +45,7 @@ pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Dema
     let (line, chunk) = (u128::from(policy.load_align_bytes), u128::from(policy.chunk_bytes));
     let of_segment = u128::from(demand.max_segment_size) * key_bytes;
     let in_lines = (of_segment / line * line).div_ceil(chunk);
-    let chunks = if demand.loads == Loads::Bulk { in_lines } else { of_segment.div_ceil(chunk) };
+    let chunks = if demand.load_method == LoadMethod::Bulk { in_lines } else { of_segment.div_ceil(chunk) };
     let min_chunks = u128::from(policy.min_chunks_per_block);
 
     let active = |width, stages| device.active(policy.threads_per_block, width, bytes(stages));
@@ -97,14 +101,14 @@ pub(crate) const MANY: u128 = 1000;
 const LARGE: u128 = 2000;
 
 /// Whether the search is that for large k: never in a plan of a single block for a short segment.
-fn large_k(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64) -> bool {
-    let bulk = demand.loads == Loads::Bulk && policy.streaming != Streaming::Never;
+fn large_k(policy: &ClusterPolicy, demand: &Problem, width: u32, stages: u64) -> bool {
+    let bulk = demand.load_method == LoadMethod::Bulk && policy.streaming != Streaming::Never;
     bulk && passes(policy, demand, width, stages) == LARGE
 }
 
 /// How often keys without a stage are looked at: once if a sample bounds what is wanted, otherwise more
 /// often, and [`MANY`] times if what is wanted fits no list.
-pub(crate) fn passes(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64) -> u128 {
+pub(crate) fn passes(policy: &ClusterPolicy, demand: &Problem, width: u32, stages: u64) -> u128 {
     // Groups of two vectors, or of one of keys that are narrower than four bytes.
     let bytes = u128::from(demand.key_width.bytes());
     let group = if bytes < 4 { 16 / bytes } else { 32 / bytes };
@@ -134,26 +138,26 @@ pub(crate) fn passes(policy: &ClusterPolicy, demand: &Demand, width: u32, stages
 }
 
 /// Whether chunks may pass through the stages.
-fn may_stream(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64, share: u128) -> bool {
+fn may_stream(policy: &ClusterPolicy, demand: &Problem, width: u32, stages: u64, share: u128) -> bool {
     let wanted = match policy.streaming {
         Streaming::Estimated => passes(policy, demand, width, stages) != 1,
         Streaming::Always => true,
         Streaming::Never => false,
     };
-    wanted && demand.loads == Loads::Bulk && share > stages.into()
+    wanted && demand.load_method == LoadMethod::Bulk && share > stages.into()
 }
 
 /// What the leader sorts in: eight bytes for each item, twelve where keys have 64 bits, and as many buckets
 /// as items or more; for the next power of two of items that it can sort.
-pub(crate) fn order_bytes(policy: &ClusterPolicy, demand: &Demand) -> u32 {
+pub(crate) fn order_bytes(policy: &ClusterPolicy, demand: &Problem) -> u32 {
     let items = demand.max_k.min(demand.max_segment_size) as u32;
-    if !demand.sorts {
+    if !demand.is_sorted {
         return 0;
     }
     let items = (0..32).map(|bit| 1 << bit).find(|&power| power >= items).expect("there are few");
     let items = items.min(policy.order().capacity());
     let word = if demand.key_width == KeyWidth::W64 { 8 } else { 4 };
-    let bytes = OrderMemory::of(policy.order(), word, items).bytes;
+    let bytes = BucketSortLayout::new(policy.order(), word, items).bytes;
     assert!(bytes >= (8 + if word == 8 { 4 } else { 0 }) * items + 4 * policy.order().buckets(items));
     bytes.next_multiple_of(16)
 }

@@ -9,8 +9,8 @@ use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
 use cluster_topk_abi::plan::{
-    CallFlags, ClusterPlan, Demand, DeviceLimits, Family, Loads, NoPlan, Planner, Waves, WidthReason,
-    plan_cluster,
+    CallFlags, DeviceLimits, Family, LoadMethod, PlanError, Planner, Problem, RadixPlan, Waves, WidthReason,
+    plan_cluster_radix,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, Streaming};
 use cluster_topk_abi::selector::BackendOverride;
@@ -21,9 +21,9 @@ const LONGEST: u64 = (1 << 31) - 1;
 const SORTED: CallFlags = CallFlags::SORTED;
 const ANY_ORDER: CallFlags = CallFlags::empty();
 
-fn plan(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> {
+fn plan(device: &Device, policy: &ClusterPolicy, demand: &Problem) -> Result<RadixPlan, PlanError> {
     let mut asked = Vec::new();
-    let plan = plan_cluster(policy, demand, &device.limits(), |shape| {
+    let plan = plan_cluster_radix(policy, demand, &device.limits(), |shape| {
         asked.push(shape);
         let ClusterShape { cluster_width, dynamic_smem_bytes } = shape;
         assert!(dynamic_smem_bytes <= device.limits().smem_per_block_optin_bytes);
@@ -35,7 +35,7 @@ fn plan(device: &Device, policy: &ClusterPolicy, demand: &Demand) -> Result<Clus
 }
 
 #[track_caller]
-fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Demand) {
+fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Problem) {
     assert_eq!(policy.validate(), Ok(()));
     let context = || format!("{} {demand:?} {policy:?}", device.name);
     let (plan, expected) = (plan(device, policy, demand), brute_force(device, policy, demand));
@@ -47,10 +47,11 @@ fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Demand) {
         }
     };
     let is_planned = |one: &&Expected| {
-        (one.width, one.stages, one.large_k) == (plan.shape.cluster_width, plan.stages.into(), plan.large_k)
+        (one.width, one.stages, one.large_k)
+            == (plan.shape.cluster_width, plan.stages.into(), plan.uses_large_k_kernel)
     };
     // Two sizes of shared memory may come to the same stages, if only one of them streams.
-    let found = expected.iter().filter(is_planned).min_by_key(|one| one.may_stream != plan.streams);
+    let found = expected.iter().filter(is_planned).min_by_key(|one| one.may_stream != plan.is_streaming);
     let &Expected { width, stages, share, large_k, may_stream, reason } =
         found.unwrap_or_else(|| panic!("{plan:?} is none of {expected:?}: {}", context()));
     let geometry = TileGeometry::of(policy, demand.key_width, 0);
@@ -70,7 +71,7 @@ fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Demand) {
         Streaming::Always | Streaming::Never => true,
     };
     let streams = large_k || may_stream && pays;
-    assert_eq!(plan.streams, streams, "{}", context());
+    assert_eq!(plan.is_streaming, streams, "{}", context());
     let resident = share.min(stages.into());
     assert_eq!(u128::from(plan.resident_chunks_per_rank()), resident, "{}", context());
     assert_eq!(u128::from(plan.reread_chunks_per_rank()), share - resident, "{}", context());
@@ -86,7 +87,7 @@ fn the_default_policy_on_every_device() {
         for key_width in KeyWidth::ALL {
             for &max_segment_size in sizes.iter().filter(|&&size| size < 1 << 24 || size % 4 == 3) {
                 for num_segments in [0, 1, 2, 8, 33, 64, 132, 133, 1000, 65_536, LONGEST / 16, LONGEST] {
-                    for loads in [Loads::Bulk, Loads::Plain] {
+                    for loads in [LoadMethod::Bulk, LoadMethod::Strided] {
                         for (max_k, flags) in [
                             (1, ANY_ORDER),
                             (100, SORTED),
@@ -158,7 +159,7 @@ proptest! {
         key_width in proptest::sample::select(KeyWidth::ALL.to_vec()),
         max_segment_size in prop_oneof![0u64..200, 0u64..100_000],
         num_segments in prop_oneof![0u64..400, 0..=LONGEST],
-        loads in proptest::sample::select(vec![Loads::Bulk, Loads::Plain]),
+        loads in proptest::sample::select(vec![LoadMethod::Bulk, LoadMethod::Strided]),
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
@@ -173,13 +174,13 @@ proptest! {
 fn the_longest_segment_fits_but_a_shorter_one_does_not() {
     let policy = ClusterPolicy { threads_per_block: 32, pipeline_stages: 1, ..ClusterPolicy::DEFAULT };
     let policy = ClusterPolicy { min_chunks_per_block: 4, ..policy };
-    let demand = Demand::rows(KeyWidth::W32, 67, 53_280, 0);
+    let demand = Problem::for_plain_rows(KeyWidth::W32, 67, 53_280, 0);
     agrees(&DEVICES[0], &policy, &demand);
 }
 
 /// Width, stages, waves and clusters per wave of `segments` segments of 32-bit keys.
 fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u32, u32, u64, u32) {
-    let demand = Demand::rows(KeyWidth::W32, segments, size, 64);
+    let demand = Problem::for_plain_rows(KeyWidth::W32, segments, size, 64);
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
     let waves = plan.waves.unwrap();
     (plan.shape.cluster_width, plan.stages, waves.count, waves.clusters)
@@ -221,39 +222,47 @@ fn the_search_takes_the_least_time_of_all_widths() {
     for (segments, size, k) in
         [(1, 1 << 20, 1024), (16, 1 << 20, 65_536), (64, 1 << 17, 8192), (512, 1 << 16, 64)]
     {
-        let demand = Demand::rows(KeyWidth::W32, segments, size, k);
-        let all = Planner::H200.variants(&demand, BackendOverride::Automatic);
-        let fastest = all.filter(|one| one.variant.family == Family::ClusterRadix).min_by_key(|one| one.time);
-        assert_eq!(Planner::H200.cluster_radix(&demand).ok(), fastest.map(|one| one.launch));
+        let demand = Problem::for_plain_rows(KeyWidth::W32, segments, size, k);
+        let all = Planner::H200.supported_variants(&demand, BackendOverride::Automatic);
+        let fastest =
+            all.filter(|one| one.variant.family == Family::ClusterRadix).min_by_key(|one| one.time_ns);
+        assert_eq!(Planner::H200.fastest_radix_launch(&demand).ok(), fastest.map(|one| one.launch));
     }
 }
 
 #[test]
 fn grids_have_an_end() {
-    let demand = |num_segments| Demand::rows(KeyWidth::W8, num_segments, LONGEST, 64);
+    let demand = |num_segments| Problem::for_plain_rows(KeyWidth::W8, num_segments, LONGEST, 64);
     // A device that launches one width only.
     let plan = |num_segments, width| {
         let only = |shape: ClusterShape| u32::from(shape.cluster_width == width);
         let any_width = ClusterPolicy { max_cluster_width: Some(16), ..ClusterPolicy::DEFAULT };
-        plan_cluster(&any_width, &demand(num_segments), &DEVICES[0].limits(), only)
+        plan_cluster_radix(&any_width, &demand(num_segments), &DEVICES[0].limits(), only)
     };
     for width in [16, 8, 4, 2] {
         let limit = MAX_GRID_BLOCKS / u64::from(width);
         assert_eq!(plan(limit, width).unwrap().shape.cluster_width, width);
-        assert_eq!(plan(limit + 1, width), Err(NoPlan::NothingLaunchable));
+        assert_eq!(plan(limit + 1, width), Err(PlanError::NothingLaunchable));
     }
     assert_eq!(plan(MAX_GRID_BLOCKS, 1).unwrap().shape.cluster_width, 1);
     assert_eq!(
         plan(MAX_GRID_BLOCKS + 1, 1),
-        Err(NoPlan::TooManySegments { given: MAX_GRID_BLOCKS + 1, limit: MAX_GRID_BLOCKS, cluster_width: 1 })
+        Err(PlanError::TooManySegments {
+            given: MAX_GRID_BLOCKS + 1,
+            limit: MAX_GRID_BLOCKS,
+            cluster_width: 1
+        })
     );
 }
 
 /// Without a workspace the planner also tries one block for each segment, whose share is all its items.
 #[test]
 fn the_most_items_overflow_no_sum_of_a_sort() {
-    let flags = CallFlags::SORTED | CallFlags::LENGTHS | CallFlags::FLOAT_ROWS | CallFlags::TRANSPOSES;
-    let mut demand = Demand::of(KeyWidth::W64, [127, (1 << 31) - 1, 1 << 31], flags);
+    let flags = CallFlags::SORTED
+        | CallFlags::LENGTHS_ON_DEVICE
+        | CallFlags::PLAIN_FLOAT_ROWS
+        | CallFlags::TRANSPOSES;
+    let mut demand = Problem::new(KeyWidth::W64, [127, (1 << 31) - 1, 1 << 31], flags);
     demand.mean_length = Some(26_395_597);
     let choose = |workspace| Planner::H200.choose(&demand, BackendOverride::Automatic, workspace).unwrap();
     assert_eq!(choose(0), choose(u64::MAX));
@@ -261,33 +270,36 @@ fn the_most_items_overflow_no_sum_of_a_sort() {
 
 #[test]
 fn no_plan() {
-    let of_length = |length| call(KeyWidth::W64, [1, length, 5], Loads::Plain, ANY_ORDER);
+    let of_length = |length| call(KeyWidth::W64, [1, length, 5], LoadMethod::Strided, ANY_ORDER);
     let demand = of_length(9);
     let policy = ClusterPolicy::DEFAULT;
     let limits = DeviceLimits {
         smem_per_block_optin_bytes: 20_000,
         max_cluster_width: 8,
-        multiprocessors: 132,
+        sm_count: 132,
         ..DeviceLimits::H200
     };
     let required = TileGeometry::of(&policy, KeyWidth::W64, 0).bytes_for_stages(1);
     assert_eq!(
-        plan_cluster(&policy, &demand, &limits, |_| unreachable!("nothing fits")),
-        Err(NoPlan::TooLittleSharedMemory { required, available: 20_000 })
+        plan_cluster_radix(&policy, &demand, &limits, |_| unreachable!("nothing fits")),
+        Err(PlanError::TooLittleSharedMemory { required, available: 20_000 })
     );
     let limits = DEVICES[0].limits();
-    assert_eq!(plan_cluster(&policy, &demand, &limits, |_| 0), Err(NoPlan::NothingLaunchable));
+    assert_eq!(plan_cluster_radix(&policy, &demand, &limits, |_| 0), Err(PlanError::NothingLaunchable));
     // A device that holds a segment at no width that it runs still takes the launch that it runs.
     let long = of_length(1 << 20);
     let narrow = |shape: ClusterShape| u32::from(shape.cluster_width == 2);
-    let plan = plan_cluster(&policy, &long, &limits, narrow).unwrap();
+    let plan = plan_cluster_radix(&policy, &long, &limits, narrow).unwrap();
     assert_eq!((plan.shape.cluster_width, plan.reason), (2, WidthReason::LeastTime));
     assert!(!plan.is_resident());
 }
 
 #[test]
 fn loads_go_by_the_stride() {
-    assert_eq!([1, 2, 7].map(Loads::of_stride), [Loads::Bulk, Loads::Plain, Loads::Plain]);
+    assert_eq!(
+        [1, 2, 7].map(LoadMethod::for_stride),
+        [LoadMethod::Bulk, LoadMethod::Strided, LoadMethod::Strided]
+    );
 }
 
 #[test]
@@ -300,14 +312,14 @@ fn reasons_are_told() {
     }
     for (reason, text) in [
         (
-            NoPlan::TooLittleSharedMemory { required: 9, available: 8 },
+            PlanError::TooLittleSharedMemory { required: 9, available: 8 },
             "one chunk needs 9 bytes of shared memory, and a block of this device has at most 8",
         ),
         (
-            NoPlan::TooManySegments { given: 7, limit: 6, cluster_width: 2 },
+            PlanError::TooManySegments { given: 7, limit: 6, cluster_width: 2 },
             "7 rows are too many: at most 6 at cluster width 2",
         ),
-        (NoPlan::NothingLaunchable, "the device runs no cluster of any width that is allowed"),
+        (PlanError::NothingLaunchable, "the device runs no cluster of any width that is allowed"),
     ] {
         assert_eq!(reason.to_string(), text);
     }

@@ -183,7 +183,7 @@ fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
 }
 
 fn variant(name: &str) -> Result<Variant, &'static str> {
-    Variant::named(name).ok_or("no variant has that name")
+    Variant::from_name(name).ok_or("no variant has that name")
 }
 
 fn share(text: &str) -> Result<(usize, usize), &'static str> {

@@ -49,7 +49,7 @@ pub(crate) fn variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     progress: &mut Progress,
 ) -> Result<(), Box<dyn Error>> {
     let is_timed =
-        |one: &Variant| (which == Variants::All || one.family.is_serving()) && !one.options_in_other_launches;
+        |one: &Variant| (which == Variants::All || one.family.is_serving()) && !one.uses_auxiliary_launches;
     for variant in input.variants(gpu, unforced)?.into_iter().filter(is_timed) {
         measure::launch(gpu, input, Setting { variant: Some(variant), ..unforced }, None, progress);
     }

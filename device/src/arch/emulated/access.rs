@@ -14,7 +14,7 @@ impl Access for u64 {}
 
 /// Reports it if the 16 bytes that start at element `index` reach beyond the `len` elements that there are.
 #[track_caller]
-pub(super) fn check16<T: Scalar>(op: Op, index: u64, len: u64) {
+pub(super) fn check_bounds16<T: Scalar>(op: Op, index: u64, len: u64) {
     let last = index.saturating_add(T::PER_VEC16 as u64 - 1);
     if last >= len {
         device::index_out_of_bounds(op, last, len);
@@ -23,10 +23,10 @@ pub(super) fn check16<T: Scalar>(op: Op, index: u64, len: u64) {
 
 #[track_caller]
 pub(super) fn load16(space: Space, address: u64) -> Vec16 {
-    vec16(device::load(space, address, 16))
+    vec16_from_u128(device::load(space, address, 16))
 }
 
-pub(super) fn vec16(wide: u128) -> Vec16 {
+pub(super) fn vec16_from_u128(wide: u128) -> Vec16 {
     Vec16([0, 32, 64, 96].map(|shift| (wide >> shift) as u32))
 }
 

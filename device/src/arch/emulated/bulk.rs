@@ -10,7 +10,7 @@ use cluster_topk_emulate::device::mbarrier;
 pub const ALIGN: u32 = 16;
 
 /// Copies all of `from` to the front of `to`, completing on `barrier`: PTX
-/// `cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::bytes`. One thread.
+/// `cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::byte_len`. One thread.
 ///
 /// # Safety
 ///
@@ -24,7 +24,7 @@ pub const ALIGN: u32 = 16;
 #[track_caller]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
     let writable = to.len().saturating_mul(T::BYTES);
-    mbarrier::bulk_copy(to.offset(0), writable, from.address(0), bytes(from), barrier.offset());
+    mbarrier::bulk_copy(to.offset(0), writable, from.address(0), byte_len(from), barrier.offset());
 }
 
 /// Asks for `from` to be brought to the L2 cache: PTX `cp.async.bulk.prefetch.L2.global`. One thread.
@@ -34,9 +34,9 @@ pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier)
 /// The address and the byte count of `from` are multiples of [`ALIGN`], and the count is not 0.
 #[track_caller]
 pub unsafe fn prefetch<T: Scalar>(from: Global<T>) {
-    mbarrier::bulk_prefetch(from.address(0), bytes(from));
+    mbarrier::bulk_prefetch(from.address(0), byte_len(from));
 }
 
-fn bytes<T: Scalar>(from: Global<T>) -> u32 {
+fn byte_len<T: Scalar>(from: Global<T>) -> u32 {
     (from.len() as u32).wrapping_mul(T::BYTES)
 }

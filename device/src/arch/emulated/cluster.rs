@@ -3,7 +3,7 @@
 //!
 //! A launch without clusters is one of width 1: everything here works there too.
 
-use super::access::{check16, load16};
+use super::access::{check_bounds16, load16};
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_emulate::device::{self, Space};
 use cluster_topk_emulate::{Op, Scope};
@@ -77,7 +77,7 @@ pub struct ClusterShared<T> {
     /// Where the array starts in it, in bytes.
     start: u32,
     len: u32,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for ClusterShared<T> {
@@ -95,11 +95,11 @@ impl<T> fmt::Debug for ClusterShared<T> {
 impl<T: Scalar> ClusterShared<T> {
     #[track_caller]
     pub(super) fn map(start: u32, len: u32, rank: u32) -> Self {
-        Self { space: device::shared_of(rank), start, len, of: PhantomData }
+        Self { space: device::shared_of(rank), start, len, marker: PhantomData }
     }
 
     #[track_caller]
-    fn place(self, index: u32, op: Op) -> (Space, u64) {
+    fn checked_address(self, index: u32, op: Op) -> (Space, u64) {
         if index >= self.len {
             device::index_out_of_bounds(op, index.into(), self.len.into());
         }
@@ -109,7 +109,7 @@ impl<T: Scalar> ClusterShared<T> {
     /// Element `index`: PTX `ld.shared::cluster`. Any thread.
     #[track_caller]
     pub fn load(self, index: u32) -> T {
-        let (space, address) = self.place(index, Op::Load);
+        let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
@@ -117,15 +117,15 @@ impl<T: Scalar> ClusterShared<T> {
     /// `ld.shared::cluster.v4.u32`. Any thread.
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
-        check16::<T>(Op::Load16, index.into(), self.len.into());
-        let (space, address) = self.place(index, Op::Load16);
+        check_bounds16::<T>(Op::Load16, index.into(), self.len.into());
+        let (space, address) = self.checked_address(index, Op::Load16);
         load16(space, address)
     }
 
     /// Sets element `index`: PTX `st.shared::cluster`. Any thread.
     #[track_caller]
     pub fn store(self, index: u32, value: T) {
-        let (space, address) = self.place(index, Op::Store);
+        let (space, address) = self.checked_address(index, Op::Store);
         device::store(space, address, T::BYTES, value.widen().into());
     }
 }
@@ -135,7 +135,7 @@ impl ClusterShared<u32> {
     /// `red.relaxed.cluster.shared::cluster.add.u32`. Any thread.
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
-        let (space, address) = self.place(index, Op::Add);
+        let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Cluster);
     }
 }

@@ -1,6 +1,6 @@
 //! Global memory.
 
-use super::access::{check16, load16};
+use super::access::{check_bounds16, load16};
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_emulate::device::{self, Atomic, Space};
 use cluster_topk_emulate::{Op, Scope};
@@ -11,7 +11,7 @@ use core::marker::PhantomData;
 pub struct Global<T> {
     address: u64,
     len: u64,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for Global<T> {
@@ -36,7 +36,7 @@ impl<T: Scalar> Global<T> {
     /// and separates a write from conflicting accesses by other threads by a barrier of their block or
     /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
     pub unsafe fn new(address: u64, len: u64) -> Self {
-        Self { address, len, of: PhantomData }
+        Self { address, len, marker: PhantomData }
     }
 
     /// How many elements.
@@ -51,7 +51,7 @@ impl<T: Scalar> Global<T> {
 
     /// The `len` elements from `start` on; `start + len` is at most the length.
     pub fn slice(self, start: u64, len: u64) -> Self {
-        Self { address: self.address(start), len, of: PhantomData }
+        Self { address: self.address(start), len, marker: PhantomData }
     }
 
     /// How many elements lie before the first whose address is a multiple of 16; at most 15.
@@ -64,7 +64,7 @@ impl<T: Scalar> Global<T> {
     }
 
     #[track_caller]
-    fn place(self, index: u64, op: Op) -> (Space, u64) {
+    fn checked_address(self, index: u64, op: Op) -> (Space, u64) {
         if index >= self.len {
             device::index_out_of_bounds(op, index, self.len);
         }
@@ -74,7 +74,7 @@ impl<T: Scalar> Global<T> {
     /// Element `index`: PTX `ld.global`. Any thread.
     #[track_caller]
     pub fn load(self, index: u64) -> T {
-        let (space, address) = self.place(index, Op::Load);
+        let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
@@ -87,7 +87,7 @@ impl<T: Scalar> Global<T> {
     /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`. Any
     /// thread.
     #[track_caller]
-    pub fn load_once_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
+    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
         if position < end { self.load(index) } else { otherwise }
     }
 
@@ -102,13 +102,13 @@ impl<T: Scalar> Global<T> {
     /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
     #[track_caller]
     pub fn prefetch(self, index: u64) {
-        self.place(index, Op::Load);
+        self.checked_address(index, Op::Load);
     }
 
     /// Sets element `index`: PTX `st.global`. Any thread.
     #[track_caller]
     pub fn store(self, index: u64, value: T) {
-        let (space, address) = self.place(index, Op::Store);
+        let (space, address) = self.checked_address(index, Op::Store);
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
@@ -123,13 +123,13 @@ impl<T: Scalar> Global<T> {
     /// `ld.global.L1::no_allocate.v4.u32`. Any thread.
     #[track_caller]
     pub fn load16_once(self, index: u64) -> Vec16 {
-        check16::<T>(Op::Load16, index, self.len);
+        check_bounds16::<T>(Op::Load16, index, self.len);
         load16(device::global(), self.address(index))
     }
 
     /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros. Any thread.
     #[track_caller]
-    pub fn load16_once_below(self, index: u64, position: u32, end: u32) -> Vec16 {
+    pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         if position < end { self.load16_once(index) } else { Vec16([0; 4]) }
     }
 }
@@ -140,14 +140,14 @@ impl Global<u32> {
     /// thread.
     #[track_caller]
     pub fn add_in_grid(self, index: u64, value: u32) {
-        let (space, address) = self.place(index, Op::Add);
+        let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Device);
     }
 
     /// [`Self::add_in_grid`] that gives what was there: PTX `atom.relaxed.gpu.global.add.u32`. Any thread.
     #[track_caller]
     pub fn fetch_add_in_grid(self, index: u64, value: u32) -> u32 {
-        let (space, address) = self.place(index, Op::FetchAdd);
+        let (space, address) = self.checked_address(index, Op::FetchAdd);
         device::atomic(space, address, 4, Atomic::Add(value.into()), Scope::Device) as u32
     }
 
@@ -156,7 +156,7 @@ impl Global<u32> {
     #[track_caller]
     pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
         loop {
-            let (space, address) = self.place(index, Op::LoadRelaxed);
+            let (space, address) = self.checked_address(index, Op::LoadRelaxed);
             let value = device::atomic_load(space, address, 4, Scope::Device, device::LoadOrder::Relaxed);
             if passed(value as u32) {
                 return value as u32;

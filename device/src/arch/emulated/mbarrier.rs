@@ -14,7 +14,7 @@ pub struct Mbarrier {
 
 impl Mbarrier {
     /// The barrier that is element `index` of `words`. Any thread.
-    pub fn at(words: Shared<u64>, index: u32) -> Self {
+    pub fn new(words: Shared<u64>, index: u32) -> Self {
         Self { offset: words.offset(index) }
     }
 

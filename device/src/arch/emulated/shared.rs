@@ -2,7 +2,7 @@
 //!
 //! Offsets count from the front of the dynamic shared memory of the launch.
 
-use super::access::{check16, load16, store16};
+use super::access::{check_bounds16, load16, store16};
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_emulate::device::{self, Atomic, Space};
 use cluster_topk_emulate::{Op, Scope};
@@ -16,7 +16,7 @@ pub const BASE_ALIGN: u32 = 128;
 pub struct Shared<T> {
     offset: u32,
     len: u32,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for Shared<T> {
@@ -43,7 +43,7 @@ impl<T: Scalar> Shared<T> {
     #[track_caller]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
         device::check_aligned(offset, T::BYTES);
-        Self { offset, len, of: PhantomData }
+        Self { offset, len, marker: PhantomData }
     }
 
     /// How many elements.
@@ -62,7 +62,7 @@ impl<T: Scalar> Shared<T> {
         if u64::from(start) + u64::from(len) > u64::from(self.len) {
             device::index_out_of_bounds(Op::Carve, u64::from(start) + u64::from(len), self.len.into());
         }
-        Self { offset: self.offset(start), len, of: PhantomData }
+        Self { offset: self.offset(start), len, marker: PhantomData }
     }
 
     /// The same bytes as elements of another width; the address is a multiple of it.
@@ -70,7 +70,7 @@ impl<T: Scalar> Shared<T> {
     pub fn cast<U: Scalar>(self) -> Shared<U> {
         let bytes = self.len.wrapping_mul(T::BYTES);
         device::check_aligned(self.offset, U::BYTES);
-        Shared { offset: self.offset, len: bytes / U::BYTES, of: PhantomData }
+        Shared { offset: self.offset, len: bytes / U::BYTES, marker: PhantomData }
     }
 
     pub(super) fn offset(self, index: u32) -> u32 {
@@ -78,7 +78,7 @@ impl<T: Scalar> Shared<T> {
     }
 
     #[track_caller]
-    fn place(self, index: u32, op: Op) -> (Space, u64) {
+    fn checked_address(self, index: u32, op: Op) -> (Space, u64) {
         if index >= self.len {
             device::index_out_of_bounds(op, index.into(), self.len.into());
         }
@@ -87,36 +87,36 @@ impl<T: Scalar> Shared<T> {
 
     /// The place of the 16 bytes that start at element `index`.
     #[track_caller]
-    fn place16(self, index: u32, op: Op) -> (Space, u64) {
-        check16::<T>(op, index.into(), self.len.into());
+    fn checked_address16(self, index: u32, op: Op) -> (Space, u64) {
+        check_bounds16::<T>(op, index.into(), self.len.into());
         (device::own_shared(), self.offset(index).into())
     }
 
     /// Element `index`: PTX `ld.shared`. Any thread.
     #[track_caller]
     pub fn load(self, index: u32) -> T {
-        let (space, address) = self.place(index, Op::Load);
+        let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
     /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
     /// Any thread.
     #[track_caller]
-    pub fn load_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
         if position < end { self.load(index) } else { otherwise }
     }
 
     /// Sets element `index`: PTX `st.shared`. Any thread.
     #[track_caller]
     pub fn store(self, index: u32, value: T) {
-        let (space, address) = self.place(index, Op::Store);
+        let (space, address) = self.checked_address(index, Op::Store);
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
     /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
     /// handle on by `step` elements. Without a branch. Any thread.
     #[track_caller]
-    pub fn append(&mut self, value: T, greatest: T, step: u32, (flags, flag): (&mut u32, u32)) {
+    pub fn append_if_at_most(&mut self, value: T, greatest: T, step: u32, (flags, flag): (&mut u32, u32)) {
         if value.widen() <= greatest.widen() {
             self.store(0, value);
             *flags |= flag;
@@ -125,7 +125,7 @@ impl<T: Scalar> Shared<T> {
     }
 
     /// This array, or `last` if that begins before.
-    pub fn up_to(self, last: Self) -> Self {
+    pub fn clamp_start(self, last: Self) -> Self {
         if self.offset < last.offset { self } else { last }
     }
 
@@ -133,7 +133,7 @@ impl<T: Scalar> Shared<T> {
     /// Any thread.
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
-        let (space, address) = self.place16(index, Op::Load16);
+        let (space, address) = self.checked_address16(index, Op::Load16);
         load16(space, address)
     }
 
@@ -141,7 +141,7 @@ impl<T: Scalar> Shared<T> {
     /// `st.shared.v4.u32`. Any thread.
     #[track_caller]
     pub fn store16(self, index: u32, value: Vec16) {
-        let (space, address) = self.place16(index, Op::Store16);
+        let (space, address) = self.checked_address16(index, Op::Store16);
         store16(space, address, value);
     }
 
@@ -154,7 +154,7 @@ impl<T: Scalar> Shared<T> {
     /// which a barrier of the cluster says, and does not exit before the last.
     #[cfg(feature = "cluster")]
     #[track_caller]
-    pub unsafe fn at(self, rank: u32) -> super::cluster::ClusterShared<T> {
+    pub unsafe fn map_to_rank(self, rank: u32) -> super::cluster::ClusterShared<T> {
         super::cluster::ClusterShared::map(self.offset, self.len, rank)
     }
 }
@@ -166,7 +166,7 @@ impl Shared<u32> {
     /// Any thread.
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
-        let (space, address) = self.place(index, Op::Add);
+        let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Block);
     }
 
@@ -175,14 +175,14 @@ impl Shared<u32> {
     #[cfg(feature = "cluster")]
     #[track_caller]
     pub fn add_in_cluster(self, index: u32, value: u32) {
-        let (space, address) = self.place(index, Op::Add);
+        let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Cluster);
     }
 
     /// [`Self::add`] that gives what was there: PTX `atom.relaxed.cta.shared.add.u32`. Any thread.
     #[track_caller]
     pub fn fetch_add(self, index: u32, value: u32) -> u32 {
-        let (space, address) = self.place(index, Op::FetchAdd);
+        let (space, address) = self.checked_address(index, Op::FetchAdd);
         device::atomic(space, address, 4, Atomic::Add(value.into()), Scope::Block) as u32
     }
 }

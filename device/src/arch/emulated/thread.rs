@@ -3,7 +3,7 @@
 use cluster_topk_emulate::device;
 
 /// Threads in a warp.
-pub const WARP: u32 = 32;
+pub const WARP_SIZE: u32 = 32;
 
 /// The thread's index in its block: PTX `%tid.x`. Any thread.
 pub fn index() -> u32 {
@@ -16,16 +16,16 @@ pub fn block_index() -> u32 {
 }
 
 /// The number of blocks of the launch: PTX `%nctaid.x`. Any thread.
-pub fn blocks() -> u32 {
+pub fn block_count() -> u32 {
     device::grid_blocks()
 }
 
 /// The thread's lane in its warp: PTX `%laneid`. Any thread.
 pub fn lane() -> u32 {
-    index() % WARP
+    index() % WARP_SIZE
 }
 
 /// The warp's index in its block: `%tid.x / 32`, since blocks are one-dimensional. Any thread.
 pub fn warp_index() -> u32 {
-    index() / WARP
+    index() / WARP_SIZE
 }

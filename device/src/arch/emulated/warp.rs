@@ -7,7 +7,7 @@ use super::thread;
 use cluster_topk_emulate::device::{self, From, Vote};
 
 /// All 32 lanes.
-pub const ALL: u32 = u32::MAX;
+pub const FULL_MASK: u32 = u32::MAX;
 
 /// Waits for the lanes in `mask` and orders their memory accesses: PTX `bar.warp.sync`.
 ///

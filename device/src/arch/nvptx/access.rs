@@ -14,23 +14,23 @@ pub trait Space {
 
 /// This block's shared memory: `.shared`.
 #[derive(Debug)]
-pub struct Own;
+pub struct SharedSpace;
 /// The shared memory of a block of this cluster: `.shared::cluster`.
 #[cfg(feature = "cluster")]
 #[derive(Debug)]
-pub struct Peer;
+pub struct ClusterSpace;
 /// Global memory: `.global`.
 #[derive(Debug)]
-pub struct Device;
+pub struct GlobalSpace;
 
-impl Space for Own {
+impl Space for SharedSpace {
     type Address = u32;
 }
 #[cfg(feature = "cluster")]
-impl Space for Peer {
+impl Space for ClusterSpace {
     type Address = u32;
 }
-impl Space for Device {
+impl Space for GlobalSpace {
     type Address = u64;
 }
 
@@ -53,13 +53,24 @@ pub trait AccessIn<S: Space>: Copy {
 /// The element types' loads and stores, in every space there is.
 #[cfg(feature = "cluster")]
 pub trait Access:
-    AccessIn<Own> + AccessIn<Peer> + AccessIn<Device> + LoadOnce + LoadBelow<Own> + LoadBelow<Device> + Append
+    AccessIn<SharedSpace>
+    + AccessIn<ClusterSpace>
+    + AccessIn<GlobalSpace>
+    + LoadOnce
+    + PredicatedLoad<SharedSpace>
+    + PredicatedLoad<GlobalSpace>
+    + PredicatedAppend
 {
 }
 /// The element types' loads and stores, in every space there is.
 #[cfg(not(feature = "cluster"))]
 pub trait Access:
-    AccessIn<Own> + AccessIn<Device> + LoadOnce + LoadBelow<Own> + LoadBelow<Device> + Append
+    AccessIn<SharedSpace>
+    + AccessIn<GlobalSpace>
+    + LoadOnce
+    + PredicatedLoad<SharedSpace>
+    + PredicatedLoad<GlobalSpace>
+    + PredicatedAppend
 {
 }
 
@@ -74,24 +85,24 @@ pub trait LoadOnce: Copy {
 }
 
 /// Loads under a condition, without a branch.
-pub trait LoadBelow<S: Space>: Copy {
+pub trait PredicatedLoad<S: Space>: Copy {
     /// `ld` where `position` < `end`, else `otherwise`; from global memory with the hint of [`LoadOnce`].
     ///
     /// # Safety
     ///
     /// If `position` < `end`, an aligned value of the type lies at `address`.
-    unsafe fn load_below(address: S::Address, position: u32, end: u32, otherwise: Self) -> Self;
+    unsafe fn load_if_below(address: S::Address, position: u32, end: u32, otherwise: Self) -> Self;
 }
 
 /// Stores to shared memory under a condition, without a branch.
-pub trait Append: Copy {
+pub trait PredicatedAppend: Copy {
     /// If `value` ≤ `greatest`: `st.shared` at `address`, which is then increased by `step`; and `flag` is
     /// set in `flags`.
     ///
     /// # Safety
     ///
     /// A value of the type may be written at `address`, which is aligned.
-    unsafe fn append(
+    unsafe fn append_if_at_most(
         value: Self,
         greatest: Self,
         address: &mut u32,
@@ -100,11 +111,11 @@ pub trait Append: Copy {
     );
 }
 
-macro_rules! append {
+macro_rules! impl_predicated_append {
     ($($t:ty, $suffix:literal, $compare:literal, $class:ident;)*) => {$(
-        impl Append for $t {
+        impl PredicatedAppend for $t {
             #[inline(always)]
-            unsafe fn append(
+            unsafe fn append_if_at_most(
                 value: Self,
                 greatest: Self,
                 address: &mut u32,
@@ -123,9 +134,9 @@ macro_rules! append {
         }
     )*};
 }
-append!(u8, "u8", "u16", reg16; u16, "u16", "u16", reg16; u32, "u32", "u32", reg32; u64, "u64", "u64", reg64;);
+impl_predicated_append!(u8, "u8", "u16", reg16; u16, "u16", "u16", reg16; u32, "u32", "u32", reg32; u64, "u64", "u64", reg64;);
 
-macro_rules! access_in {
+macro_rules! impl_access_in {
     ($space:ty, $name:literal, $address:ident: $(($t:ty, $suffix:literal, $class:ident))*) => {$(
         impl AccessIn<$space> for $t {
             #[inline(always)]
@@ -143,12 +154,12 @@ macro_rules! access_in {
         }
     )*};
 }
-access_in!(Own, "shared", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
+impl_access_in!(SharedSpace, "shared", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
 #[cfg(feature = "cluster")]
-access_in!(Peer, "shared::cluster", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
-access_in!(Device, "global", reg64: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
+impl_access_in!(ClusterSpace, "shared::cluster", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
+impl_access_in!(GlobalSpace, "global", reg64: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
 
-macro_rules! load_once {
+macro_rules! impl_load_once {
     ($(($t:ty, $suffix:literal, $class:ident))*) => {$(
         impl Access for $t {}
         impl LoadOnce for $t {
@@ -162,13 +173,13 @@ macro_rules! load_once {
         }
     )*};
 }
-load_once!((u8, "u8", reg16)(u16, "u16", reg16)(u32, "u32", reg32)(u64, "u64", reg64));
+impl_load_once!((u8, "u8", reg16)(u16, "u16", reg16)(u32, "u32", reg32)(u64, "u64", reg64));
 
-macro_rules! load_below {
+macro_rules! impl_predicated_load {
     ($space:ty, $load:literal, $address:ident: $(($t:ty, $suffix:literal, $class:ident))*) => {$(
-        impl LoadBelow<$space> for $t {
+        impl PredicatedLoad<$space> for $t {
             #[inline(always)]
-            unsafe fn load_below(
+            unsafe fn load_if_below(
                 address: <$space as Space>::Address,
                 position: u32,
                 end: u32,
@@ -184,8 +195,8 @@ macro_rules! load_below {
         }
     )*};
 }
-load_below!(Own, "ld.shared", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
-load_below!(
-    Device, "ld.global.L1::no_allocate", reg64:
+impl_predicated_load!(SharedSpace, "ld.shared", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
+impl_predicated_load!(
+    GlobalSpace, "ld.global.L1::no_allocate", reg64:
     (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64)
 );

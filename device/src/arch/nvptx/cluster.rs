@@ -3,7 +3,7 @@
 //!
 //! A launch without clusters is one of width 1: everything here works there too.
 
-use super::access::{AccessIn, Peer};
+use super::access::{AccessIn, ClusterSpace};
 use super::intrinsics;
 use crate::arch::{Scalar, Vec16};
 use core::arch::asm;
@@ -84,7 +84,7 @@ pub struct ClusterShared<T> {
     /// An address of PTX's `.shared::cluster` window. It is no pointer, and no address in this block's
     /// shared memory either, even if it leads there.
     start: u32,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for ClusterShared<T> {
@@ -109,7 +109,7 @@ impl<T: Scalar> ClusterShared<T> {
             asm!("mapa.shared::cluster.u32 {}, {}, {};", out(reg32) mapped, in(reg32) address, in(reg32) rank,
                  options(pure, nomem, nostack, preserves_flags));
         }
-        Self { start: mapped, of: PhantomData }
+        Self { start: mapped, marker: PhantomData }
     }
 
     #[inline(always)]
@@ -121,7 +121,7 @@ impl<T: Scalar> ClusterShared<T> {
     #[inline(always)]
     pub fn load(self, index: u32) -> T {
         // SAFETY: the promise made with the handle it was mapped from.
-        unsafe { <T as AccessIn<Peer>>::load(self.address(index)) }
+        unsafe { <T as AccessIn<ClusterSpace>>::load(self.address(index)) }
     }
 
     /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
@@ -141,7 +141,7 @@ impl<T: Scalar> ClusterShared<T> {
     #[inline(always)]
     pub fn store(self, index: u32, value: T) {
         // SAFETY: the promise made with the handle it was mapped from.
-        unsafe { <T as AccessIn<Peer>>::store(self.address(index), value) }
+        unsafe { <T as AccessIn<ClusterSpace>>::store(self.address(index), value) }
     }
 }
 

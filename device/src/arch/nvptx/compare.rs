@@ -3,7 +3,7 @@
 
 use core::arch::asm;
 
-macro_rules! push {
+macro_rules! push_comparison_bits {
     ($comparison:literal, $marks:ident, $values:ident, $limit:ident) => {{
         let mut marks = $marks << 4;
         let [a, b, c, d] = $values;
@@ -29,19 +29,19 @@ macro_rules! push {
 /// Shifts four bits into `marks`. Bit `n` says whether value `n` is at most the limit: PTX `setp.le.u32` and
 /// a predicated `or`.
 #[inline(always)]
-pub fn push_at_most(marks: u32, values: [u32; 4], limit: u32) -> u32 {
-    push!("setp.le.u32", marks, values, limit)
+pub fn push_bits_at_most(marks: u32, values: [u32; 4], limit: u32) -> u32 {
+    push_comparison_bits!("setp.le.u32", marks, values, limit)
 }
 
 /// The same for the values that are at least the limit, or NaNs: PTX `setp.geu.f32`.
 #[inline(always)]
-pub fn push_not_less(marks: u32, values: [f32; 4], limit: f32) -> u32 {
-    push!("setp.geu.f32", marks, values, limit)
+pub fn push_bits_not_less(marks: u32, values: [f32; 4], limit: f32) -> u32 {
+    push_comparison_bits!("setp.geu.f32", marks, values, limit)
 }
 
 /// Shifts the sign of `value` into `marks`: PTX `shf.l.wrap.b32`.
 #[inline(always)]
-pub fn push_sign(mut marks: u32, value: f32) -> u32 {
+pub fn push_sign_bit(mut marks: u32, value: f32) -> u32 {
     // SAFETY: an operation on registers.
     unsafe {
         asm!(

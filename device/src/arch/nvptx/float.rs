@@ -36,7 +36,7 @@ operations! {
 
 /// The `f16` of these bits: PTX `cvt.f32.f16`.
 #[inline(always)]
-pub fn of_half(bits: u16) -> f32 {
+pub fn f16_to_f32(bits: u16) -> f32 {
     let result;
     // SAFETY: an operation on registers. It is not `pure`, so it stays in the branch for such keys.
     unsafe {

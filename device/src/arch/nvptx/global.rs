@@ -1,6 +1,6 @@
 //! Global memory.
 
-use super::access::{AccessIn, Device, LoadBelow, LoadOnce};
+use super::access::{AccessIn, GlobalSpace, LoadOnce, PredicatedLoad};
 #[cfg(feature = "bounded-waits")]
 use super::timeout::Timeout;
 use crate::arch::{Scalar, Vec16};
@@ -12,7 +12,7 @@ use core::marker::PhantomData;
 pub struct Global<T> {
     address: u64,
     len: u64,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for Global<T> {
@@ -39,7 +39,7 @@ impl<T: Scalar> Global<T> {
     /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
     #[inline(always)]
     pub unsafe fn new(address: u64, len: u64) -> Self {
-        Self { address, len, of: PhantomData }
+        Self { address, len, marker: PhantomData }
     }
 
     /// How many elements.
@@ -57,14 +57,14 @@ impl<T: Scalar> Global<T> {
     /// The `len` elements from `start` on; `start + len` is at most the length.
     #[inline(always)]
     pub fn slice(self, start: u64, len: u64) -> Self {
-        Self { address: self.address(start), len, of: PhantomData }
+        Self { address: self.address(start), len, marker: PhantomData }
     }
 
     /// The same bytes as elements of another width; the address is a multiple of it.
     #[inline(always)]
     pub fn cast<U: Scalar>(self) -> Global<U> {
         let len = self.len.wrapping_mul(T::BYTES.into()) / u64::from(U::BYTES);
-        Global { address: self.address, len, of: PhantomData }
+        Global { address: self.address, len, marker: PhantomData }
     }
 
     /// How many elements lie before the first whose address is a multiple of 16; at most 15.
@@ -82,7 +82,7 @@ impl<T: Scalar> Global<T> {
     #[inline(always)]
     pub fn load(self, index: u64) -> T {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as AccessIn<Device>>::load(self.address(index)) }
+        unsafe { <T as AccessIn<GlobalSpace>>::load(self.address(index)) }
     }
 
     /// Element `index`, wanted once: PTX `ld.global.L1::no_allocate` (PTX ISA 7.4). Any thread.
@@ -95,9 +95,11 @@ impl<T: Scalar> Global<T> {
     /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`, without
     /// a branch. Any thread.
     #[inline(always)]
-    pub fn load_once_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
+    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as LoadBelow<Device>>::load_below(self.address(index), position, end, otherwise) }
+        unsafe {
+            <T as PredicatedLoad<GlobalSpace>>::load_if_below(self.address(index), position, end, otherwise)
+        }
     }
 
     /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
@@ -113,7 +115,7 @@ impl<T: Scalar> Global<T> {
     #[inline(always)]
     pub fn store(self, index: u64, value: T) {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as AccessIn<Device>>::store(self.address(index), value) }
+        unsafe { <T as AccessIn<GlobalSpace>>::store(self.address(index), value) }
     }
 
     /// Sets element `index` if that `is_wanted`, without a branch: PTX `st.global`. Any thread.
@@ -180,7 +182,7 @@ impl<T: Scalar> Global<T> {
     /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros, without a branch. The
     /// compiler does not move it to where it is used, behind the wait for an earlier load. Any thread.
     #[inline(always)]
-    pub fn load16_once_below(self, index: u64, position: u32, end: u32) -> Vec16 {
+    pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         let [mut a, mut b, mut c, mut d] = [0; 4];
         // SAFETY: the promise made with the handle.
         unsafe {
@@ -201,7 +203,7 @@ impl<T: Scalar> Global<T> {
 
     /// The same, but a `vector` that is not loaded keeps its value. That spares a loop the zeros.
     #[inline(always)]
-    pub fn reload16_below(self, index: u64, position: u32, end: u32, vector: &mut Vec16) {
+    pub fn reload16_if_below(self, index: u64, position: u32, end: u32, vector: &mut Vec16) {
         let [a, b, c, d] = &mut vector.0;
         // SAFETY: the promise made with the handle.
         unsafe {
@@ -224,7 +226,7 @@ impl Global<u32> {
     /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler
     /// does not move it to where it is used. Any thread.
     #[inline(always)]
-    pub fn load_here_if(self, index: u32, is_wanted: bool, mut otherwise: u32) -> u32 {
+    pub fn load_eagerly_if(self, index: u32, is_wanted: bool, mut otherwise: u32) -> u32 {
         // SAFETY: the promise made with the handle.
         unsafe {
             asm!(

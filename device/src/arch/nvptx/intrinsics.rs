@@ -40,7 +40,7 @@ unsafe extern "unadjusted" {
 #[repr(C)]
 pub(super) struct Elected {
     _lane: u32,
-    pub(super) this: bool,
+    pub(super) is_this_lane: bool,
 }
 
 #[cfg(feature = "cluster")]

@@ -11,35 +11,35 @@ use core::marker::PhantomData;
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter<T> {
     address: u64,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 /// The [`Parameter`] of the kernel with this name.
 #[allow(unused_macros, reason = "a build may have no entry points")]
-macro_rules! of_kernel {
+macro_rules! kernel_parameter {
     ($name:expr) => {{
         let address: u64;
         core::arch::asm!(concat!("mov.u64 {}, ", $name, "_param_0;"), out(reg64) address, options(pure, nomem, nostack, preserves_flags));
-        $crate::arch::parameter::Parameter::at(address)
+        $crate::arch::parameter::Parameter::from_address(address)
     }};
 }
 #[allow(unused_imports, reason = "as above")]
-pub(crate) use of_kernel;
+pub(crate) use kernel_parameter;
 
 impl<T: Copy> Parameter<T> {
     /// # Safety
     ///
     /// `address` is that of the kernel's parameter, a `T`.
     #[inline(always)]
-    pub unsafe fn at(address: u64) -> Self {
-        Self { address, of: PhantomData }
+    pub unsafe fn from_address(address: u64) -> Self {
+        Self { address, marker: PhantomData }
     }
 
     /// The same, at an address of which the assembler cannot tell that all lanes share it. It then loads each
     /// word where that is used, and not into a uniform register ahead of a loop. Any thread.
     #[inline(always)]
     #[must_use]
-    pub fn in_each_lane(self) -> Self {
+    pub fn non_uniform(self) -> Self {
         // The last lane is below none.
         Self { address: self.address + u64::from(super::warp::lanes_below() >> 31), ..self }
     }

@@ -2,7 +2,7 @@
 //!
 //! Offsets count from the front of the dynamic shared memory of the launch.
 
-use super::access::{AccessIn, LoadBelow, Own};
+use super::access::{AccessIn, PredicatedLoad, SharedSpace};
 use crate::arch::{Scalar, Vec16};
 use core::arch::asm;
 use core::fmt;
@@ -12,12 +12,12 @@ use core::marker::PhantomData;
 pub const BASE_ALIGN: u32 = 128;
 
 #[repr(align(128))]
-struct Base(#[allow(dead_code)] [u8; 128]);
+struct AlignedBase(#[allow(dead_code)] [u8; 128]);
 
 /// The 32-bit shared address of the front of dynamic shared memory: PTX `cvta.to.shared.u64`.
 #[inline(always)]
-fn base() -> u32 {
-    let generic = core::intrinsics::gpu::gpu_launch_sized_workgroup_mem::<Base>().addr();
+fn base_address() -> u32 {
+    let generic = core::intrinsics::gpu::gpu_launch_sized_workgroup_mem::<AlignedBase>().addr();
     let address: u64;
     // SAFETY: converts an address, touches no memory.
     unsafe {
@@ -32,7 +32,7 @@ fn base() -> u32 {
 pub struct Shared<T> {
     address: u32,
     len: u32,
-    of: PhantomData<T>,
+    marker: PhantomData<T>,
 }
 
 impl<T> Clone for Shared<T> {
@@ -59,7 +59,7 @@ impl<T: Scalar> Shared<T> {
     /// scope that covers the threads do not conflict with each other).
     #[inline(always)]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
-        Self { address: base().wrapping_add(offset), len, of: PhantomData }
+        Self { address: base_address().wrapping_add(offset), len, marker: PhantomData }
     }
 
     /// How many elements.
@@ -77,13 +77,13 @@ impl<T: Scalar> Shared<T> {
     /// The `len` elements from `start` on; `start + len` is at most the length.
     #[inline(always)]
     pub fn slice(self, start: u32, len: u32) -> Self {
-        Self { address: self.address(start), len, of: PhantomData }
+        Self { address: self.address(start), len, marker: PhantomData }
     }
 
     /// The same bytes as elements of another width; the address is a multiple of it.
     #[inline(always)]
     pub fn cast<U: Scalar>(self) -> Shared<U> {
-        Shared { address: self.address, len: self.len.wrapping_mul(T::BYTES) / U::BYTES, of: PhantomData }
+        Shared { address: self.address, len: self.len.wrapping_mul(T::BYTES) / U::BYTES, marker: PhantomData }
     }
 
     #[inline(always)]
@@ -95,36 +95,38 @@ impl<T: Scalar> Shared<T> {
     #[inline(always)]
     pub fn load(self, index: u32) -> T {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as AccessIn<Own>>::load(self.address(index)) }
+        unsafe { <T as AccessIn<SharedSpace>>::load(self.address(index)) }
     }
 
     /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
     /// Any thread.
     #[inline(always)]
-    pub fn load_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as LoadBelow<Own>>::load_below(self.address(index), position, end, otherwise) }
+        unsafe {
+            <T as PredicatedLoad<SharedSpace>>::load_if_below(self.address(index), position, end, otherwise)
+        }
     }
 
     /// Sets element `index`: PTX `st.shared`. Any thread.
     #[inline(always)]
     pub fn store(self, index: u32, value: T) {
         // SAFETY: the promise made with the handle.
-        unsafe { <T as AccessIn<Own>>::store(self.address(index), value) }
+        unsafe { <T as AccessIn<SharedSpace>>::store(self.address(index), value) }
     }
 
     /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
     /// handle on by `step` elements. Without a branch. Any thread.
     #[inline(always)]
-    pub fn append(&mut self, value: T, greatest: T, step: u32, flags_and_flag: (&mut u32, u32)) {
+    pub fn append_if_at_most(&mut self, value: T, greatest: T, step: u32, flags_and_flag: (&mut u32, u32)) {
         let step = step.wrapping_mul(T::BYTES);
         // SAFETY: the promise made with the handle.
-        unsafe { T::append(value, greatest, &mut self.address, step, flags_and_flag) };
+        unsafe { T::append_if_at_most(value, greatest, &mut self.address, step, flags_and_flag) };
     }
 
     /// This array, or `last` if that begins before.
     #[inline(always)]
-    pub fn up_to(self, last: Self) -> Self {
+    pub fn clamp_start(self, last: Self) -> Self {
         Self { address: self.address.min(last.address), ..last }
     }
 
@@ -161,7 +163,7 @@ impl<T: Scalar> Shared<T> {
     /// which a barrier of the cluster says, and does not exit before the last.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub unsafe fn at(self, rank: u32) -> super::cluster::ClusterShared<T> {
+    pub unsafe fn map_to_rank(self, rank: u32) -> super::cluster::ClusterShared<T> {
         super::cluster::ClusterShared::map(self.address, rank)
     }
 }

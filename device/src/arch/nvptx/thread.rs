@@ -4,7 +4,7 @@ use super::intrinsics;
 use core::arch::nvptx;
 
 /// Threads in a warp.
-pub const WARP: u32 = 32;
+pub const WARP_SIZE: u32 = 32;
 
 /// The thread's index in its block: PTX `%tid.x`. Any thread.
 #[inline(always)]
@@ -22,7 +22,7 @@ pub fn block_index() -> u32 {
 
 /// The number of blocks of the launch: PTX `%nctaid.x`. Any thread.
 #[inline(always)]
-pub fn blocks() -> u32 {
+pub fn block_count() -> u32 {
     // SAFETY: reads a special register that every thread has.
     unsafe { nvptx::_grid_dim_x() }
 }
@@ -36,5 +36,5 @@ pub fn lane() -> u32 {
 /// The warp's index in its block: `%tid.x / 32`, since blocks are one-dimensional. Any thread.
 #[inline(always)]
 pub fn warp_index() -> u32 {
-    index() / WARP
+    index() / WARP_SIZE
 }

@@ -3,25 +3,25 @@
 use core::arch::asm;
 
 /// How long a wait may last, in nanoseconds: 10 seconds, where what is waited for takes microseconds.
-const LIMIT: u64 = 10_000_000_000;
+const MAX_WAIT_NS: u64 = 10_000_000_000;
 
 /// The time at which a wait began.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timeout {
-    begin: u64,
+    start_ns: u64,
 }
 
 impl Timeout {
     /// A wait that starts now.
     #[inline(always)]
     pub(super) fn new() -> Self {
-        Self { begin: nanoseconds() }
+        Self { start_ns: now_ns() }
     }
 
     /// Ends the launch by PTX `trap` if the wait has lasted too long.
     #[inline(always)]
     pub(super) fn check(self) {
-        if nanoseconds().wrapping_sub(self.begin) > LIMIT {
+        if now_ns().wrapping_sub(self.start_ns) > MAX_WAIT_NS {
             core::intrinsics::abort();
         }
     }
@@ -29,7 +29,7 @@ impl Timeout {
 
 /// A clock: PTX `%globaltimer`.
 #[inline(always)]
-fn nanoseconds() -> u64 {
+fn now_ns() -> u64 {
     let now: u64;
     // SAFETY: reads a special register that every thread has.
     unsafe { asm!("mov.u64 {}, %globaltimer;", out(reg64) now, options(nomem, nostack, preserves_flags)) }

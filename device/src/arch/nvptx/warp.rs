@@ -6,7 +6,7 @@
 use super::intrinsics;
 
 /// All 32 lanes.
-pub const ALL: u32 = u32::MAX;
+pub const FULL_MASK: u32 = u32::MAX;
 /// `shfl`'s clamp operand for a segment of 32 lanes, except for `up`.
 const LAST_LANE: u32 = 31;
 
@@ -24,19 +24,19 @@ pub unsafe fn sync(mask: u32) {
 pub trait Shuffle: Copy {
     /// Applies `f` to each 32-bit word.
     #[doc(hidden)]
-    fn by_words(self, f: impl Fn(u32) -> u32) -> Self;
+    fn map_words(self, f: impl Fn(u32) -> u32) -> Self;
 }
 
 impl Shuffle for u32 {
     #[inline(always)]
-    fn by_words(self, f: impl Fn(u32) -> u32) -> Self {
+    fn map_words(self, f: impl Fn(u32) -> u32) -> Self {
         f(self)
     }
 }
 
 impl Shuffle for u64 {
     #[inline(always)]
-    fn by_words(self, f: impl Fn(u32) -> u32) -> Self {
+    fn map_words(self, f: impl Fn(u32) -> u32) -> Self {
         u64::from(f(self as u32)) | u64::from(f((self >> 32) as u32)) << 32
     }
 }
@@ -48,7 +48,7 @@ impl Shuffle for u64 {
 /// The lanes in `mask` execute this call together; the calling lane and `lane` are in it.
 #[inline(always)]
 pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
-    value.by_words(|w| intrinsics::shfl_idx(mask, w, lane, LAST_LANE))
+    value.map_words(|w| intrinsics::shfl_idx(mask, w, lane, LAST_LANE))
 }
 
 /// The value of the lane `delta` below, or this lane's own where there is none: PTX `shfl.sync.up.b32`.
@@ -58,7 +58,7 @@ pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
 /// The lanes in `mask` execute this call together; the calling lane and the one read are in it.
 #[inline(always)]
 pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
-    value.by_words(|w| intrinsics::shfl_up(mask, w, delta, 0))
+    value.map_words(|w| intrinsics::shfl_up(mask, w, delta, 0))
 }
 
 /// The value of the lane whose index differs in the bits `lanes`: PTX `shfl.sync.bfly.b32`.
@@ -68,7 +68,7 @@ pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
 /// The lanes in `mask` execute this call together; the calling lane and the one read are in it; `lanes < 32`.
 #[inline(always)]
 pub unsafe fn shuffle_xor<T: Shuffle>(mask: u32, value: T, lanes: u32) -> T {
-    value.by_words(|w| intrinsics::shfl_xor(mask, w, lanes, LAST_LANE))
+    value.map_words(|w| intrinsics::shfl_xor(mask, w, lanes, LAST_LANE))
 }
 
 macro_rules! collective {
@@ -110,7 +110,7 @@ collective! {
 #[inline(always)]
 pub unsafe fn elect(mask: u32) -> bool {
     let elected = intrinsics::elect(mask);
-    elected.this
+    elected.is_this_lane
 }
 
 /// The lanes below this one, as a mask: PTX `%lanemask_lt`. Any thread.

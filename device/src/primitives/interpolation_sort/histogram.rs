@@ -3,40 +3,40 @@
 use crate::arch::integer::multiply_high;
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, block, thread};
-use crate::primitives::{block_scan_scratch, block_sum_before};
-use cluster_topk_abi::policy::SortMemory;
+use crate::primitives::{block_exclusive_sum_no_total, block_scan_scratch_words};
+use cluster_topk_abi::policy::InterpolationSortLayout;
 
 /// The places that the items of a bucket have in the sorted order.
 #[derive(Clone, Copy, Debug)]
-pub struct Extent {
+pub struct BucketExtent {
     /// The first.
     pub start: u32,
     /// Their number.
     pub len: u32,
 }
 
-impl Extent {
+impl BucketExtent {
     /// The fine bucket of an item that lies a `fraction` into the extent.
     #[inline(always)]
     pub(super) fn fine_bucket(self, fraction: u32) -> u32 {
-        (self.start + multiply_high(fraction, self.len)) / SortMemory::ITEMS_PER_BUCKET
+        (self.start + multiply_high(fraction, self.len)) / InterpolationSortLayout::ITEMS_PER_BUCKET
     }
 }
 
 /// A histogram in shared memory.
 #[derive(Clone, Copy, Debug)]
-pub struct Histogram {
+pub struct SortHistogram {
     /// The count of each bucket, and after the scan its extent: its length above its start.
     pub(super) words: Shared<u32>,
     /// The number of buckets.
     pub(crate) len: u32,
     /// Buckets that a thread clears and scans: a constant multiple of four.
-    per_thread: u32,
-    sums: Shared<u32>,
-    kept: Shared<u32>,
+    buckets_per_thread: u32,
+    scan_scratch: Shared<u32>,
+    kept_count: Shared<u32>,
 }
 
-impl Histogram {
+impl SortHistogram {
     /// The histogram at byte `start`, with `per_thread` buckets for each of the first `holders` threads, and
     /// `spare` words behind them.
     ///
@@ -45,36 +45,39 @@ impl Histogram {
     /// The launch provides `memory`, which has it there.
     #[inline(always)]
     pub(super) unsafe fn carve(
-        memory: &SortMemory,
+        memory: &InterpolationSortLayout,
         start: u32,
         holders: u32,
-        per_thread: u32,
+        buckets_per_thread: u32,
         spare: u32,
     ) -> Self {
-        let sums = Shared::carve(memory.sums, const { block_scan_scratch(SortMemory::MAX_THREADS) });
-        let len = holders * per_thread;
+        let scan_scratch = Shared::carve(
+            memory.warp_sums,
+            const { block_scan_scratch_words(InterpolationSortLayout::MAX_THREADS) },
+        );
+        let len = holders * buckets_per_thread;
         Self {
             words: Shared::carve(start, len + spare),
             len,
-            per_thread,
-            sums,
-            kept: Shared::carve(memory.kept, 1),
+            buckets_per_thread,
+            scan_scratch,
+            kept_count: Shared::carve(memory.list_count, 1),
         }
     }
 
     /// Calls `each` with the first of every four buckets of this thread.
     #[inline(always)]
-    fn each_four(self, mut each: impl FnMut(u32)) {
-        let first = thread::index() * self.per_thread;
+    fn for_each_bucket_quad(self, mut each: impl FnMut(u32)) {
+        let first = thread::index() * self.buckets_per_thread;
         if first < self.len {
-            (0..self.per_thread / 4).for_each(|nth| each(first + 4 * nth));
+            (0..self.buckets_per_thread / 4).for_each(|nth| each(first + 4 * nth));
         }
     }
 
     /// Clears it. All threads of the block; a barrier is to follow.
     #[inline(always)]
     pub(super) fn clear(self) {
-        self.each_four(|at| self.words.store16(at, Vec16([0; 4])));
+        self.for_each_bucket_quad(|at| self.words.store16(at, Vec16([0; 4])));
     }
 
     /// Turns the counts into extents. Returns whether a bucket up to that of the `k`-th item has more than
@@ -87,11 +90,11 @@ impl Histogram {
     pub unsafe fn scan(self, threads: u32, k: u32, limit: u32) -> bool {
         block::sync();
         let mut sum = 0;
-        self.each_four(|at| sum += self.words.load16(at).0.iter().sum::<u32>());
-        let mut start = block_sum_before(threads, self.sums, sum);
+        self.for_each_bucket_quad(|at| sum += self.words.load16(at).0.iter().sum::<u32>());
+        let mut start = block_exclusive_sum_no_total(threads, self.scan_scratch, sum);
         let holds_kth = start < k && k <= start + sum;
         let (mut kept, mut most) = (0, 0);
-        self.each_four(|at| {
+        self.for_each_bucket_quad(|at| {
             let extents = self.words.load16(at).0.map(|len| {
                 let extent = len << 16 | start;
                 if start < k {
@@ -103,16 +106,16 @@ impl Histogram {
             self.words.store16(at, Vec16(extents));
         });
         if holds_kth {
-            self.kept.store(0, kept);
+            self.kept_count.store(0, kept);
         }
         block::sync_any(most > limit)
     }
 
     /// The extent of a bucket. Any thread, after the scan.
     #[inline(always)]
-    pub fn extent(self, bucket: u32) -> Extent {
+    pub fn extent(self, bucket: u32) -> BucketExtent {
         let word = self.words.load(bucket);
-        Extent { start: word & 0xffff, len: word >> 16 }
+        BucketExtent { start: word & 0xffff, len: word >> 16 }
     }
 
     /// The start of a bucket, by a narrower load. Any thread, after the scan.
@@ -123,7 +126,7 @@ impl Histogram {
 
     /// Where the bucket of the `k`-th item ends, by the block's last scan. Any thread.
     #[inline(always)]
-    pub(super) fn kept(self) -> u32 {
-        self.kept.load(0)
+    pub(super) fn kept_count(self) -> u32 {
+        self.kept_count.load(0)
     }
 }

@@ -2,7 +2,7 @@
 
 extern crate std;
 
-use super::{Key, KeyOrder, Limit, OrderedKey};
+use super::{Key, KeyLimit, KeyOrder, OrderedKey};
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_abi::key_order::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::params::KernelParams;
@@ -10,12 +10,13 @@ use cluster_topk_abi::requirement::Contract;
 use std::vec::Vec;
 
 /// Whether `key` is within a limit, beside another key in its word if it is narrow.
-fn admits<K: Key>(order: KeyOrder<K>, limit: Limit<K>, key: K, other: K) -> bool {
-    let (moved, are_others) = order.moved(limit);
-    passes(limit, key, other) ^ (order.is_shifted() && passes(moved, key, other) != are_others)
+fn admits_with_nan_shift<K: Key>(order: KeyOrder<K>, limit: KeyLimit<K>, key: K, other: K) -> bool {
+    let (moved, are_others) = order.nan_shift_correction(limit);
+    admits_uncorrected(limit, key, other)
+        ^ (order.has_nan_shift() && admits_uncorrected(moved, key, other) != are_others)
 }
 
-fn passes<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
+fn admits_uncorrected<K: Key>(limit: KeyLimit<K>, key: K, other: K) -> bool {
     if K::BYTES >= 4 {
         return limit.admits(key);
     }
@@ -28,7 +29,7 @@ fn passes<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
 
 /// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys
 /// do. So does the best of a vector.
-fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
+fn check_limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {
         for (direction, nans) in
@@ -36,32 +37,46 @@ fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
         {
             let mut params = KernelParams::empty(key_type, direction, Contract::DEFAULT);
             params.set_order(nans, 0);
-            let (order, masks) = (KeyOrder::<K>::of(&params), K::narrow_masks(key_type.masks()));
+            let (order, masks) = (KeyOrder::<K>::from_params(&params), K::narrow_masks(key_type.masks()));
             let shifted =
                 |key: K| key.to_ordered(masks).widen().wrapping_add(nans.shift(key_type, direction));
-            let reference = |key: K| <K as Scalar>::truncate(shifted(key)) ^ order.direction;
-            assert!(keys.iter().all(|&key| reference(key) <= reference(order.worst())));
+            let reference = |key: K| <K as Scalar>::truncate(shifted(key)) ^ order.direction_mask;
+            assert!(keys.iter().all(|&key| reference(key) <= reference(order.worst_key())));
             for &other in &keys {
                 let cutoff = order.ordered(other);
-                assert!(order.ordered_each(&[other]) == [cutoff], "{key_type:?} {direction:?} {other:x?}");
+                assert!(order.ordered_array(&[other]) == [cutoff], "{key_type:?} {direction:?} {other:x?}");
                 match order.key(cutoff) {
                     Some(key) => assert_eq!(key, other),
-                    None => assert!(cutoff == order.zero(), "{other:x?}"),
+                    None => assert!(cutoff == order.ordered_zero(), "{other:x?}"),
                 }
-                let within = order.limit(order.total_order_limit(cutoff));
-                let better = order.limit(order.total_order_limit_below(cutoff));
+                let within = order.key_limit(order.total_order_limit(cutoff));
+                let better = order.key_limit(order.total_order_limit_below(cutoff));
                 for &key in &keys {
                     let ordered = order.ordered(key);
                     let case =
                         || std::format!("{key_type:?} {direction:?} {:x?}", [key, other].map(Scalar::widen));
                     assert_eq!(ordered.cmp(&cutoff), reference(key).cmp(&reference(other)), "{}", case());
-                    assert_eq!(admits(order, within, key, other), ordered <= cutoff, "{}", case());
+                    assert_eq!(
+                        admits_with_nan_shift(order, within, key, other),
+                        ordered <= cutoff,
+                        "{}",
+                        case()
+                    );
                     for place in 0..K::PER_VEC16 {
-                        let vector = Vec16::gather(|lane| if lane == place { key } else { other });
-                        assert!(order.best_of(vector) == ordered.min(cutoff), "{}, at {place}", case());
+                        let vector = Vec16::from_fn(|lane| if lane == place { key } else { other });
+                        assert!(
+                            order.best_in_vector(vector) == ordered.min(cutoff),
+                            "{}, at {place}",
+                            case()
+                        );
                     }
                     if cutoff != K::Ordered::BEST {
-                        assert_eq!(admits(order, better, key, other), ordered < cutoff, "{}", case());
+                        assert_eq!(
+                            admits_with_nan_shift(order, better, key, other),
+                            ordered < cutoff,
+                            "{}",
+                            case()
+                        );
                     }
                 }
             }
@@ -72,15 +87,15 @@ fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
 #[test]
 fn limits_order_keys_as_ordered_keys_do() {
     use KeyType::{BF16, F16, F32, F64, I8, I16, I32, I64, U8, U16, U32, U64};
-    limits_agree::<u8>(&[U8, I8], &(0..256).collect::<Vec<_>>());
+    check_limits_agree::<u8>(&[U8, I8], &(0..256).collect::<Vec<_>>());
     /// Keys around zero, one, infinity and the ends of the type, of both signs.
-    fn around(bits: u32, places: &[u64]) -> Vec<u64> {
+    fn keys_near(bits: u32, places: &[u64]) -> Vec<u64> {
         let sign = 1u64 << (bits - 1);
         let near = |&place: &u64| [place.wrapping_sub(1), place, place + 1];
         let positive: Vec<u64> = places.iter().chain(&[0, sign - 1]).flat_map(near).collect();
         positive.iter().flat_map(|key| [*key, key ^ sign]).collect()
     }
-    limits_agree::<u16>(&[U16, I16, F16, BF16], &around(16, &[0x3c00, 0x7c00, 0x3f80, 0x7f80]));
-    limits_agree::<u32>(&[U32, I32, F32], &around(32, &[0x3f80_0000, 0x7f80_0000]));
-    limits_agree::<u64>(&[U64, I64, F64], &around(64, &[0x3ff0 << 48, 0x7ff0 << 48]));
+    check_limits_agree::<u16>(&[U16, I16, F16, BF16], &keys_near(16, &[0x3c00, 0x7c00, 0x3f80, 0x7f80]));
+    check_limits_agree::<u32>(&[U32, I32, F32], &keys_near(32, &[0x3f80_0000, 0x7f80_0000]));
+    check_limits_agree::<u64>(&[U64, I64, F64], &keys_near(64, &[0x3ff0 << 48, 0x7ff0 << 48]));
 }

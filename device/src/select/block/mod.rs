@@ -33,19 +33,19 @@ use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
 use crate::primitives::interval::KeyInterval;
+use crate::primitives::item_set::ItemSet;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::set::Set;
-use crate::primitives::sort::sort;
-use crate::stages::candidates::Candidates;
+use crate::primitives::sort::bitonic_sort;
+use crate::stages::candidates::CandidateBuffer;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
-use tile::{Partitioned, Tile};
-use write_sorted::write_selected;
+use tile::{BlockTile, PartitionedItems};
+use write_sorted::write_selected_sorted;
 
 /// The part of the candidates' capacity that delegates may take: there are some more keys within the bound
 /// than delegates. In sixteenths.
-const DELEGATES: u32 = 13;
+const MAX_DELEGATE_SIXTEENTHS: u32 = 13;
 
 /// Selects from segment `block index`.
 ///
@@ -63,10 +63,10 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     if number >= params.num_segments {
         return;
     }
-    let segment = Segment::<K>::of(params, number.into());
+    let segment = Segment::<K>::new(params, number.into());
     begin_stage!("load");
     // SAFETY: the whole block is here.
-    let load = |key_order| unsafe { segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order) };
+    let load = |key_order| unsafe { segment.load_ordered_tile::<ITEMS, THREADS>(thread::index(), key_order) };
     select::<K, ITEMS, GROUPS, THREADS>(params, segment, load);
 }
 
@@ -83,40 +83,40 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     mut segment: Segment<'_, K>,
     load: impl FnOnce(KeyOrder<K>) -> [K::Ordered; ITEMS],
 ) {
-    let (len, mut k) = (segment.len(), segment.selected());
-    segment.fill(thread::index(), THREADS);
+    let (len, mut k) = (segment.len(), segment.selected_count());
+    segment.fill_padding(thread::index(), THREADS);
     if k == 0 {
         return;
     }
-    let memory = const { BlockMemory::of(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
+    let memory = const { BlockMemory::new(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
     let selects = k < len;
     let mut sorted = params.flags.contains(Flags::SORTED);
     let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
-    let selected = Shared::<u16>::carve(memory.selected, k);
-    let stored = Stored::<K>::carve();
+    let selected = Shared::<u16>::carve(memory.selected_indices, k);
+    let stored = SharedSegmentState::<K>::carve();
     let has_list = selects || sorted;
     if has_list {
-        let key_order = KeyOrder::of(params);
+        let key_order = KeyOrder::from_params(params);
         stored.store(&segment, key_order);
-        let tile = Tile::<_, ITEMS, GROUPS, THREADS> {
-            held: load(key_order),
+        let tile = BlockTile::<_, ITEMS, GROUPS, THREADS> {
+            ordered_keys: load(key_order),
             len,
-            left: segment.left(thread::index()),
+            remaining_keys: segment.remaining_from(thread::index()),
         };
         let items = if selects {
             // All threads sort by key and index, so that ties with smaller indices come first.
-            let all_can =
-                Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
-            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
-            let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
+            let all_can = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::MAX_BLOCK_CANDIDATES > 0
+                && !(sorted && prefers_larger);
+            let by_warp = k <= BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_for_warp(all_can);
+            let candidates = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidate_buffer(by_warp);
             if thread::index() == 0 {
                 candidates.clear();
             }
-            let bound = tile.bound(k, u32::MAX, K::ONES.widened());
-            let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
+            let bound = tile.find_bound(k, u32::MAX, K::ONES.zero_extended());
+            let staged = tile.stage_candidates(&bound, KeyOrder::<K>::min_ordered_of_worst());
             if let Some(staged) = &staged
                 && (by_warp || all_can)
-                && bound.delegates <= candidates.capacity * DELEGATES / 16
+                && bound.delegate_count <= candidates.capacity * MAX_DELEGATE_SIXTEENTHS / 16
             {
                 candidates.add(staged, thread::index());
                 block::sync();
@@ -125,18 +125,25 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 // With fewer keys in a thread this saves nothing, and costs registers. No kernel has so many,
                 // but without the code for them LLVM changes the modules of 32 keys a thread.
                 if ITEMS >= 64 && count > candidates.capacity {
-                    count = complete::<K, THREADS>(candidates, &segment, stored, bound.interval, count);
+                    count = complete_candidates::<K, THREADS>(
+                        candidates,
+                        &segment,
+                        stored,
+                        bound.interval,
+                        count,
+                    );
                 }
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
                         return;
                     }
-                    let (segment, _) = segment.load(stored.segment);
+                    let (segment, _) = segment.load_from_shared(stored.segment);
                     let key_order = stored.key_order();
                     if by_warp {
-                        candidates.write_best(&segment, key_order, count, k, bound.interval.greatest);
+                        candidates.write_best(&segment, key_order, count, k, bound.interval.max);
                     } else {
-                        let (pass, memory) = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::among_candidates();
+                        let (pass, memory) =
+                            BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidate_select_memory();
 
                         candidates.write_best_by_block(
                             &segment,
@@ -150,19 +157,23 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                     return;
                 }
             }
-            tile.best(&bound, staged, k, params.flags)
+            tile.select_best(&bound, staged, k, params.flags)
         } else {
-            Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
+            PartitionedItems {
+                better: ItemSet::EMPTY,
+                in_interval: tile.valid_items(),
+                interval_output_offset: 0,
+            }
         };
         tile.scatter(items, selected);
         block::sync();
         let flags;
-        (segment, flags) = segment.load(stored.segment);
+        (segment, flags) = segment.load_from_shared(stored.segment);
         sorted = flags.contains(Flags::SORTED);
-        k = segment.selected();
+        k = segment.selected_count();
     }
     if sorted && k <= memory.sorted_capacity() {
-        write_selected::<K, THREADS>(&segment, stored.key_order(), selected, memory);
+        write_selected_sorted::<K, THREADS>(&segment, stored.key_order(), selected, memory);
         return;
     }
     if sorted {
@@ -170,7 +181,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     }
     let index = |own| if has_list { selected.load(own).into() } else { own };
     begin_stage!("write");
-    segment.write_listed(thread::index(), THREADS, k, index);
+    segment.write_from_indices(thread::index(), THREADS, k, index);
 }
 
 /// Sorts `k` indices by their keys with a bitonic network, which loads the keys again.
@@ -185,9 +196,9 @@ unsafe fn sort_indices<K: Key, const THREADS: u32>(
     selected: Shared<u16>,
     k: u32,
 ) {
-    sort::<THREADS>(k, |low, high| {
+    bitonic_sort::<THREADS>(k, |low, high| {
         let (at_low, at_high) = (selected.load(low), selected.load(high));
-        let of = |index: u16| (segment.ordered(index.into(), key_order), index);
+        let of = |index: u16| (segment.load_ordered(index.into(), key_order), index);
         if of(at_high) < of(at_low) {
             selected.store(low, at_high);
             selected.store(high, at_low);
@@ -198,51 +209,54 @@ unsafe fn sort_indices<K: Key, const THREADS: u32>(
 /// The segment and the order of keys, at the front of shared memory. There they take up no registers, which
 /// the keys need.
 #[derive(Clone, Copy)]
-struct Stored<K> {
+struct SharedSegmentState<K> {
     segment: Shared<u64>,
-    order: Shared<K>,
+    key_order: Shared<K>,
 }
 
-impl<K: Key> Stored<K> {
+impl<K: Key> SharedSegmentState<K> {
     /// # Safety
     ///
     /// The launch provides [`BlockMemory`].
     #[inline(always)]
     unsafe fn carve() -> Self {
-        let segment = Shared::carve(0, Segment::<K>::WORDS);
-        Self { segment, order: Shared::carve(const { Segment::<K>::WORDS * 8 }, KeyOrder::<K>::WORDS) }
+        let segment = Shared::carve(0, Segment::<K>::SHARED_WORDS);
+        Self {
+            segment,
+            key_order: Shared::carve(const { Segment::<K>::SHARED_WORDS * 8 }, KeyOrder::<K>::SHARED_WORDS),
+        }
     }
 
     /// They can be loaded after the next barrier.
     #[inline(always)]
     fn store(self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         if thread::index() == 0 {
-            segment.store(self.segment);
-            key_order.store(self.order);
+            segment.store_to_shared(self.segment);
+            key_order.store_to_shared(self.key_order);
         }
     }
 
     #[inline(always)]
     fn key_order(self) -> KeyOrder<K> {
-        KeyOrder::load(self.order)
+        KeyOrder::load_from_shared(self.key_order)
     }
 }
 
-/// [`Candidates::complete`] with keys that are loaded again. Those that have changed stay within the bound.
+/// [`CandidateBuffer::complete`] with keys that are loaded again. Those that have changed stay within the bound.
 ///
 /// # Safety
 ///
 /// All threads of the block call it together, with the same count.
 #[inline(always)]
-unsafe fn complete<K: Key, const THREADS: u32>(
-    candidates: Candidates<K::Ordered>,
+unsafe fn complete_candidates<K: Key, const THREADS: u32>(
+    candidates: CandidateBuffer<K::Ordered>,
     segment: &Segment<'_, K>,
-    stored: Stored<K>,
+    stored: SharedSegmentState<K>,
     bound: KeyInterval<K::Ordered>,
     count: u32,
 ) -> u32 {
-    let (segment, _) = segment.load(stored.segment);
-    candidates.complete::<THREADS>(count, |index| {
-        segment.ordered(index, stored.key_order()).max(bound.least).min(bound.greatest)
+    let (segment, _) = segment.load_from_shared(stored.segment);
+    candidates.reload_missing_keys::<THREADS>(count, |index| {
+        segment.load_ordered(index, stored.key_order()).max(bound.min).min(bound.max)
     })
 }

@@ -5,23 +5,23 @@
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, opaque, thread};
-use crate::primitives::distribution::Distribution;
-use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::items::Items;
+use crate::primitives::distribution::UniformBucketMap;
+use crate::primitives::extremes::{block_extremes, extremes_scratch_len};
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
-use crate::primitives::sort::sort;
+use crate::primitives::sort::bitonic_sort;
 use crate::primitives::strided;
-use crate::source::{Candidates, Source};
-use crate::stages::select::{BucketSelect, Outcome};
+use crate::source::{CandidateSource, ItemSource};
+use crate::stages::select::{BucketSelect, BucketSelectOutcome};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
 /// The stage for segments of up to 65,535 keys.
-type Stage<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
+type BlockBucketSelect<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
 
 /// Its source.
-pub(super) type Listed<W, const THREADS: u32> = Candidates<W, THREADS, u16>;
+pub(super) type BlockItemList<W, const THREADS: u32> = CandidateSource<W, THREADS, u16>;
 
 /// Writes the selected items of the segment, whose indices are `selected`, in the order of key and index.
 ///
@@ -31,37 +31,38 @@ pub(super) type Listed<W, const THREADS: u32> = Candidates<W, THREADS, u16>;
 /// and the last use of the rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`]
 /// items, and the launch provides [`BlockMemory::sorted_bytes`].
 #[inline(always)]
-pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
+pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
     selected: Shared<u16>,
     memory: BlockMemory,
 ) {
     begin_stage!("order");
-    let k = segment.selected();
+    let k = segment.selected_count();
     // SAFETY: 64-bit ordered keys leave the indices where they are.
-    let items = unsafe { Items::<K::Ordered>::carve(memory.sort_start(k), memory.selected, k) };
+    let items =
+        unsafe { SharedItems::<K::Ordered>::carve(memory.sort_items_offset(k), memory.selected_indices, k) };
     let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
     // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
     for at in strided(opaque(thread::index()), k, THREADS) {
         let index = selected.load(at).into();
-        let ordered = segment.ordered(index, key_order);
+        let ordered = segment.load_ordered(index, key_order);
         items.set(at, ordered, index);
         (least, greatest) = (least.min(ordered), greatest.max(ordered));
     }
-    let (items, select) = (Listed::<_, THREADS> { items, count: k }, memory.among_selected(k));
-    let stage = Stage::<_, THREADS>::carve(select, k);
-    stage.clear();
-    let of_warps = Shared::carve(memory.extremes, const { extremes_words(THREADS) });
+    let (items, select) = (BlockItemList::<_, THREADS> { items, count: k }, memory.sort_pass_memory(k));
+    let stage = BlockBucketSelect::<_, THREADS>::carve(select, k);
+    stage.clear_histogram();
+    let of_warps = Shared::carve(memory.warp_min_max, const { extremes_scratch_len(THREADS) });
     let (least, greatest) = block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest);
     let index_bits = segment.len().wrapping_sub(1).bit_length();
-    let mut distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BUCKETS);
+    let mut distribution = UniformBucketMap::for_key_order(least, greatest, key_order, index_bits, BUCKETS);
     // Unless the extremes agree in some low bits, the pass over all items is not worth it.
-    if least < greatest && greatest.minus(least).low().trailing_zeros() >= 5 {
+    if least < greatest && greatest.wrapping_sub(least).low_u32().trailing_zeros() >= 5 {
         // SAFETY: the list is free until the items move there, and barriers lie in between.
         let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
-        let equal_bits = equal_low_bits(&items, least, scratch);
-        distribution = Distribution::of_multiples(least, greatest, equal_bits, index_bits, BUCKETS)
+        let equal_bits = count_equal_low_bits(&items, least, scratch);
+        distribution = UniformBucketMap::for_equal_low_bits(least, greatest, equal_bits, index_bits, BUCKETS)
             .unwrap_or(distribution);
     }
     if stage.write_sorted(segment, key_order, &items, distribution) {
@@ -70,9 +71,9 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
     // All items are selected, so the tie-break does not matter.
     // SAFETY: the branches are the same in all threads.
     let outcome =
-        unsafe { stage.write_ties_apart(segment, Flags::SORTED, key_order, &items, least, greatest) };
-    if !matches!(outcome, Outcome::Written) {
-        write_by_network(segment, key_order, items);
+        unsafe { stage.write_with_separate_ties(segment, Flags::SORTED, key_order, &items, least, greatest) };
+    if !matches!(outcome, BucketSelectOutcome::Written) {
+        bitonic_sort_and_write(segment, key_order, items);
     }
 }
 
@@ -85,16 +86,16 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
 ///
 /// As for [`block_extremes`]. `least` is the least key, and not all are equal.
 #[inline(always)]
-unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
-    items: &Listed<W, THREADS>,
+unsafe fn count_equal_low_bits<W: OrderedKey, const THREADS: u32>(
+    items: &BlockItemList<W, THREADS>,
     least: W,
     of_warps: Shared<W>,
 ) -> u32 {
     // The bits of each distance from the least key, up to the lowest one that is set.
     let mut fewest = W::WORST;
-    items.each(|ordered, _| {
-        let distance = ordered.minus(least);
-        fewest = fewest.min(distance ^ distance.minus(W::shifted(1, 0)));
+    items.for_each(|ordered, _| {
+        let distance = ordered.wrapping_sub(least);
+        fewest = fewest.min(distance ^ distance.wrapping_sub(W::from_shifted(1, 0)));
     });
     let (fewest, _) = block_extremes::<W, THREADS>(of_warps, fewest, W::BEST);
     fewest.bit_length().wrapping_sub(1)
@@ -109,21 +110,22 @@ unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
 /// and the last use of `memory`, which is laid out for the selected items. The call does not prefer larger
 /// indices.
 #[inline(always)]
-pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
+pub(super) unsafe fn write_candidates_sorted<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    candidates: Listed<K::Ordered, THREADS>,
+    candidates: BlockItemList<K::Ordered, THREADS>,
     least: K::Ordered,
     greatest: K::Ordered,
     memory: SelectMemory,
 ) {
-    let stage = Stage::<_, THREADS>::carve(memory, segment.selected());
-    stage.clear();
+    let stage = BlockBucketSelect::<_, THREADS>::carve(memory, segment.selected_count());
+    stage.clear_histogram();
     block::sync();
-    let distribution = Distribution::of(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
+    let distribution =
+        UniformBucketMap::new(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
     if !stage.write_sorted(segment, key_order, &candidates, distribution) {
         // SAFETY: the branch is the same in all threads.
-        unsafe { write_by_network(segment, key_order, candidates) };
+        unsafe { bitonic_sort_and_write(segment, key_order, candidates) };
     }
 }
 
@@ -134,14 +136,14 @@ pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
 /// All threads of the block call it together, after the stage has declined. If the call prefers larger
 /// indices, all candidates are selected.
 #[inline(always)]
-unsafe fn write_by_network<K: Key, const THREADS: u32>(
+unsafe fn bitonic_sort_and_write<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    candidates: Listed<K::Ordered, THREADS>,
+    candidates: BlockItemList<K::Ordered, THREADS>,
 ) {
-    let Listed { items, count } = candidates;
-    sort::<THREADS>(count, |low, high| items.exchange(low, high));
-    for at in strided(opaque(thread::index()), segment.selected(), THREADS) {
+    let BlockItemList { items, count } = candidates;
+    bitonic_sort::<THREADS>(count, |low, high| items.compare_and_swap(low, high));
+    for at in strided(opaque(thread::index()), segment.selected_count(), THREADS) {
         segment.write_ordered(at, items.index(at), items.ordered(at), key_order);
     }
 }

@@ -5,28 +5,28 @@
 //! all of its keys.
 
 use super::chunk_range::ChunkRange;
-use super::group::Group;
-use super::memory::word;
-use super::ring::Visit;
+use super::group::RadixGroup;
+use super::memory::state_word;
+use super::ring::ChunkScope;
 use super::tile::ThreadTile;
-use super::tuning::Tuning;
+use super::tuning::RadixTuning;
 use crate::arch::{block, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 
 /// The candidates of a block.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Candidates<'s, 'p, K: Key, T> {
+pub(super) struct RadixCandidates<'s, 'p, K: Key, T> {
     pub(super) range: &'s ChunkRange<'p, K, T>,
     /// Their number, if they are in the buffer. Otherwise all keys of the range count as candidates.
-    buffered: Option<u32>,
+    buffered_count: Option<u32>,
 }
 
-impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
+impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
     /// All keys.
     #[inline(always)]
-    pub(super) fn all(range: &'s ChunkRange<'p, K, T>) -> Self {
-        Self { range, buffered: None }
+    pub(super) fn from_all_keys(range: &'s ChunkRange<'p, K, T>) -> Self {
+        Self { range, buffered_count: None }
     }
 
     /// Copies the keys whose ordered key is at most `greatest` to the buffer.
@@ -35,11 +35,11 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
     ///
     /// All threads of the block call it together, once.
     #[inline(always)]
-    pub(super) unsafe fn within(range: &'s ChunkRange<'p, K, T>, greatest: K::Ordered) -> Self {
+    pub(super) unsafe fn collect_within_bound(range: &'s ChunkRange<'p, K, T>, greatest: K::Ordered) -> Self {
         let greatest = range.key_order.total_order_limit(greatest);
         let within = |tile: &ThreadTile| {
             let mut within = 0u32;
-            tile.each(|key, number| {
+            tile.for_each_key(|key, number| {
                 within |= if range.key_order.total_order(key) <= greatest { 1 << number } else { 0 };
             });
             within
@@ -50,54 +50,54 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
             let mut rest = within(&tile);
             if rest != 0 {
                 // One atomic operation for all of them.
-                let mut at = claim(range, rest.count_ones());
+                let mut at = claim_slots(range, rest.count_ones());
                 while rest != 0 {
                     let number = rest.trailing_zeros();
-                    let index = tile.index::<K>(number);
+                    let index = tile.key_index::<K>(number);
                     range.store_candidate(at, index, range.staged_key(&tile, number));
                     rest &= rest - 1;
                     at += 1;
                 }
             }
         };
-        if const { T::STREAMS } {
-            range.each_streamed_unrolled(Visit::All, &mut add_staged);
+        if const { T::STREAMS_CHUNKS } {
+            range.for_each_streamed_tile_unrolled(ChunkScope::All, &mut add_staged);
         } else {
-            range.each_resident(0, range.resident, &mut add_staged);
+            range.for_each_resident_tile(0, range.resident_keys, &mut add_staged);
         }
-        range.each_overflow(&mut |tile: ThreadTile| {
+        range.for_each_nonresident_tile(&mut |tile: ThreadTile| {
             let within = within(&tile);
             if within != 0 {
-                let mut at = claim(range, within.count_ones());
-                tile.each(|key, number| {
+                let mut at = claim_slots(range, within.count_ones());
+                tile.for_each_key(|key, number| {
                     if within & (1 << number) != 0 {
-                        range.store_candidate(at, tile.index::<K>(number), key);
+                        range.store_candidate(at, tile.key_index::<K>(number), key);
                         at += 1;
                     }
                 });
             }
         });
-        if let Some((key, index)) = range.edge()
+        if let Some((key, index)) = range.edge_item()
             && range.key_order.total_order(key) <= greatest
         {
-            range.store_candidate(claim(range, 1), index, key);
+            range.store_candidate(claim_slots(range, 1), index, key);
         }
         block::sync();
-        Self::stored(range)
+        Self::from_buffer(range)
     }
 
     /// The candidates that have been stored in the buffer, if it had room for all. Any thread, after a
     /// barrier of the block.
     #[inline(always)]
-    pub(super) fn stored(range: &'s ChunkRange<'p, K, T>) -> Self {
-        let count = range.memory.state.load(word::CANDIDATES);
-        Self { range, buffered: (count <= range.memory.candidate_indices.len()).then_some(count) }
+    pub(super) fn from_buffer(range: &'s ChunkRange<'p, K, T>) -> Self {
+        let count = range.memory.state.load(state_word::CANDIDATE_COUNT);
+        Self { range, buffered_count: (count <= range.memory.candidate_indices.len()).then_some(count) }
     }
 
     /// The number of candidates in the buffer, if they fit.
     #[inline(always)]
-    pub(super) fn buffered(&self) -> Option<u32> {
-        self.buffered
+    pub(super) fn buffered_count(&self) -> Option<u32> {
+        self.buffered_count
     }
 
     /// The key and the index of candidate `at` of the buffer.
@@ -109,7 +109,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
 
     /// Calls `each` with this thread's part of the `count` candidates in the buffer, and their indices.
     #[inline(always)]
-    pub(super) fn each_buffered(&self, count: u32, mut each: impl FnMut(K, u32)) {
+    pub(super) fn for_each_buffered(&self, count: u32, mut each: impl FnMut(K, u32)) {
         for at in strided(thread::index(), count, T::POLICY.threads_per_block) {
             let (key, index) = self.item(at);
             each(key, index);
@@ -123,9 +123,9 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
     ///
     /// All threads of the block call it together; a barrier of the block has followed the last call.
     #[inline(always)]
-    pub(super) unsafe fn each_that(&self, test: impl Fn(K) -> bool, mut act: impl FnMut(K, u32)) {
-        if let Some(count) = self.buffered {
-            self.each_buffered(count, |key, index| {
+    pub(super) unsafe fn for_each_matching(&self, test: impl Fn(K) -> bool, mut act: impl FnMut(K, u32)) {
+        if let Some(count) = self.buffered_count {
+            self.for_each_buffered(count, |key, index| {
                 if test(key) {
                     act(key, index);
                 }
@@ -135,15 +135,15 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
         let range = self.range;
         let mut act_on_tile = |tile: ThreadTile| {
             let mut passed = 0u32;
-            tile.each(|key, number| passed |= if test(key) { 1 << number } else { 0 });
+            tile.for_each_key(|key, number| passed |= if test(key) { 1 << number } else { 0 });
             while passed != 0 {
                 let number = passed.trailing_zeros();
-                act(range.key_of(&tile, number), tile.index::<K>(number));
+                act(range.load_tile_key(&tile, number), tile.key_index::<K>(number));
                 passed &= passed - 1;
             }
         };
-        range.each_tile(&mut act_on_tile);
-        if let Some((key, index)) = range.edge()
+        range.for_each_tile(&mut act_on_tile);
+        if let Some((key, index)) = range.edge_item()
             && test(key)
         {
             act(key, index);
@@ -151,7 +151,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
     }
 
     /// Counts this thread's part of the candidates, each in the bucket that `bucket` gives for its key and
-    /// index, or in the [discard bin](Group::DISCARD).
+    /// index, or in the [discard bin](RadixGroup::DISCARD_BIN).
     ///
     /// There is no branch for each key, and a tile is counted once all its buckets are known, so that no
     /// atomic operation waits for another.
@@ -160,37 +160,37 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
     ///
     /// All threads of the block call it together; a barrier of the block has followed the last call.
     #[inline(always)]
-    pub(super) unsafe fn count(&self, group: &Group<K, T>, bucket: impl Fn(K, u32) -> u32) {
-        if let Some(count) = self.buffered {
-            self.each_buffered(count, |key, index| {
+    pub(super) unsafe fn add_to_histogram(&self, group: &RadixGroup<K, T>, bucket: impl Fn(K, u32) -> u32) {
+        if let Some(count) = self.buffered_count {
+            self.for_each_buffered(count, |key, index| {
                 let bucket = bucket(key, index);
-                if bucket != const { Group::<K, T>::DISCARD } {
-                    group.count(bucket);
+                if bucket != const { RadixGroup::<K, T>::DISCARD_BIN } {
+                    group.increment_bucket(bucket);
                 }
             });
             return;
         }
         let mut count_tile = |tile: ThreadTile| {
             let mut buckets = [0; ThreadTile::MAX_KEYS];
-            tile.each_of_full(|key, number, is_valid| {
-                let bucket = bucket(key, tile.index::<K>(number));
+            tile.for_each_key_branchless(|key, number, is_valid| {
+                let bucket = bucket(key, tile.key_index::<K>(number));
                 // Opaque, or the compiler would count the key at once, and branch around that.
                 buckets[number as usize] =
-                    opaque(if is_valid { bucket } else { const { Group::<K, T>::DISCARD } });
+                    opaque(if is_valid { bucket } else { const { RadixGroup::<K, T>::DISCARD_BIN } });
             });
-            for &bucket in &buckets[..const { ThreadTile::keys::<K>() }] {
-                group.count(bucket);
+            for &bucket in &buckets[..const { ThreadTile::keys_per_tile::<K>() }] {
+                group.increment_bucket(bucket);
             }
         };
-        self.range.each_tile(&mut count_tile);
-        if let Some((key, index)) = self.range.edge() {
-            group.count(bucket(key, index));
+        self.range.for_each_tile(&mut count_tile);
+        if let Some((key, index)) = self.range.edge_item() {
+            group.increment_bucket(bucket(key, index));
         }
     }
 }
 
 /// Claims the next `count` places of the buffer. They may lie beyond its end.
 #[inline(always)]
-fn claim<K: Key, T: Tuning>(range: &ChunkRange<'_, K, T>, count: u32) -> u32 {
-    range.memory.state.fetch_add(word::CANDIDATES, count)
+fn claim_slots<K: Key, T: RadixTuning>(range: &ChunkRange<'_, K, T>, count: u32) -> u32 {
+    range.memory.state.fetch_add(state_word::CANDIDATE_COUNT, count)
 }

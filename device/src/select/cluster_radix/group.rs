@@ -1,28 +1,28 @@
 //! The blocks of the cluster that work on the segment; a short segment leaves some idle. They wait for each
 //! other at a barrier, and add up their histograms in the shared memory of one of them, the leader.
 
-use super::memory::{Memory, word};
-use super::tuning::Tuning;
+use super::memory::{RadixSharedMemory, state_word};
+use super::tuning::RadixTuning;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, cluster, fence};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::ties::Preference;
+use crate::primitives::ties::TiePreference;
 use cluster_topk_abi::partition::{ClusterPartition, ScanOrder};
 
 /// The blocks that work on a segment, as one of them sees them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Group<K, T> {
-    pub(super) memory: Memory<K, T>,
+pub(super) struct RadixGroup<K, T> {
+    pub(super) memory: RadixSharedMemory<K, T>,
     rank: u32,
     width: u32,
-    order: ScanOrder,
+    scan_order: ScanOrder,
 }
 
-impl<K: Key, T: Tuning> Group<K, T> {
+impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// The group of a partition, for block `rank`, which is not idle.
     #[inline(always)]
-    pub(super) fn of(partition: &ClusterPartition, rank: u32, memory: Memory<K, T>) -> Self {
-        Self { memory, rank, width: partition.effective_width, order: partition.order }
+    pub(super) fn new(partition: &ClusterPartition, rank: u32, memory: RadixSharedMemory<K, T>) -> Self {
+        Self { memory, rank, width: partition.effective_width, scan_order: partition.order }
     }
 
     /// This block's rank.
@@ -39,32 +39,32 @@ impl<K: Key, T: Tuning> Group<K, T> {
 
     /// Whether this block is the only one.
     #[inline(always)]
-    pub(super) fn is_single(&self) -> bool {
+    pub(super) fn is_single_block(&self) -> bool {
         self.width == 1
     }
 
     /// The rank of the leader: the last block in scan order.
     #[inline(always)]
-    pub(super) fn leader(&self) -> u32 {
-        self.order.leader(self.width)
+    pub(super) fn leader_rank(&self) -> u32 {
+        self.scan_order.leader(self.width)
     }
 
     /// Whether this block is the leader.
     #[inline(always)]
     pub(super) fn is_leader(&self) -> bool {
-        self.rank == self.leader()
+        self.rank == self.leader_rank()
     }
 
     /// The blocks after this one in scan order, as a half-open range of ranks.
     #[inline(always)]
     pub(super) fn successors(&self) -> (u32, u32) {
-        self.order.successors(self.rank, self.width)
+        self.scan_order.successors(self.rank, self.width)
     }
 
-    /// The [`Preference::mask`] of the call.
+    /// The [`TiePreference::xor_mask`] of the call.
     #[inline(always)]
     pub(super) fn preference_mask(&self) -> u32 {
-        Preference::mask(!matches!(self.order, ScanOrder::Ascending))
+        TiePreference::xor_mask(!matches!(self.scan_order, ScanOrder::Ascending))
     }
 
     /// A barrier over the group. A thread that passes `needs_fence` executes a fence before it arrives. The
@@ -81,7 +81,7 @@ impl<K: Key, T: Tuning> Group<K, T> {
     /// accesses, a thread that has made them, or has passed a block barrier since, passes `needs_fence`.
     #[inline(always)]
     pub(super) unsafe fn sync(&self, needs_fence: bool) {
-        if self.is_single() {
+        if self.is_single_block() {
             block::sync();
         } else {
             if needs_fence {
@@ -97,41 +97,41 @@ impl<K: Key, T: Tuning> Group<K, T> {
     /// [scatter](super::scatter).
     #[inline(always)]
     pub(super) fn load_from_leader<W: Scalar>(&self, words: Shared<W>) -> W {
-        if self.is_single() {
+        if self.is_single_block() {
             return words.load(0);
         }
         // SAFETY: the pass has ended with a barrier of the group, and the leader does not exit before all
         // have arrived at the scatter's.
-        unsafe { words.at(self.leader()) }.load(0)
+        unsafe { words.map_to_rank(self.leader_rank()) }.load(0)
     }
 
     /// The least ordered key that the pass over delegates has read. After a
-    /// [sample](cluster_topk_abi::partition::Bound::InSharedMemory), keys outside shared memory can be
+    /// [sample](cluster_topk_abi::partition::Bound::ResidentDelegates), keys outside shared memory can be
     /// less.
     #[inline(always)]
-    pub(super) fn least(&self) -> K::Ordered {
-        self.load_from_leader(self.memory.least())
+    pub(super) fn min_key(&self) -> K::Ordered {
+        self.load_from_leader(self.memory.min_key())
     }
 
     /// Whether the bucket of the last pass has more items than the candidate buffers of all blocks hold.
     /// Before the next pass.
     #[inline(always)]
-    pub(super) fn overflows(&self) -> bool {
-        let count = self.load_from_leader(self.memory.state.slice(word::IN_BUCKET, 1));
+    pub(super) fn bucket_overflows_buffers(&self) -> bool {
+        let count = self.load_from_leader(self.memory.state.slice(state_word::MERGED_BUCKET_COUNT, 1));
         count > self.width.wrapping_mul(T::POLICY.list_capacity)
     }
 
     /// The number of this block's items in the bucket of the last pass, of which the blocks before it in scan
     /// order have `before`.
     #[inline(always)]
-    pub(super) fn own_ties(&self, before: u32) -> u32 {
+    pub(super) fn block_tie_count(&self, before: u32) -> u32 {
         let state = self.memory.state;
         // The leader's histogram is the merged one, so it does not know its own count; but as the last block
         // it has what is left.
         if self.is_leader() {
-            state.load(word::IN_BUCKET).wrapping_sub(before)
+            state.load(state_word::MERGED_BUCKET_COUNT).wrapping_sub(before)
         } else {
-            state.load(word::OWN_TIES)
+            state.load(state_word::BLOCK_TIE_COUNT)
         }
     }
 }

@@ -5,24 +5,24 @@
 //! 2. The first pass counts all keys in a histogram over this interval, so that few keys share a bucket with
 //!    the k-th key.
 //! 3. A second sweep over all keys writes those that are better than this bucket, since they are certain to
-//!    be selected. It also copies the bucket's own keys to the candidate buffer ([`Round::Better`]). If they
+//!    be selected. It also copies the bucket's own keys to the candidate buffer ([`ScatterRound::EarlyBetterKeys`]). If they
 //!    would not fit, more passes over all keys narrow the bucket first.
 //! 4. Later passes read only the buffer, and the remaining selected items are written from there
-//!    ([`Round::Rest`]).
+//!    ([`ScatterRound::RemainingItems`]).
 
-use super::candidates::Candidates;
+use super::candidates::RadixCandidates;
 use super::chunk_range::ChunkRange;
 use super::destination::Destination;
-use super::group::Group;
-use super::histogram::Merge;
+use super::group::RadixGroup;
+use super::histogram::HistogramMerge;
 use super::load;
-use super::memory::Memory;
-use super::pass_result::{Counted, Outcome};
+use super::memory::RadixSharedMemory;
+use super::pass_result::{CountedItems, RadixPassOutcome};
 use super::ranking;
 use super::sample;
-use super::scatter::{self, Selection};
-use super::selected::Round;
-use super::tuning::Tuning;
+use super::scatter::{self, SelectionBoundary};
+use super::selected_items::ScatterRound;
+use super::tuning::RadixTuning;
 use crate::arch::thread;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -38,59 +38,66 @@ use cluster_topk_abi::params::Flags;
 pub(super) unsafe fn select<K: Key, T>(
     segment: &Segment<'_, K>,
     range: &ChunkRange<'_, K, T>,
-    group: &Group<K, T>,
+    group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
     k: u32,
 ) where
-    T: Tuning,
+    T: RadixTuning,
 {
     let sampled = sample::load::<K, T>(segment);
     load::start(segment, range, group);
     // SAFETY: the load has cleared the histogram, before a barrier of the block.
     let mut interval =
-        unsafe { sample::estimate(group, range.memory, range.key_order, segment.len(), k, sampled) };
-    let estimate = range.memory.estimate();
+        unsafe { sample::estimate_interval(group, range.memory, range.key_order, segment.len(), k, sampled) };
+    let estimate = range.memory.estimated_interval();
     if thread::index() == 0 {
-        estimate.store(0, interval.least);
-        estimate.store(1, interval.greatest);
+        estimate.store(0, interval.min);
+        estimate.store(1, interval.max);
     }
-    let (mut candidates, mut is_buffered) = (Candidates::all(range), false);
-    let (mut outcome, mut is_decided, mut limits) = (Outcome::Undecided, false, Limits::Estimated);
+    let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
+    let (mut outcome, mut is_decided, mut limits) =
+        (RadixPassOutcome::NeedsAnotherPass, false, IntervalKind::Estimated);
     loop {
         let mut writes_better = false;
         if !is_decided {
-            let merge = if is_buffered { Merge::Push } else { Merge::Pull };
+            let merge = if is_buffered { HistogramMerge::Push } else { HistogramMerge::Pull };
             // SAFETY: the interval and so the loop are the same in the whole group.
-            (interval, outcome) = unsafe { pass(&candidates, group, interval, limits, merge) };
-            limits = Limits::Exact;
-            is_decided = outcome != Outcome::Undecided || interval.least == interval.greatest;
+            (interval, outcome) = unsafe { run_pass(&candidates, group, interval, limits, merge) };
+            limits = IntervalKind::Exact;
+            is_decided = outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
             // Buffering the keys of the interval pays if they are read more than once, and keys to be ranked
             // always fit.
             let reads_again = !is_decided || range.flags().contains(Flags::DETERMINISTIC);
             writes_better = !is_buffered
                 && match outcome {
-                    Outcome::Rankable => true,
-                    Outcome::Undecided => reads_again && !group.overflows(),
-                    Outcome::Exact => false,
+                    RadixPassOutcome::Rankable => true,
+                    RadixPassOutcome::NeedsAnotherPass => reads_again && !group.bucket_overflows_buffers(),
+                    RadixPassOutcome::WholeBucketSelected => false,
                 };
         }
         // One call for both rounds: it is inlined, and large.
         if is_decided || writes_better {
             let round = if writes_better {
-                Round::Better
+                ScatterRound::EarlyBetterKeys
             } else if is_buffered {
-                Round::Rest
+                ScatterRound::RemainingItems
             } else {
-                Round::Only
+                ScatterRound::AllItems
             };
             // SAFETY: the passes have counted what this block holds.
             unsafe {
-                scatter::scatter(&candidates, group, destination, Selection { interval, outcome }, round);
+                scatter::scatter(
+                    &candidates,
+                    group,
+                    destination,
+                    SelectionBoundary { interval, outcome },
+                    round,
+                );
             }
-            if round != Round::Better {
+            if round != ScatterRound::EarlyBetterKeys {
                 return;
             }
-            candidates = Candidates::stored(range);
+            candidates = RadixCandidates::from_buffer(range);
             is_buffered = true;
         }
     }
@@ -98,7 +105,7 @@ pub(super) unsafe fn select<K: Key, T>(
 
 /// What is known of the interval of a pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Limits {
+enum IntervalKind {
     /// It probably holds the k-th key. Its first and its last bucket count all keys outside it, too.
     Estimated,
     /// It holds the k-th key. Keys outside it do not count.
@@ -112,47 +119,47 @@ enum Limits {
 /// All threads of the group call it together, with the same arguments; a barrier of the block has followed
 /// the last pass.
 #[inline(always)]
-unsafe fn pass<K: Key, T>(
-    candidates: &Candidates<'_, '_, K, T>,
-    group: &Group<K, T>,
+unsafe fn run_pass<K: Key, T>(
+    candidates: &RadixCandidates<'_, '_, K, T>,
+    group: &RadixGroup<K, T>,
     mut interval: KeyInterval<K::Ordered>,
-    limits: Limits,
-    merge: Merge,
-) -> (KeyInterval<K::Ordered>, Outcome)
+    limits: IntervalKind,
+    merge: HistogramMerge,
+) -> (KeyInterval<K::Ordered>, RadixPassOutcome)
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    let (range, buckets) = (candidates.range, const { Memory::<K, T>::BUCKETS });
-    let is_estimated = limits == Limits::Estimated;
-    let shift = interval.shift(buckets);
-    let span = interval.greatest.minus(interval.least);
+    let (range, buckets) = (candidates.range, const { RadixSharedMemory::<K, T>::BUCKETS });
+    let is_estimated = limits == IntervalKind::Estimated;
+    let shift = interval.bucket_shift(buckets);
+    let span = interval.max.wrapping_sub(interval.min);
     let bucket = |key, _| {
         let ordered = range.key_order.ordered(key);
-        let mut offset = ordered.minus(interval.least);
+        let mut offset = ordered.wrapping_sub(interval.min);
         if is_estimated {
-            offset = ordered.max(interval.least).minus(interval.least).min(span);
+            offset = ordered.max(interval.min).wrapping_sub(interval.min).min(span);
         }
-        if offset <= span { offset.shr(shift).low() } else { const { Group::<K, T>::DISCARD } }
+        if offset <= span { offset.shr(shift).low_u32() } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
     };
     // SAFETY: resolving the last pass has synchronised the block.
-    unsafe { candidates.count(group, bucket) };
-    let counted = Counted::Keys { rankable: const { ranking::max_after_pass::<K, T>() } };
-    let result = group.resolve(interval.k, counted, merge);
+    unsafe { candidates.add_to_histogram(group, bucket) };
+    let counted = CountedItems::Keys { max_rankable: const { ranking::max_keys_after_pass::<K, T>() } };
+    let result = group.merge_and_find_bucket(interval.k, counted, merge);
     if is_estimated {
         // All blocks have estimated the same interval, unless keys have changed meanwhile. All take the
         // leader's, since the number of barriers depends on it.
-        let estimate = range.memory.estimate();
-        interval.least = group.load_from_leader(estimate);
-        interval.greatest = group.load_from_leader(estimate.slice(1, 1));
+        let estimate = range.memory.estimated_interval();
+        interval.min = group.load_from_leader(estimate);
+        interval.max = group.load_from_leader(estimate.slice(1, 1));
     }
-    let (shift, span) = (interval.shift(buckets), interval.greatest.minus(interval.least));
-    let last = span.shr(shift).low();
-    interval = interval.narrowed(result.bucket, shift, result.k);
+    let (shift, span) = (interval.bucket_shift(buckets), interval.max.wrapping_sub(interval.min));
+    let last = span.shr(shift).low_u32();
+    interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
     if is_estimated && result.bucket == 0 {
-        interval.least = K::Ordered::BEST;
+        interval.min = K::Ordered::BEST;
     }
     if is_estimated && result.bucket == last {
-        interval.greatest = K::ONES.widened();
+        interval.max = K::ONES.zero_extended();
     }
     (interval, result.outcome)
 }

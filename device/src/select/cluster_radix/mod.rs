@@ -24,7 +24,7 @@
 //! | `sample`, `large_k` | the search when k is too large for the candidate buffers |
 //! | `scatter` | the output offsets, for which the blocks exchange their counts |
 //! | `selected`, `scatter_by_warps` | the loops that write a block's selected items; the second is for large k |
-//! | `cutoff` | which ties a block selects, if the call asks for a deterministic set |
+//! | `tie_cutoff` | which ties a block selects, if the call asks for a deterministic set |
 //! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which the output is sorted |
 //!
 //! The planner chooses among three kernels:
@@ -57,7 +57,6 @@
 mod bound;
 mod candidates;
 mod chunk_range;
-mod cutoff;
 mod destination;
 mod group;
 mod histogram;
@@ -72,14 +71,15 @@ mod ring;
 mod sample;
 mod scatter;
 mod scatter_by_warps;
-mod selected;
+mod selected_items;
 mod sweep;
 #[cfg(all(test, not(target_arch = "nvptx64")))]
 mod tests;
+mod tie_cutoff;
 mod tile;
 mod tuning;
 
-pub use tuning::{DefaultTuning, LargeK, Streamed, Streaming, Tuning};
+pub use tuning::{DefaultTuning, LargeKTuning, RadixTuning, RingTuning, StreamedTuning};
 
 use crate::arch::{begin_stage, block, cluster, thread};
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -87,11 +87,13 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use chunk_range::ChunkRange;
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::partition::{ClusterPartition, KeyGroups, ScanOrder, SegmentSplit, fits_single_block};
+use cluster_topk_abi::partition::{
+    ClusterPartition, DelegateGroups, ScanOrder, SegmentSplit, fits_single_block,
+};
 use destination::Destination;
-use group::Group;
-use memory::Memory;
-use passes::Remaining;
+use group::RadixGroup;
+use memory::RadixSharedMemory;
+use passes::RemainingWork;
 
 /// Selects segment `cluster index`.
 ///
@@ -101,23 +103,23 @@ use passes::Remaining;
 /// `params.launch.stages` stages of the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry);
 /// `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
+pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     let threads = const { T::POLICY.threads_per_block };
     let (number, rank, width) = (cluster::index(), cluster::rank(), cluster::width());
     if number >= params.num_segments {
         return;
     }
-    let segment = Segment::<K>::of(params, number.into());
-    let (len, k) = (segment.len(), segment.selected());
+    let segment = Segment::<K>::new(params, number.into());
+    let (len, k) = (segment.len(), segment.selected_count());
     let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
-    segment.fill(thread_of_cluster, threads_of_cluster);
+    segment.fill_padding(thread_of_cluster, threads_of_cluster);
     // SAFETY: the launch provides the memory.
-    let memory = unsafe { Memory::<K, T>::carve(params.launch.stages) };
-    let destination = Destination::of(params, memory, k);
-    if k == len && !destination.sorts() {
+    let memory = unsafe { RadixSharedMemory::<K, T>::carve(params.launch.stages) };
+    let destination = Destination::new(params, memory, k);
+    if k == len && !destination.sorts_output() {
         // All keys are selected, or there are none.
         for offset in strided(thread_of_cluster, k, threads_of_cluster) {
-            segment.write(offset, offset);
+            segment.write_by_index(offset, offset);
         }
         return;
     }
@@ -125,11 +127,11 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
         return;
     }
 
-    let geometry = const { Memory::<K, T>::GEOMETRY };
+    let geometry = const { RadixSharedMemory::<K, T>::GEOMETRY };
     let split = if segment.is_contiguous() {
         SegmentSplit::aligned(&geometry, segment.address(), len)
     } else {
-        SegmentSplit::generic(&geometry, len)
+        SegmentSplit::without_edges(&geometry, len)
     };
     let is_single = k == len
         || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
@@ -145,10 +147,15 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
         // memory.
         return;
     }
-    let key_groups =
-        KeyGroups::of(&split, &partition, K::WIDTH, params.launch.stages, const { T::POLICY.list_capacity });
-    let range = ChunkRange::of(&segment, &split, &partition, rank, KeyOrder::of(params), memory);
-    let group = Group::of(&partition, rank, memory);
+    let key_groups = DelegateGroups::new(
+        &split,
+        &partition,
+        K::WIDTH,
+        params.launch.stages,
+        const { T::POLICY.list_capacity },
+    );
+    let range = ChunkRange::new(&segment, &split, &partition, rank, KeyOrder::from_params(params), memory);
+    let group = RadixGroup::new(&partition, rank, memory);
     if k == len {
         // All keys are selected, and sorted by one block.
         for offset in strided(thread::index(), k, threads) {
@@ -156,13 +163,13 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
             destination.store(&segment, range.key_order, &group, offset, offset, key);
         }
         if thread::index() == 0 {
-            segment.store(memory.segment());
+            segment.store_to_shared(memory.segment_words());
         }
         // SAFETY: the whole block is here: what was branched on is the same for all its threads.
         unsafe { block::sync() };
     } else {
         let remaining = select(&segment, &range, &group, &destination, k, key_groups);
-        if remaining == Remaining::Nothing || !destination.sorts() {
+        if remaining == RemainingWork::Nothing || !destination.sorts_output() {
             return;
         }
         // SAFETY: every thread may have stored items in the leader's memory.
@@ -182,18 +189,18 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
 ///
 /// All threads of every block that works on the segment call it together.
 #[inline(always)]
-unsafe fn select<K: Key, T: Tuning>(
+unsafe fn select<K: Key, T: RadixTuning>(
     segment: &Segment<'_, K>,
     range: &ChunkRange<'_, K, T>,
-    group: &Group<K, T>,
+    group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
     k: u32,
-    key_groups: KeyGroups,
-) -> Remaining {
-    if const { T::LARGE_K } {
+    key_groups: DelegateGroups,
+) -> RemainingWork {
+    if const { T::USES_LARGE_K_SEARCH } {
         begin_stage!("large k");
         large_k::select(segment, range, group, destination, k);
-        return Remaining::Sort;
+        return RemainingWork::SortIfRequested;
     }
     begin_stage!("load");
     load::start(segment, range, group);

@@ -2,25 +2,25 @@
 //! if many keys of the warp are selected, the other if few are.
 
 use super::chunk_range::ChunkRange;
-use super::tile::{ThreadTile, tile_vectors};
-use super::tuning::Tuning;
+use super::tile::{ThreadTile, vectors_per_tile};
+use super::tuning::RadixTuning;
 use crate::arch::warp;
-use crate::output::writer::PairsRow;
+use crate::output::writer::KeyIndexRow;
 use crate::primitives::ordered_key::Key;
 
 /// An output row of keys and 32-bit indices.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OutputRow<K: Key> {
-    pub(super) row: PairsRow<K>,
+pub(super) struct WarpRowWriter<K: Key> {
+    pub(super) row: KeyIndexRow<K>,
     /// The number of its items.
     pub(super) len: u32,
 }
 
-/// [`OutputRow::store_dense`] is taken if more than this many of 32 keys are selected: it was faster for a
+/// [`WarpRowWriter::store_dense`] is taken if more than this many of 32 keys are selected: it was faster for a
 /// quarter, and slower for an eighth.
-const SPARSE: u32 = 7;
+const MAX_SPARSE_KEYS_PER_32: u32 = 7;
 
-impl<K: Key> OutputRow<K> {
+impl<K: Key> WarpRowWriter<K> {
     /// Writes the keys of a warp's tiles whose bits are set in `selected`, `count` in all of the warp, to
     /// offsets from `first` on.
     ///
@@ -28,7 +28,7 @@ impl<K: Key> OutputRow<K> {
     ///
     /// All lanes of the warp call it together, with the same `first` and `count`.
     #[inline(always)]
-    pub(super) unsafe fn store<T: Tuning>(
+    pub(super) unsafe fn store<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
@@ -36,7 +36,7 @@ impl<K: Key> OutputRow<K> {
         first: u32,
         count: u32,
     ) {
-        if count > const { SPARSE * ThreadTile::keys::<K>() as u32 } {
+        if count > const { MAX_SPARSE_KEYS_PER_32 * ThreadTile::keys_per_tile::<K>() as u32 } {
             // SAFETY: the branch is the same for all of the warp.
             unsafe { self.store_dense(range, tile, selected, first) };
         } else {
@@ -50,7 +50,7 @@ impl<K: Key> OutputRow<K> {
     ///
     /// As for [`Self::store`].
     #[inline(always)]
-    unsafe fn store_dense<T: Tuning>(
+    unsafe fn store_dense<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
@@ -58,17 +58,17 @@ impl<K: Key> OutputRow<K> {
         mut first: u32,
     ) {
         let per_vector = K::PER_VEC16 as u32;
-        for vector in 0..const { tile_vectors::<K>() } {
+        for vector in 0..const { vectors_per_tile::<K>() } {
             // The keys are loaded again, since the registers of a whole tile are needed before.
             let keys = range.staged_vector(tile, vector);
             for lane in 0..per_vector {
                 let number = vector * per_vector + lane;
                 let is_selected = selected >> number & 1 != 0;
-                let lanes = warp::ballot(warp::ALL, is_selected);
+                let lanes = warp::ballot(warp::FULL_MASK, is_selected);
                 let offset = first + (lanes & warp::lanes_below()).count_ones();
                 first += lanes.count_ones();
                 if is_selected {
-                    self.store_one(offset, tile.index::<K>(number), keys.get::<K>(lane as usize));
+                    self.store_one(offset, tile.key_index::<K>(number), keys.get::<K>(lane as usize));
                 }
             }
         }
@@ -80,18 +80,18 @@ impl<K: Key> OutputRow<K> {
     ///
     /// As for [`Self::store`].
     #[inline(always)]
-    unsafe fn store_sparse<T: Tuning>(
+    unsafe fn store_sparse<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
         mut selected: u32,
         mut first: u32,
     ) {
-        while let Some(offset) = next_offset(selected, &mut first) {
+        while let Some(offset) = next_lane_offset(selected, &mut first) {
             if selected != 0 {
                 let number = selected.trailing_zeros();
                 selected &= selected - 1;
-                self.store_one(offset, tile.index::<K>(number), range.staged_key(tile, number));
+                self.store_one(offset, tile.key_index::<K>(number), range.staged_key(tile, number));
             }
         }
     }
@@ -112,8 +112,8 @@ impl<K: Key> OutputRow<K> {
 ///
 /// All lanes of the warp call it together, with the same `first`.
 #[inline(always)]
-pub(super) unsafe fn next_offset(left: u32, first: &mut u32) -> Option<u32> {
-    let lanes = warp::ballot(warp::ALL, left != 0);
+pub(super) unsafe fn next_lane_offset(left: u32, first: &mut u32) -> Option<u32> {
+    let lanes = warp::ballot(warp::FULL_MASK, left != 0);
     let offset = *first + (lanes & warp::lanes_below()).count_ones();
     *first += lanes.count_ones();
     (lanes != 0).then_some(offset)

@@ -6,31 +6,31 @@
 //! of the pass before. The last `S` chunks of that pass are still in their stages, so only the others are
 //! copied again.
 //!
-//! Each stage has two mbarriers: `filled` completes when its copy has landed, `emptied` when every thread has
-//! read the chunk. Only thread 0 waits for `emptied`, before it refills the stage, so warps need not keep in
-//! step. It refills a stage one chunk late, so that it rarely has to wait. Every thread arrives at `emptied`:
+//! Each stage has two mbarriers: `full_barrier` completes when its copy has landed, `empty_barrier` when every thread has
+//! read the chunk. Only thread 0 waits for `empty_barrier`, before it refills the stage, so warps need not keep in
+//! step. It refills a stage one chunk late, so that it rarely has to wait. Every thread arrives at `empty_barrier`:
 //! one arrival per warp, behind a barrier of the warp, was slower, and the compute sanitizer's racecheck does
 //! not follow that order.
 
 use super::chunk_range::ChunkRange;
-use super::memory::{Memory, word};
-use super::tuning::Tuning;
+use super::memory::{RadixSharedMemory, state_word};
+use super::tuning::RadixTuning;
 use crate::arch::mbarrier::Mbarrier;
 use crate::arch::{bulk, fence, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use core::hint::cold_path;
 
-/// Set in [`word::RING`] if the next pass goes backward.
-const BACKWARD: u32 = 1 << 31;
+/// Set in [`state_word::RING_POSITION`] if the next pass goes backward.
+const BACKWARD_BIT: u32 = 1 << 31;
 
 /// The chunks that a pass visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Visit {
+pub(super) enum ChunkScope {
     /// All chunks.
     All,
     /// Those that are in stages before the first pass over all.
-    FirstWave,
+    InitiallyStaged,
 }
 
 /// A pass over the ring, the same in all threads of a block.
@@ -43,41 +43,48 @@ pub(super) struct RingPass {
     /// Its stage.
     stage: u32,
     /// The number of chunks yet to visit, this one included.
-    left: u32,
+    remaining_chunks: u32,
     /// 1, or −1 backward.
     step: u32,
     /// Whether stages are filled again with other chunks.
-    refills: bool,
+    refills_stages: bool,
 }
 
 impl RingPass {
     /// Begins a pass, at its first chunk.
     #[inline(always)]
-    pub(super) fn begin<K: Key, T>(range: &ChunkRange<'_, K, T>, visit: Visit) -> Self
+    pub(super) fn begin<K: Key, T>(range: &ChunkRange<'_, K, T>, visit: ChunkScope) -> Self
     where
-        T: Tuning,
+        T: RadixTuning,
     {
-        let (chunks, stages) = (chunks(range), stages(range));
-        if chunks <= stages || visit == Visit::FirstWave {
-            return Self { phases: 0, chunk: 0, stage: 0, left: chunks.min(stages), step: 1, refills: false };
+        let (chunks, stages) = (chunk_count(range), stage_count(range));
+        if chunks <= stages || visit == ChunkScope::InitiallyStaged {
+            return Self {
+                phases: 0,
+                chunk: 0,
+                stage: 0,
+                remaining_chunks: chunks.min(stages),
+                step: 1,
+                refills_stages: false,
+            };
         }
         let state = range.memory.state;
-        let ring = state.load(word::RING);
-        let backward = ring & BACKWARD != 0;
+        let ring = state.load(state_word::RING_POSITION);
+        let backward = ring & BACKWARD_BIT != 0;
         Self {
-            phases: state.load(word::STAGE_PHASES),
+            phases: state.load(state_word::STAGE_PHASES),
             chunk: if backward { chunks - 1 } else { 0 },
-            stage: ring & !BACKWARD,
-            left: chunks,
+            stage: ring & !BACKWARD_BIT,
+            remaining_chunks: chunks,
             step: if backward { 1u32.wrapping_neg() } else { 1 },
-            refills: true,
+            refills_stages: true,
         }
     }
 
     /// The current chunk, unless all have been visited.
     #[inline(always)]
-    pub(super) fn chunk(&self) -> Option<u32> {
-        (self.left > 0).then_some(self.chunk)
+    pub(super) fn current_chunk(&self) -> Option<u32> {
+        (self.remaining_chunks > 0).then_some(self.chunk)
     }
 
     /// Waits until the current chunk is in its stage, and returns that.
@@ -86,13 +93,13 @@ impl RingPass {
     ///
     /// The load has been started, and there is a current chunk.
     #[inline(always)]
-    pub(super) unsafe fn wait<K: Key, T>(&self, range: &ChunkRange<'_, K, T>) -> u32
+    pub(super) unsafe fn wait_for_chunk<K: Key, T>(&self, range: &ChunkRange<'_, K, T>) -> u32
     where
-        T: Tuning,
+        T: RadixTuning,
     {
         // SAFETY: the barrier was made before the block barrier in `load::start`. The phase is that of the
         // stage's last copy, and the next one begins only when the whole block has read the stage.
-        unsafe { filled(range, self.stage).wait(self.phases >> self.stage & 1) };
+        unsafe { full_barrier(range, self.stage).wait(self.phases >> self.stage & 1) };
         self.stage
     }
 
@@ -104,13 +111,13 @@ impl RingPass {
     #[inline(always)]
     pub(super) unsafe fn advance<K: Key, T>(&mut self, range: &ChunkRange<'_, K, T>)
     where
-        T: Tuning,
+        T: RadixTuning,
     {
-        let stages = stages(range);
-        if self.refills {
-            if self.left > stages {
+        let stages = stage_count(range);
+        if self.refills_stages {
+            if self.remaining_chunks > stages {
                 // SAFETY: each thread arrives once for each chunk that another replaces.
-                unsafe { emptied(range, self.stage).arrive() };
+                unsafe { empty_barrier(range, self.stage).arrive() };
                 self.phases ^= 1 << self.stage;
             }
             if thread::index() == 0 {
@@ -119,9 +126,9 @@ impl RingPass {
                 unsafe { self.refill(range) };
             }
         }
-        self.left -= 1;
+        self.remaining_chunks -= 1;
         self.chunk = self.chunk.wrapping_add(self.step);
-        self.stage = wrap(self.stage.wrapping_add(self.step), stages, self.step);
+        self.stage = wrap_stage(self.stage.wrapping_add(self.step), stages, self.step);
     }
 
     /// Starts the copy that refills the previous chunk's stage, if there is one, once all threads have read
@@ -133,17 +140,17 @@ impl RingPass {
     #[inline(always)]
     unsafe fn refill<K: Key, T>(&self, range: &ChunkRange<'_, K, T>)
     where
-        T: Tuning,
+        T: RadixTuning,
     {
         // The compiler must not compute anything of this ahead of the loop: registers are scarce there.
         let range = &range.opaque();
-        let stages = stages(range);
+        let stages = stage_count(range);
         // By now most threads have read the previous chunk, so its stage is refilled, not that of the current
         // one. A single stage leaves no choice.
         let late = u32::from(stages > 1);
-        let left = self.left + late;
-        if left > stages && left <= chunks(range) {
-            let stage = wrap(
+        let left = self.remaining_chunks + late;
+        if left > stages && left <= chunk_count(range) {
+            let stage = wrap_stage(
                 self.stage.wrapping_sub(self.step & late.wrapping_neg()),
                 stages,
                 self.step.wrapping_neg(),
@@ -152,9 +159,9 @@ impl RingPass {
             let chunk = self.chunk.wrapping_add((stages - late).wrapping_mul(self.step));
             // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each
             // copy into it.
-            unsafe { emptied(range, stage).wait(self.phases >> stage & 1 ^ 1) };
+            unsafe { empty_barrier(range, stage).wait(self.phases >> stage & 1 ^ 1) };
             // SAFETY: the whole block has read the stage, and its last copy is complete.
-            unsafe { copy(&range.segment(), range, chunk, stage) };
+            unsafe { start_chunk_copy(&range.segment(), range, chunk, stage) };
         }
     }
 
@@ -167,25 +174,26 @@ impl RingPass {
     #[inline(always)]
     pub(super) unsafe fn end<K: Key, T>(self, range: &ChunkRange<'_, K, T>)
     where
-        T: Tuning,
+        T: RadixTuning,
     {
-        if !self.refills {
+        if !self.refills_stages {
             return;
         }
         // All threads have read what is about to change: some chunk has replaced another, which waited for
         // every thread.
         if thread::index() == 0 {
             let state = range.memory.state;
-            state.store(word::STAGE_PHASES, self.phases);
-            let last = wrap(self.stage.wrapping_sub(self.step), stages(range), self.step.wrapping_neg());
-            state.store(word::RING, last | if self.step == 1 { BACKWARD } else { 0 });
+            state.store(state_word::STAGE_PHASES, self.phases);
+            let last =
+                wrap_stage(self.stage.wrapping_sub(self.step), stage_count(range), self.step.wrapping_neg());
+            state.store(state_word::RING_POSITION, last | if self.step == 1 { BACKWARD_BIT } else { 0 });
         }
     }
 }
 
 /// A stage that one step may have taken past the last of `stages`, or below the first, wrapped around.
 #[inline(always)]
-fn wrap(stage: u32, stages: u32, step: u32) -> u32 {
+fn wrap_stage(stage: u32, stages: u32, step: u32) -> u32 {
     if stage < stages {
         stage
     } else if step == 1 {
@@ -203,58 +211,58 @@ fn wrap(stage: u32, stages: u32, step: u32) -> u32 {
 #[inline(always)]
 pub(super) unsafe fn start<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    let wave = chunks(range).min(stages(range));
+    let wave = chunk_count(range).min(stage_count(range));
     for stage in 0..wave {
-        filled(range, stage).init(1);
+        full_barrier(range, stage).init(1);
     }
-    if chunks(range) > wave {
+    if chunk_count(range) > wave {
         for stage in 0..wave {
-            emptied(range, stage).init(const { Memory::<K, T>::THREADS });
+            empty_barrier(range, stage).init(const { RadixSharedMemory::<K, T>::THREADS });
         }
     }
     // This thread's copies complete on them.
     fence::proxy_async();
     for stage in 0..wave {
-        copy(segment, range, stage, stage);
+        start_chunk_copy(segment, range, stage, stage);
     }
 }
 
 /// The number of stages of this block.
 #[inline(always)]
-fn stages<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
+fn stage_count<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    range.memory.staged.len() / const { Memory::<K, T>::CHUNK_KEYS }
+    range.memory.staged_keys.len() / const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
 }
 
 /// The number of chunks of this block.
 #[inline(always)]
-fn chunks<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
+fn chunk_count<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    range.keys().div_ceil(const { Memory::<K, T>::CHUNK_KEYS })
+    range.chunk_key_count().div_ceil(const { RadixSharedMemory::<K, T>::CHUNK_KEYS })
 }
 
 /// The barrier of a stage that completes when its copy has landed.
 #[inline(always)]
-fn filled<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
+fn full_barrier<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    Mbarrier::at(range.memory.barriers, stage)
+    Mbarrier::new(range.memory.barriers, stage)
 }
 
 /// The barrier of a stage that completes when every thread has read it.
 #[inline(always)]
-fn emptied<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
+fn empty_barrier<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
 where
-    T: Tuning,
+    T: RadixTuning,
 {
-    Mbarrier::at(range.memory.barriers, const { T::POLICY.pipeline_stages } + stage)
+    Mbarrier::new(range.memory.barriers, const { T::POLICY.pipeline_stages } + stage)
 }
 
 /// Starts the copy of a chunk into a stage.
@@ -264,16 +272,20 @@ where
 /// One thread; the stage's barriers are made, its last copy, if any, is complete, and all threads have read
 /// what that brought.
 #[inline(always)]
-unsafe fn copy<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>, chunk: u32, stage: u32)
-where
-    T: Tuning,
+unsafe fn start_chunk_copy<K: Key, T>(
+    segment: &Segment<'_, K>,
+    range: &ChunkRange<'_, K, T>,
+    chunk: u32,
+    stage: u32,
+) where
+    T: RadixTuning,
 {
-    let chunk_keys = const { Memory::<K, T>::CHUNK_KEYS };
+    let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
     let number = chunk * chunk_keys;
-    let len = chunk_keys.min(range.keys() - number);
-    let to = range.memory.staged.slice(stage * chunk_keys, len);
-    let from = segment.keys().slice(u64::from(range.first + number), len.into());
-    let barrier = filled(range, stage);
+    let len = chunk_keys.min(range.chunk_key_count() - number);
+    let to = range.memory.staged_keys.slice(stage * chunk_keys, len);
+    let from = segment.keys().slice(u64::from(range.first_index + number), len.into());
+    let barrier = full_barrier(range, stage);
     // SAFETY: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
     // 2^20.
     unsafe {

@@ -4,20 +4,20 @@
 
 extern crate std;
 
-use super::bound::{self, Start};
-use super::candidates::Candidates;
+use super::bound::{self, InitialBound};
+use super::candidates::RadixCandidates;
 use super::chunk_range::ChunkRange;
-use super::cutoff::TieCutoff;
 use super::destination::Destination;
-use super::group::Group;
-use super::histogram::Merge;
-use super::load::{self, Batches};
-use super::memory::{Memory, word};
-use super::pass_result::{Counted, Outcome, PassResult};
-use super::scatter::{self, Selection};
-use super::selected::Round;
+use super::group::RadixGroup;
+use super::histogram::HistogramMerge;
+use super::load::{self, LoadBatches};
+use super::memory::{RadixSharedMemory, state_word};
+use super::pass_result::{CountedItems, PassResult, RadixPassOutcome};
+use super::scatter::{self, SelectionBoundary};
+use super::selected_items::ScatterRound;
+use super::tie_cutoff::TieCutoff;
 use super::tile::ThreadTile;
-use super::{Streaming, Tuning};
+use super::{RadixTuning, RingTuning};
 use crate::arch::{block, cluster, thread};
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::KeyOrder;
@@ -25,7 +25,7 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::key_order::{Direction, KeyType, KeyWidth};
 use cluster_topk_abi::layout::TileGeometry;
 use cluster_topk_abi::params::{Flags, KernelParams, LaunchParams, ScalarSource, ValueKind};
-use cluster_topk_abi::partition::{Bound, ClusterPartition, KeyGroups, ScanOrder, SegmentSplit};
+use cluster_topk_abi::partition::{BoundSource, ClusterPartition, DelegateGroups, ScanOrder, SegmentSplit};
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::requirement::Contract;
 use cluster_topk_emulate::{Launch, Memory as Global, Schedule, Use, launch};
@@ -34,9 +34,9 @@ use std::rc::Rc;
 use std::vec::Vec;
 
 #[derive(Clone, Copy, Debug)]
-struct Tiny;
+struct TinyTuning;
 
-impl Tuning for Tiny {
+impl RadixTuning for TinyTuning {
     const POLICY: ClusterPolicy = ClusterPolicy {
         threads_per_block: 64,
         chunk_bytes: 256,
@@ -46,32 +46,32 @@ impl Tuning for Tiny {
         list_capacity: 60,
         ..ClusterPolicy::DEFAULT
     };
-    crate::cluster_sort!(64);
+    crate::impl_tuning_sort!(64);
 }
-const _: () = assert!(Tiny::POLICY.is_valid());
+const _: () = assert!(TinyTuning::POLICY.is_valid());
 const BUCKETS: u32 = 16;
 
 /// What a thread of a working block has once the load has been started.
-struct Stage<'p, T> {
+struct StepContext<'p, T> {
     params: &'p KernelParams,
     range: ChunkRange<'p, u32, T>,
-    group: Group<u32, T>,
-    key_groups: KeyGroups,
+    group: RadixGroup<u32, T>,
+    key_groups: DelegateGroups,
 }
 
 /// Launches one cluster that selects the `k` smallest of `keys`, ties by the smaller index, up to `stage`;
 /// the indices that it wrote.
 ///
 /// The keys begin 12 bytes behind a line, so that every split has a head.
-fn on<T: Tuning + 'static>(
+fn launch_step<T: RadixTuning + 'static>(
     keys: &[u32],
     k: u32,
     [width, stages]: [u32; 2],
     seed: u64,
-    stage: impl Fn(Stage<'_, T>) + 'static,
+    stage: impl Fn(StepContext<'_, T>) + 'static,
 ) -> Vec<u32> {
     // The ring has barriers for `pipeline_stages` stages only.
-    let stages = if T::STREAMS { stages.min(T::POLICY.pipeline_stages) } else { stages };
+    let stages = if T::STREAMS_CHUNKS { stages.min(T::POLICY.pipeline_stages) } else { stages };
     let bytes: Vec<u8> = keys.iter().flat_map(|key| key.to_le_bytes()).collect();
     let mut global = Global::new();
     let input = global.add_at("keys", Use::Input, &bytes, 12);
@@ -99,21 +99,23 @@ fn on<T: Tuning + 'static>(
     };
     let kernel = move || {
         // SAFETY: the launch is as `run` wants it, and the buffers live as long.
-        let segment = unsafe { Segment::<u32>::of(&params, 0) };
+        let segment = unsafe { Segment::<u32>::new(&params, 0) };
         // SAFETY: as above.
-        let memory = unsafe { Memory::<u32, T>::carve(stages) };
+        let memory = unsafe { RadixSharedMemory::<u32, T>::carve(stages) };
         let split = SegmentSplit::aligned(&geometry, segment.address(), segment.len());
         let partition = ClusterPartition::new(&split, width, 1, ScanOrder::Ascending);
         let rank = cluster::rank();
         if partition.is_idle(rank) {
             return;
         }
-        let key_groups = KeyGroups::of(&split, &partition, KeyWidth::W32, stages, T::POLICY.list_capacity);
-        let range = ChunkRange::of(&segment, &split, &partition, rank, KeyOrder::of(&params), memory);
-        let group = Group::of(&partition, rank, memory);
+        let key_groups =
+            DelegateGroups::new(&split, &partition, KeyWidth::W32, stages, T::POLICY.list_capacity);
+        let range =
+            ChunkRange::new(&segment, &split, &partition, rank, KeyOrder::from_params(&params), memory);
+        let group = RadixGroup::new(&partition, rank, memory);
         // SAFETY: all threads of every block that works are here.
         unsafe { load::start(&segment, &range, &group) };
-        stage(Stage { params: &params, range, group, key_groups });
+        stage(StepContext { params: &params, range, group, key_groups });
     };
     launch(&mut global, shape, Schedule::nth(seed), kernel)
         .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
@@ -127,15 +129,15 @@ fn on<T: Tuning + 'static>(
 }
 
 /// Somewhere for the threads to write to.
-struct Log<E>(Rc<RefCell<Vec<E>>>);
+struct SharedLog<E>(Rc<RefCell<Vec<E>>>);
 
-impl<E> Clone for Log<E> {
+impl<E> Clone for SharedLog<E> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<E: Ord> Log<E> {
+impl<E: Ord> SharedLog<E> {
     fn new() -> Self {
         Self(Rc::default())
     }
@@ -145,7 +147,7 @@ impl<E: Ord> Log<E> {
     }
 
     /// All entries, sorted.
-    fn sorted(&self) -> Vec<E> {
+    fn take_sorted(&self) -> Vec<E> {
         let mut all = core::mem::take(&mut *self.0.borrow_mut());
         all.sort_unstable();
         all
@@ -153,7 +155,7 @@ impl<E: Ord> Log<E> {
 }
 
 /// Keys below `range`, in no order.
-fn some(seed: u64, len: u32, range: u32) -> Vec<u32> {
+fn random_keys(seed: u64, len: u32, range: u32) -> Vec<u32> {
     (0..len)
         .map(|i| {
             (u64::from(i).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ seed).wrapping_mul(0x2545_f491_4f6c_dd1d)
@@ -166,54 +168,54 @@ fn some(seed: u64, len: u32, range: u32) -> Vec<u32> {
 const SHAPES: [[u32; 2]; 5] = [[1, 20], [1, 2], [2, 1], [3, 3], [16, 1]];
 
 /// Waits until the resident keys are there, as the bound does on its way.
-fn wait<T: Tuning>(range: &ChunkRange<'_, u32, T>) {
-    let batches = Batches::of(range);
-    for (batch, _) in (0..).zip((0..range.resident).step_by(batches.keys.max(1) as usize)) {
+fn wait_for_resident_keys<T: RadixTuning>(range: &ChunkRange<'_, u32, T>) {
+    let batches = LoadBatches::for_range(range);
+    for (batch, _) in (0..).zip((0..range.resident_keys).step_by(batches.keys_per_batch.max(1) as usize)) {
         // SAFETY: the load has been started.
-        unsafe { load::wait(range, batch) };
+        unsafe { load::wait_for_batch(range, batch) };
     }
 }
 
 /// Every pass sees every key once, under its index, whichever way it goes.
-fn every_pass_sees_every_key<T: Tuning + 'static>() {
+fn check_every_pass_sees_every_key<T: RadixTuning + 'static>() {
     for (seed, shape) in (0..20).zip(SHAPES.into_iter().cycle()) {
-        let keys = some(seed, 700 + seed as u32 * 7, u32::MAX);
-        let seen = Log::new();
+        let keys = random_keys(seed, 700 + seed as u32 * 7, u32::MAX);
+        let seen = SharedLog::new();
         let log = seen.clone();
-        on::<T>(&keys, 1, shape, seed, move |Stage { range, group, .. }| {
-            wait(&range);
+        launch_step::<T>(&keys, 1, shape, seed, move |StepContext { range, group, .. }| {
+            wait_for_resident_keys(&range);
             for pass in 0..4u32 {
                 let mut see = |tile: ThreadTile| {
-                    tile.each(|key: u32, number| {
-                        assert_eq!(range.key_of(&tile, number), key);
-                        log.add((pass, tile.index::<u32>(number), key));
+                    tile.for_each_key(|key: u32, number| {
+                        assert_eq!(range.load_tile_key(&tile, number), key);
+                        log.add((pass, tile.key_index::<u32>(number), key));
                     });
                 };
                 // SAFETY: the whole block is here; the barrier below follows each pass.
-                unsafe { range.each_tile(&mut see) };
-                if let Some((key, index)) = range.edge() {
+                unsafe { range.for_each_tile(&mut see) };
+                if let Some((key, index)) = range.edge_item() {
                     log.add((pass, index, key));
                 }
                 // SAFETY: as above.
                 unsafe { block::sync() };
             }
             // SAFETY: all threads of the group are here; nobody leaves while copies are under way.
-            unsafe { end(&group) };
+            unsafe { finish_start_barrier(&group) };
         });
         let expected: Vec<_> =
             (0..4).flat_map(|pass| (0..).zip(&keys).map(move |(index, &key)| (pass, index, key))).collect();
-        assert!(seen.sorted() == expected, "{shape:?}, seed {seed}");
+        assert!(seen.take_sorted() == expected, "{shape:?}, seed {seed}");
     }
 }
 
 #[test]
 fn every_pass_sees_every_key_loaded() {
-    every_pass_sees_every_key::<Tiny>();
+    check_every_pass_sees_every_key::<TinyTuning>();
 }
 
 #[test]
 fn every_pass_sees_every_key_streamed() {
-    every_pass_sees_every_key::<Streaming<Tiny>>();
+    check_every_pass_sees_every_key::<RingTuning<TinyTuning>>();
 }
 
 /// Ends the wait for the start of all blocks.
@@ -221,8 +223,8 @@ fn every_pass_sees_every_key_streamed() {
 /// # Safety
 ///
 /// All threads of the group call it together, before any other barrier of the group.
-unsafe fn end<T: Tuning>(group: &Group<u32, T>) {
-    if !group.is_single() {
+unsafe fn finish_start_barrier<T: RadixTuning>(group: &RadixGroup<u32, T>) {
+    if !group.is_single_block() {
         // SAFETY: each thread has arrived in `load::start`.
         unsafe { cluster::wait() };
     }
@@ -230,47 +232,58 @@ unsafe fn end<T: Tuning>(group: &Group<u32, T>) {
 
 /// The bound holds the k-th key, and at least k keys; the candidate buffer has exactly the keys within it, if
 /// it has room for them.
-fn the_bound_and_the_buffer<T: Tuning + 'static>() {
+fn check_bound_and_buffer<T: RadixTuning + 'static>() {
     let mut bounded = 0;
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
         // All but the first buckets of the first pass, at both ends of each and anywhere.
         let spread = |bits: u32| (3 + bits % 13) << 28 | [0, 0x0fff_ffff, bits >> 4][bits as usize / 13 % 3];
-        let keys: Vec<u32> = some(seed, 900, u32::MAX).into_iter().map(spread).collect();
+        let keys: Vec<u32> = random_keys(seed, 900, u32::MAX).into_iter().map(spread).collect();
         let k = [1, 5, 20, 100][seed as usize / 5 % 4];
-        let (starts, buffered) = (Log::new(), Log::new());
+        let (starts, buffered) = (SharedLog::new(), SharedLog::new());
         let (start_log, buffer_log) = (starts.clone(), buffered.clone());
-        on::<T>(&keys, k, shape, seed, move |Stage { params, range, group, key_groups, .. }| {
-            let destination = Destination::of(params, range.memory, k);
-            // SAFETY: all threads of the group are here; the load has been started.
-            let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
-            let Start { interval, bound, .. } = start;
-            let (is_none, is_sample) = (bound == Bound::None, bound == Bound::InSharedMemory);
-            start_log.add((interval.least, interval.greatest, interval.k, is_none, is_sample));
-            if is_none {
-                // Nobody leaves while copies are under way.
+        launch_step::<T>(
+            &keys,
+            k,
+            shape,
+            seed,
+            move |StepContext { params, range, group, key_groups, .. }| {
+                let destination = Destination::new(params, range.memory, k);
+                // SAFETY: all threads of the group are here; the load has been started.
+                let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
+                let InitialBound { interval, source, .. } = start;
+                let (is_none, is_sample) =
+                    (source == BoundSource::None, source == BoundSource::ResidentDelegates);
+                start_log.add((interval.min, interval.max, interval.k, is_none, is_sample));
+                if is_none {
+                    // Nobody leaves while copies are under way.
+                    // SAFETY: as above.
+                    unsafe { range.for_each_tile(&mut |_| ()) };
+                    // SAFETY: as above.
+                    unsafe { finish_start_barrier(&group) };
+                    return;
+                }
                 // SAFETY: as above.
-                unsafe { range.each_tile(&mut |_| ()) };
-                // SAFETY: as above.
-                unsafe { end(&group) };
-                return;
-            }
-            // SAFETY: as above.
-            let candidates = unsafe { Candidates::within(&range, interval.greatest) };
-            match candidates.buffered() {
-                Some(count) => candidates.each_buffered(count, |key, index| buffer_log.add((index, key))),
-                None => {
-                    if thread::index() == 0 {
-                        assert!(
-                            range.memory.state.load(word::CANDIDATES) > range.memory.candidate_indices.len()
-                        );
-                        (range.begin()..range.end()).for_each(|index| buffer_log.add((index, u32::MAX)));
+                let candidates = unsafe { RadixCandidates::collect_within_bound(&range, interval.max) };
+                match candidates.buffered_count() {
+                    Some(count) => {
+                        candidates.for_each_buffered(count, |key, index| buffer_log.add((index, key)))
+                    }
+                    None => {
+                        if thread::index() == 0 {
+                            assert!(
+                                range.memory.state.load(state_word::CANDIDATE_COUNT)
+                                    > range.memory.candidate_indices.len()
+                            );
+                            (range.start_index()..range.end_index())
+                                .for_each(|index| buffer_log.add((index, u32::MAX)));
+                        }
                     }
                 }
-            }
-            // SAFETY: as above. The bound was read from the leader.
-            unsafe { group.sync(thread::index() == 0) };
-        });
-        let starts = starts.sorted();
+                // SAFETY: as above. The bound was read from the leader.
+                unsafe { group.sync(thread::index() == 0) };
+            },
+        );
+        let starts = starts.take_sorted();
         let &(least, greatest, selected, is_none, is_sample) = starts.first().expect("threads ran");
         assert!(starts.iter().all(|start| *start == starts[0]), "the threads disagree: seed {seed}");
         let mut sorted = keys.clone();
@@ -284,7 +297,7 @@ fn the_bound_and_the_buffer<T: Tuning + 'static>() {
             continue;
         }
         bounded += 1;
-        let mut buffered = buffered.sorted();
+        let mut buffered = buffered.take_sorted();
         let left_out: Vec<u32> =
             buffered.iter().filter(|item| item.1 == u32::MAX).map(|item| item.0).collect();
         buffered.retain(|item| item.1 != u32::MAX);
@@ -297,12 +310,12 @@ fn the_bound_and_the_buffer<T: Tuning + 'static>() {
 
 #[test]
 fn the_bound_and_the_buffer_loaded() {
-    the_bound_and_the_buffer::<Tiny>();
+    check_bound_and_buffer::<TinyTuning>();
 }
 
 #[test]
 fn the_bound_and_the_buffer_streamed() {
-    the_bound_and_the_buffer::<Streaming<Tiny>>();
+    check_bound_and_buffer::<RingTuning<TinyTuning>>();
 }
 
 /// A pass finds the bucket of the k-th key and how many of its keys are selected; then the scatter writes the
@@ -311,34 +324,46 @@ fn the_bound_and_the_buffer_streamed() {
 fn a_pass_and_the_scatter() {
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
         // A bucket each.
-        let keys = some(seed, 800, BUCKETS);
+        let keys = random_keys(seed, 800, BUCKETS);
         let k = [1, 60, 333, 700][seed as usize / 5 % 4];
-        let result_log = Log::new();
+        let result_log = SharedLog::new();
         let log = result_log.clone();
-        let mut written = on::<Tiny>(&keys, k, shape, seed, move |Stage { params, range, group, .. }| {
-            wait(&range);
-            let candidates = Candidates::all(&range);
-            // SAFETY: the whole block is here.
-            unsafe { candidates.count(&group, |key, _| key) };
-            // SAFETY: all threads of the group are here, and have counted all keys.
-            let result = unsafe { group.resolve(k, Counted::Keys { rankable: 0 }, Merge::PushAfterStart) };
-            let PassResult { bucket, k, outcome } = result;
-            log.add((bucket, k, outcome == Outcome::Exact));
-            let interval = KeyInterval { least: bucket, greatest: bucket, k };
-            let destination = Destination::of(params, range.memory, k);
-            // SAFETY: as above; the pass has found them.
-            unsafe {
-                let selection = Selection { interval, outcome };
-                scatter::scatter(&candidates, &group, &destination, selection, Round::Only);
-            }
-        });
+        let mut written = launch_step::<TinyTuning>(
+            &keys,
+            k,
+            shape,
+            seed,
+            move |StepContext { params, range, group, .. }| {
+                wait_for_resident_keys(&range);
+                let candidates = RadixCandidates::from_all_keys(&range);
+                // SAFETY: the whole block is here.
+                unsafe { candidates.add_to_histogram(&group, |key, _| key) };
+                // SAFETY: all threads of the group are here, and have counted all keys.
+                let result = unsafe {
+                    group.merge_and_find_bucket(
+                        k,
+                        CountedItems::Keys { max_rankable: 0 },
+                        HistogramMerge::PushAfterStart,
+                    )
+                };
+                let PassResult { bucket, k, outcome } = result;
+                log.add((bucket, k, outcome == RadixPassOutcome::WholeBucketSelected));
+                let interval = KeyInterval { min: bucket, max: bucket, k };
+                let destination = Destination::new(params, range.memory, k);
+                // SAFETY: as above; the pass has found them.
+                unsafe {
+                    let selection = SelectionBoundary { interval, outcome };
+                    scatter::scatter(&candidates, &group, &destination, selection, ScatterRound::AllItems);
+                }
+            },
+        );
         let mut sorted: Vec<(u32, u32)> = (0..).zip(&keys).map(|(index, &key)| (key, index)).collect();
         sorted.sort_unstable();
         let kth = sorted[k as usize - 1].0;
         let before = keys.iter().filter(|&&key| key < kth).count() as u32;
         let ties = keys.iter().filter(|&&key| key == kth).count() as u32;
         let expected = (kth, k - before, ties == k - before);
-        assert!(result_log.sorted().iter().all(|result| *result == expected), "{shape:?}, seed {seed}");
+        assert!(result_log.take_sorted().iter().all(|result| *result == expected), "{shape:?}, seed {seed}");
         written.sort_unstable();
         let mut selected: Vec<u32> = sorted[..k as usize].iter().map(|item| item.1).collect();
         selected.sort_unstable();
@@ -351,25 +376,26 @@ fn a_pass_and_the_scatter() {
 fn the_cutoff() {
     const TIE: u32 = 3;
     for (seed, shape) in (0..40).zip(SHAPES.into_iter().cycle()) {
-        let keys = some(seed, 800, 5);
-        let (limits, own) = (Log::new(), keys.clone());
+        let keys = random_keys(seed, 800, 5);
+        let (limits, own) = (SharedLog::new(), keys.clone());
         let log = limits.clone();
-        on::<Tiny>(&keys, 1, shape, seed, move |Stage { range, group, .. }| {
-            wait(&range);
-            let ties = (range.begin()..range.end()).filter(|&index| own[index as usize] == TIE);
+        launch_step::<TinyTuning>(&keys, 1, shape, seed, move |StepContext { range, group, .. }| {
+            wait_for_resident_keys(&range);
+            let ties = (range.start_index()..range.end_index()).filter(|&index| own[index as usize] == TIE);
             let ties: Vec<u32> = ties.collect();
             if ties.len() > 1 {
                 let wanted = 1 + seed as u32 % (ties.len() as u32 - 1);
                 // SAFETY: the whole block is here, and has used the histogram for nothing else.
-                let cutoff = unsafe { TieCutoff::find(&Candidates::all(&range), &group, TIE, wanted) };
+                let cutoff =
+                    unsafe { TieCutoff::find(&RadixCandidates::from_all_keys(&range), &group, TIE, wanted) };
                 let selected = ties.iter().take_while(|&&index| cutoff.selects(index)).count() as u32;
                 let any_behind = ties[selected as usize..].iter().any(|&index| cutoff.selects(index));
                 log.add((selected == wanted, any_behind));
             }
             // SAFETY: all threads of the group are here.
-            unsafe { end(&group) };
+            unsafe { finish_start_barrier(&group) };
         });
-        let limits = limits.sorted();
+        let limits = limits.take_sorted();
         assert!(
             !limits.is_empty() && limits.iter().all(|&limit| limit == (true, false)),
             "{shape:?}, seed {seed}"

@@ -1,22 +1,22 @@
 //! The compile-time parameters of a cluster kernel: its policy (as in CUB), how it loads the keys that do not
 //! fit shared memory, and whether it has the search for large k.
 
-use crate::primitives::bucket_sort::{Scratch, Sorted};
-use crate::primitives::items::Items;
+use crate::primitives::bucket_sort::{BucketSortResult, BucketSortScratch};
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::OrderedKey;
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 
 /// The compile-time parameters of a cluster kernel.
-pub trait Tuning: Copy + core::fmt::Debug {
+pub trait RadixTuning: Copy + core::fmt::Debug {
     /// The policy; valid.
     const POLICY: ClusterPolicy;
     /// Whether all chunks are streamed through a ring of stages in shared memory, again in every pass.
     /// Otherwise each stage keeps its chunk, and the threads load the chunks without a stage from global
     /// memory.
-    const STREAMS: bool = false;
+    const STREAMS_CHUNKS: bool = false;
     /// Whether the search is the one for large k, which streams its chunks. It is right for any k.
-    const LARGE_K: bool = false;
+    const USES_LARGE_K_SEARCH: bool = false;
 
     /// Sorts items in place by [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()), with as many
     /// threads as the policy says, for up to as many items as its [`order`](ClusterPolicy::order) holds.
@@ -26,24 +26,24 @@ pub trait Tuning: Copy + core::fmt::Debug {
     ///
     /// That of [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()).
     unsafe fn sort<W: OrderedKey>(
-        items: Items<W, u32>,
-        scratch: Scratch<W>,
+        items: SharedItems<W, u32>,
+        scratch: BucketSortScratch<W>,
         count: u32,
         last_index: u32,
-    ) -> Sorted<W, u32>;
+    ) -> BucketSortResult<W, u32>;
 }
 
-/// Implements [`Tuning::sort`] for a number of threads, which is a compile-time parameter of the sort.
+/// Implements [`RadixTuning::sort`] for a number of threads, which is a compile-time parameter of the sort.
 #[macro_export]
-macro_rules! cluster_sort {
+macro_rules! impl_tuning_sort {
     ($threads:tt) => {
         #[inline(always)]
         unsafe fn sort<W: $crate::primitives::ordered_key::OrderedKey>(
-            items: $crate::primitives::items::Items<W, u32>,
-            scratch: $crate::primitives::bucket_sort::Scratch<W>,
+            items: $crate::primitives::items::SharedItems<W, u32>,
+            scratch: $crate::primitives::bucket_sort::BucketSortScratch<W>,
             count: u32,
             last_index: u32,
-        ) -> $crate::primitives::bucket_sort::Sorted<W, u32> {
+        ) -> $crate::primitives::bucket_sort::BucketSortResult<W, u32> {
             const {
                 let order = Self::POLICY.order();
                 assert!(order.threads == $threads && order.items_per_thread == 4);
@@ -55,7 +55,7 @@ macro_rules! cluster_sort {
                 $crate::primitives::ordered_key::OrderedKey::bit_length(last_index),
                 |at| items.index(at).min(last_index),
                 |at, _| items.ordered(at),
-                $crate::primitives::bucket_sort::Network,
+                $crate::primitives::bucket_sort::BitonicFallback,
             )
         }
     };
@@ -64,26 +64,26 @@ macro_rules! cluster_sort {
 /// The tuning `T`, but with streamed chunks, and with the search for large k or without. Its launches are
 /// over adjacent keys, with at most as many stages as [`pipeline_stages`](ClusterPolicy::pipeline_stages).
 #[derive(Clone, Copy, Debug)]
-pub struct Streamed<T, const LARGE_K: bool>(core::marker::PhantomData<T>);
+pub struct StreamedTuning<T, const LARGE_K: bool>(core::marker::PhantomData<T>);
 
 /// The search by delegates and a candidate buffer, over streamed chunks.
-pub type Streaming<T> = Streamed<T, false>;
+pub type RingTuning<T> = StreamedTuning<T, false>;
 
 /// The search for large k.
-pub type LargeK<T> = Streamed<T, true>;
+pub type LargeKTuning<T> = StreamedTuning<T, true>;
 
-impl<T: Tuning, const LARGE_K: bool> Tuning for Streamed<T, LARGE_K> {
+impl<T: RadixTuning, const LARGE_K: bool> RadixTuning for StreamedTuning<T, LARGE_K> {
     const POLICY: ClusterPolicy = T::POLICY;
-    const STREAMS: bool = true;
-    const LARGE_K: bool = LARGE_K;
+    const STREAMS_CHUNKS: bool = true;
+    const USES_LARGE_K_SEARCH: bool = LARGE_K;
 
     #[inline(always)]
     unsafe fn sort<W: OrderedKey>(
-        items: Items<W, u32>,
-        scratch: Scratch<W>,
+        items: SharedItems<W, u32>,
+        scratch: BucketSortScratch<W>,
         count: u32,
         last_index: u32,
-    ) -> Sorted<W, u32> {
+    ) -> BucketSortResult<W, u32> {
         T::sort(items, scratch, count, last_index)
     }
 }
@@ -92,7 +92,7 @@ impl<T: Tuning, const LARGE_K: bool> Tuning for Streamed<T, LARGE_K> {
 #[derive(Clone, Copy, Debug)]
 pub struct DefaultTuning;
 
-impl Tuning for DefaultTuning {
+impl RadixTuning for DefaultTuning {
     const POLICY: ClusterPolicy = ClusterPolicy::DEFAULT;
-    cluster_sort!(RADIX_THREADS);
+    impl_tuning_sort!(RADIX_THREADS);
 }

@@ -15,15 +15,15 @@
 //! | kernel | sends the candidates through |
 //! | --- | --- |
 //! | `sampled_cluster` | the leader's shared memory |
-//! | [`cooperative`] | the workspace, unless the group has only one block |
+//! | [`grid`] | the workspace, unless the group has only one block |
 //!
 //! If the keys change while a kernel runs, the result is arbitrary, but every loop terminates and no access
 //! is out of bounds, because every address that is computed from a count is checked where it is used.
 
-pub mod cooperative;
-mod find;
+mod candidates;
+pub mod grid;
 #[cfg(feature = "cluster")]
-mod finish;
+mod leader;
 #[cfg(feature = "cluster")]
 mod lists;
 mod prologue;

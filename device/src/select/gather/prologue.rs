@@ -9,28 +9,36 @@ use cluster_topk_abi::params::KernelParams;
 
 /// A block as one of the group that works on a segment. That of rank 0 is the *leader*.
 #[derive(Clone, Copy)]
-pub(super) struct Member {
+pub(super) struct GatherMember {
     /// The number of the segment.
-    pub(super) number: u32,
+    pub(super) segment_index: u32,
     pub(super) rank: u32,
     /// The blocks of the group.
-    pub(super) size: u32,
+    pub(super) group_size: u32,
 }
 
-impl Member {
+impl GatherMember {
     /// This block, if groups are clusters whose width is a power of two. That saves a division.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub(super) fn of_cluster() -> Self {
+    pub(super) fn for_cluster() -> Self {
         let log_width = cluster::width().trailing_zeros();
-        Self { number: thread::block_index() >> log_width, rank: cluster::rank(), size: 1 << log_width }
+        Self {
+            segment_index: thread::block_index() >> log_width,
+            rank: cluster::rank(),
+            group_size: 1 << log_width,
+        }
     }
 
     /// This block, if groups are `size` consecutive blocks.
     #[inline(always)]
-    pub(super) fn of_grid(size: u32) -> Self {
+    pub(super) fn for_grid(size: u32) -> Self {
         let size = size.max(1);
-        Self { number: thread::block_index() / size, rank: thread::block_index() % size, size }
+        Self {
+            segment_index: thread::block_index() / size,
+            rank: thread::block_index() % size,
+            group_size: size,
+        }
     }
 
     /// Its segment. If the block `fills`, it does its part of filling the output row.
@@ -44,25 +52,25 @@ impl Member {
         params: &KernelParams,
         fills: bool,
     ) -> Segment<'_, K> {
-        let segment = Segment::of(params, self.number.into());
+        let segment = Segment::new(params, self.segment_index.into());
         if fills {
-            segment.fill(self.rank * THREADS + thread::index(), self.size * THREADS);
+            segment.fill_padding(self.rank * THREADS + thread::index(), self.group_size * THREADS);
         }
         segment
     }
 }
 
-/// [`Member::segment`]. Returns from the function if there is none, or if nothing is to be selected.
+/// [`GatherMember::segment`]. Returns from the function if there is none, or if nothing is to be selected.
 ///
 /// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the
 /// parameters to local memory.
 macro_rules! segment_or_return {
     ($member:expr, $params:expr, $fills:expr) => {{
-        if $member.number >= $params.num_segments {
+        if $member.segment_index >= $params.num_segments {
             return;
         }
         let segment = $member.segment::<K, THREADS>($params, $fills);
-        if segment.selected() == 0 {
+        if segment.selected_count() == 0 {
             return;
         }
         segment

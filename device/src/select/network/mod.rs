@@ -23,42 +23,45 @@ mod words;
 use crate::arch::{begin_stage, opaque, thread, warp};
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::policy::Network;
-use tile::Tile;
-use words::Words;
+use cluster_topk_abi::policy::NetworkPolicy;
+use tile::NetworkTile;
+use words::LaneWords;
 
 /// Selects from the rows of one tile with each warp.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`Network::WARPS`] warps, and [`Network::warp_bytes`] of dynamic shared memory for
+/// Launched with blocks of [`NetworkPolicy::WARPS_PER_BLOCK`] warps, and [`NetworkPolicy::warp_bytes`] of dynamic shared memory for
 /// each. `params` describes live device memory, and is [`Flags::CHECKED`]. Rows have at most
-/// [`Network::MAX_LEN`] keys.
+/// [`NetworkPolicy::MAX_LEN`] keys.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
-    let tile = Tile::<K>::of(params, thread::block_index() * Network::WARPS + thread::warp_index());
-    if tile.rows == 0 {
+    let tile = NetworkTile::<K>::new(
+        params,
+        thread::block_index() * NetworkPolicy::WARPS_PER_BLOCK + thread::warp_index(),
+    );
+    if tile.row_count == 0 {
         return;
     }
     tile.load();
     // SAFETY: the lanes of a warp have the same tile, so all are here, and take the same branches below.
-    unsafe { warp::sync(warp::ALL) };
+    unsafe { warp::sync(warp::FULL_MASK) };
 
     begin_stage!("sort");
-    let mut words = Words::of(&tile);
+    let mut words = LaneWords::from_tile(&tile);
     let mut position_flip = 0;
-    if tile.items < tile.len || params.flags.contains(Flags::SORTED) {
+    if tile.selected_per_row < tile.row_len || params.flags.contains(Flags::SORTED) {
         let mut has_lost_bits = K::BYTES == 4;
-        let mut has_other_order = has_other_order(params.flags, tile.is_reversed);
+        let mut has_other_order = needs_reorder(params.flags, tile.is_reversed);
         // One loop for all sorts, since a copy of the network for each would overflow the instruction cache.
         loop {
             // SAFETY: as above.
             unsafe { words.sort() };
             // SAFETY: as above. All lanes get the same answer.
-            if has_lost_bits && unsafe { words.refine(&tile) } {
+            if has_lost_bits && unsafe { words.refine_if_ambiguous(&tile) } {
                 has_lost_bits = opaque(0) != 0;
             } else if has_other_order {
-                position_flip = words.reorder(&tile, params.flags.contains(Flags::BY_INDEX));
+                position_flip = words.rekey_for_output_order(&tile, params.flags.contains(Flags::BY_INDEX));
                 (has_lost_bits, has_other_order) = (false, opaque(0) != 0);
             } else {
                 break;
@@ -68,16 +71,16 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
 
     begin_stage!("write");
     // SAFETY: as above. Other lanes may have read this lane's ordered keys to refine their words.
-    unsafe { warp::sync(warp::ALL) };
+    unsafe { warp::sync(warp::FULL_MASK) };
     words.store(&tile);
     // SAFETY: as above.
-    unsafe { warp::sync(warp::ALL) };
+    unsafe { warp::sync(warp::FULL_MASK) };
     tile.write(position_flip);
-    tile.fill();
+    tile.fill_padding();
 }
 
 /// Whether the output is not in the order of keys and positions.
 #[inline(always)]
-fn has_other_order(flags: Flags, is_reversed: bool) -> bool {
+fn needs_reorder(flags: Flags, is_reversed: bool) -> bool {
     flags.contains(Flags::BY_INDEX) || (flags.contains(Flags::STABLE) && is_reversed)
 }

@@ -1,7 +1,7 @@
 //! The sorting network. A lane sorts its own words by Batcher's odd-even merges, which need the fewest
 //! comparators. Lanes merge theirs by bitonic merges, in which every word has a partner at each step.
 
-use super::tile::OWN;
+use super::tile::SLOTS_PER_LANE;
 use crate::arch::{opaque, thread, warp};
 
 /// Sorts each run of `len` slots, a power of two up to 512. A lane's words are in adjacent slots.
@@ -10,17 +10,17 @@ use crate::arch::{opaque, thread, warp};
 ///
 /// All 32 lanes call it together with the same `len`.
 #[inline(always)]
-pub(super) unsafe fn sort(words: &mut [u32; OWN], len: u32) {
+pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     sort_within_lane(words, len);
     // The words of so many lanes are sorted. Opaque, so that the loops stay rolled and the code short.
     let mut lanes = opaque(1);
-    while lanes * (OWN as u32) < len {
+    while lanes * (SLOTS_PER_LANE as u32) < len {
         // The second run of each pair is read backwards, so both ascend afterwards.
-        let mirrored = core::array::from_fn(|nth| words[OWN - 1 - nth]);
-        exchange(words, mirrored, 2 * lanes - 1, lanes);
+        let mirrored = core::array::from_fn(|nth| words[SLOTS_PER_LANE - 1 - nth]);
+        compare_across_lanes(words, mirrored, 2 * lanes - 1, lanes);
         let mut half = lanes / 2;
         while half > 0 {
-            exchange(words, *words, half, half);
+            compare_across_lanes(words, *words, half, half);
             half /= 2;
         }
         merge_bitonic(words);
@@ -30,8 +30,8 @@ pub(super) unsafe fn sort(words: &mut [u32; OWN], len: u32) {
 
 /// Sorts each run of `len` words, or all if there are fewer.
 #[inline(always)]
-fn sort_within_lane(words: &mut [u32; OWN], len: u32) {
-    const { assert!(OWN == 16) };
+fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
+    const { assert!(SLOTS_PER_LANE == 16) };
     merge_odd_even::<1>(words, len);
     merge_odd_even::<2>(words, len);
     merge_odd_even::<4>(words, len);
@@ -40,16 +40,16 @@ fn sort_within_lane(words: &mut [u32; OWN], len: u32) {
 
 /// Merges sorted runs of `RUN` words two by two, unless runs of `len` are all that is wanted.
 #[inline(always)]
-fn merge_odd_even<const RUN: usize>(words: &mut [u32; OWN], len: u32) {
+fn merge_odd_even<const RUN: usize>(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     if len <= RUN as u32 {
         return;
     }
     for step in 0..RUN.ilog2() + 1 {
         let distance = RUN >> step;
-        for low in 0..OWN {
+        for low in 0..SLOTS_PER_LANE {
             let is_in_one_pair = low / (2 * RUN) == (low + distance) / (2 * RUN);
             if is_in_one_pair && (low & distance == 0) == (step == 0) {
-                order(words, low, low + distance);
+                compare_and_swap(words, low, low + distance);
             }
         }
     }
@@ -57,12 +57,12 @@ fn merge_odd_even<const RUN: usize>(words: &mut [u32; OWN], len: u32) {
 
 /// Sorts words that first rise and then fall, or a rotation of such.
 #[inline(always)]
-fn merge_bitonic(words: &mut [u32; OWN]) {
-    for step in 0..OWN.ilog2() {
-        let distance = (OWN / 2) >> step;
-        for low in 0..OWN {
+fn merge_bitonic(words: &mut [u32; SLOTS_PER_LANE]) {
+    for step in 0..SLOTS_PER_LANE.ilog2() {
+        let distance = (SLOTS_PER_LANE / 2) >> step;
+        for low in 0..SLOTS_PER_LANE {
             if low & distance == 0 {
-                order(words, low, low | distance);
+                compare_and_swap(words, low, low | distance);
             }
         }
     }
@@ -70,7 +70,7 @@ fn merge_bitonic(words: &mut [u32; OWN]) {
 
 /// A comparator.
 #[inline(always)]
-fn order(words: &mut [u32; OWN], low: usize, high: usize) {
+fn compare_and_swap(words: &mut [u32; SLOTS_PER_LANE], low: usize, high: usize) {
     (words[low], words[high]) = (words[low].min(words[high]), words[low].max(words[high]));
 }
 
@@ -81,10 +81,15 @@ fn order(words: &mut [u32; OWN], low: usize, high: usize) {
 ///
 /// All 32 lanes call it together with the same `lanes`, which is below 32.
 #[inline(always)]
-unsafe fn exchange(words: &mut [u32; OWN], offered: [u32; OWN], lanes: u32, high: u32) {
+unsafe fn compare_across_lanes(
+    words: &mut [u32; SLOTS_PER_LANE],
+    offered: [u32; SLOTS_PER_LANE],
+    lanes: u32,
+    high: u32,
+) {
     let is_low = thread::lane() & high == 0;
     for (word, &offered) in words.iter_mut().zip(&offered) {
-        let other = warp::shuffle_xor(warp::ALL, offered, lanes);
+        let other = warp::shuffle_xor(warp::FULL_MASK, offered, lanes);
         *word = if is_low { other.min(*word) } else { other.max(*word) };
     }
 }

@@ -1,18 +1,18 @@
 //! The list of the selected keys' indices, in ascending order. From it adjacent threads write adjacent items.
 
-use super::row::Row;
+use super::row::PrefillRow;
 use crate::arch::compare::highest_bit;
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, opaque, thread};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::{block_sum_before, strided};
+use crate::primitives::{block_exclusive_sum_no_total, strided};
 use cluster_topk_abi::policy::PrefillMemory;
 
-const CHUNK: u32 = PrefillMemory::CHUNK;
+const CHUNK_KEYS: u32 = PrefillMemory::KEYS_PER_CHUNK;
 
 /// If more than one key in so many is selected, it is faster to test every bit than to search for those that
 /// are set.
-const DENSE: u32 = 6;
+const DENSE_SELECTION_RATIO: u32 = 6;
 
 /// Lists the keys of the bitmap.
 ///
@@ -20,22 +20,23 @@ const DENSE: u32 = 6;
 ///
 /// All threads of the block call it together, once the bitmap is complete.
 #[inline(always)]
-pub(super) unsafe fn marked_keys<K: Key, const THREADS: u32>(row: &Row<K, THREADS>) {
+pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     begin_stage!("list");
     let memory = row.memory();
-    let own: u32 = row.own_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
+    let own: u32 = row.thread_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
     // A GPU finds the highest bit faster than the lowest, so each thread fills its part from the end.
-    let mut listed = memory.list.slice(block_sum_before(THREADS, memory.sums, own) + own, 0);
-    let is_dense = DENSE * row.k > row.end;
-    for chunk in row.own_chunks().rev() {
+    let mut listed =
+        memory.index_list.slice(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, own) + own, 0);
+    let is_dense = DENSE_SELECTION_RATIO * row.k > row.end;
+    for chunk in row.thread_chunks().rev() {
         let bits = memory.bitmap.load(chunk);
-        let first = (CHUNK * chunk).wrapping_sub(row.head);
+        let first = (CHUNK_KEYS * chunk).wrapping_sub(row.start);
         if bits == u32::MAX {
-            prepend_all(&mut listed, first);
+            prepend_full_chunk(&mut listed, first);
         } else if is_dense && bits != 0 {
-            prepend_many(&mut listed, first, bits);
+            prepend_dense_chunk(&mut listed, first, bits);
         } else {
-            prepend_few(&mut listed, first, bits);
+            prepend_sparse_chunk(&mut listed, first, bits);
         }
     }
     block::sync();
@@ -44,28 +45,28 @@ pub(super) unsafe fn marked_keys<K: Key, const THREADS: u32>(row: &Row<K, THREAD
 /// Lists a whole chunk, whose first position has index `first`. Where the best keys lie side by side, the
 /// parts of all lanes begin in the same bank of shared memory. So each lane begins with another key.
 #[inline(always)]
-fn prepend_all(listed: &mut Shared<u16>, first: u32) {
+fn prepend_full_chunk(listed: &mut Shared<u16>, first: u32) {
     // So that nothing is computed ahead for rows without such a chunk.
     let (lane, first) = (opaque(thread::lane()), opaque(first));
-    for step in 0..CHUNK {
-        let bit = (step + 2 * lane) % CHUNK;
-        listed.store(bit.wrapping_sub(CHUNK), (first + bit) as u16);
+    for step in 0..CHUNK_KEYS {
+        let bit = (step + 2 * lane) % CHUNK_KEYS;
+        listed.store(bit.wrapping_sub(CHUNK_KEYS), (first + bit) as u16);
     }
     // The address moves only now. If it moves before the loop, ptxas can give a store a wrong address.
-    *listed = listed.slice(CHUNK.wrapping_neg(), CHUNK);
+    *listed = listed.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
 }
 
 /// Lists those keys of a chunk whose `bits` are set, by a test of each.
 #[inline(always)]
-fn prepend_many(listed: &mut Shared<u16>, first: u32, bits: u32) {
-    for bit in (0..CHUNK).rev() {
+fn prepend_dense_chunk(listed: &mut Shared<u16>, first: u32, bits: u32) {
+    for bit in (0..CHUNK_KEYS).rev() {
         listed.prepend_if(bits & 1 << bit, first.wrapping_add(bit));
     }
 }
 
 /// The same by a search for each.
 #[inline(always)]
-fn prepend_few(listed: &mut Shared<u16>, first: u32, mut bits: u32) {
+fn prepend_sparse_chunk(listed: &mut Shared<u16>, first: u32, mut bits: u32) {
     while bits != 0 {
         let bit = highest_bit(bits);
         listed.prepend_if(1, first.wrapping_add(bit));
@@ -79,9 +80,9 @@ fn prepend_few(listed: &mut Shared<u16>, first: u32, mut bits: u32) {
 ///
 /// All threads of the block call it together.
 #[inline(always)]
-pub(super) unsafe fn first_keys<K: Key, const THREADS: u32>(row: &Row<K, THREADS>) {
-    let list = row.memory().list;
-    for index in strided(thread::index(), row.selected(), THREADS) {
+pub(super) unsafe fn build_from_first_keys<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
+    let list = row.memory().index_list;
+    for index in strided(thread::index(), row.selected_count(), THREADS) {
         list.store(index, index as u16);
     }
     block::sync();

@@ -38,10 +38,10 @@ mod ties;
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::PrefillParams;
-use code::FloatCode;
-use count::Pass;
-use row::Row;
-use splitter::Splitter;
+use code::FloatEncoder;
+use count::PrefillCountPass;
+use row::PrefillRow;
+use splitter::PrefillSplitter;
 
 /// Selects from the row of this block. Each thread has `AT_ONCE` vectors of keys in flight.
 ///
@@ -51,23 +51,23 @@ use splitter::Splitter;
 /// [`PrefillParams::memory`]. The parameter describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const AT_ONCE: usize>(parameter: Parameter<PrefillParams>) {
-    let row = &Row::<K, THREADS>::of_block(parameter);
-    output::prefetch_pages(row);
-    if row.has_choice() {
-        let pass = Pass::<K, THREADS, AT_ONCE>::begin(row);
-        let has_nan = pass.count_floats(FloatCode::of_sample(row));
-        let mut splitter = Splitter::find(row);
-        if has_nan || splitter.is_crowded(THREADS) {
-            splitter = narrow::until_decided(row, splitter);
+    let row = &PrefillRow::<K, THREADS>::for_block(parameter);
+    output::prefetch_page_table(row);
+    if row.needs_selection() {
+        let pass = PrefillCountPass::<K, THREADS, AT_ONCE>::begin(row);
+        let has_nan = pass.count_floats(FloatEncoder::from_sample(row));
+        let mut splitter = PrefillSplitter::find(row);
+        if has_nan || splitter.is_overfull(THREADS) {
+            splitter = narrow::refine_splitter(row, splitter);
         }
-        if splitter.is_crowded(THREADS) {
-            ties::mark_preferred(row, splitter);
+        if splitter.is_overfull(THREADS) {
+            ties::select_preferred(row, splitter);
         } else {
-            rank::mark_best(row, splitter);
+            rank::select_by_ranking(row, splitter);
         }
-        list::marked_keys(row);
+        list::build_from_bitmap(row);
     } else {
-        list::first_keys(row);
+        list::build_from_first_keys(row);
     }
     output::write(row);
 }

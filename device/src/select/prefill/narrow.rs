@@ -5,10 +5,10 @@
 //! that is known to hold the k-th key, each by 64 or more.
 
 use super::chunk;
-use super::code::{IntegerCode, KeyRange, ordered};
-use super::count::Pass;
-use super::row::Row;
-use super::splitter::Splitter;
+use super::code::{IntegerEncoder, PrefillKeyRange, to_ordered_key};
+use super::count::PrefillCountPass;
+use super::row::PrefillRow;
+use super::splitter::PrefillSplitter;
 use crate::arch::compare::highest_bit;
 use crate::arch::{begin_stage, block, thread, warp};
 use crate::primitives::ordered_key::Key;
@@ -16,10 +16,10 @@ use crate::primitives::strided;
 use cluster_topk_abi::policy::PrefillMemory;
 
 /// The passes that follow a sample.
-const SAMPLED_PASSES: u32 = 2;
+const MAX_SAMPLED_PASSES: u32 = 2;
 
 /// The vectors of a thread that are in flight together. With more, these passes would spill registers.
-const AT_ONCE: usize = 2;
+const VECTORS_IN_FLIGHT: usize = 2;
 
 /// Returns a splitter that is not crowded, or whose keys are equal.
 ///
@@ -27,29 +27,29 @@ const AT_ONCE: usize = 2;
 ///
 /// All threads of the block call it together, with the splitter of the first pass.
 #[inline(always)]
-pub(super) unsafe fn until_decided<K: Key, const THREADS: u32>(
-    row: &Row<K, THREADS>,
-    mut splitter: Splitter,
-) -> Splitter {
-    let mut known = KeyRange { least: 0, greatest: u32::MAX >> Row::<K, THREADS>::UNUSED_BITS };
+pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
+    row: &PrefillRow<K, THREADS>,
+    mut splitter: PrefillSplitter,
+) -> PrefillSplitter {
+    let mut known = PrefillKeyRange { min: 0, max: u32::MAX >> PrefillRow::<K, THREADS>::UNUSED_BITS };
     let mut passes = 0;
     loop {
         let sampled = take_sample(row, splitter);
         block::sync();
-        let pass = Pass::<K, THREADS, AT_ONCE>::begin(row);
-        let guess = range_of_sample(row, sampled);
-        let code = IntegerCode::around(if passes < SAMPLED_PASSES { guess } else { known });
+        let pass = PrefillCountPass::<K, THREADS, VECTORS_IN_FLIGHT>::begin(row);
+        let guess = sample_range(row, sampled);
+        let code = IntegerEncoder::centered_on(if passes < MAX_SAMPLED_PASSES { guess } else { known });
         block::sync();
         pass.count_integers(code);
-        splitter = Splitter::find(row);
+        splitter = PrefillSplitter::find(row);
         passes += 1;
 
-        let keys = code.keys_of(splitter.code);
-        known = KeyRange { least: known.least.max(keys.least), greatest: known.greatest.min(keys.greatest) };
-        let are_ties = keys.least == keys.greatest;
-        let have_keys_changed = known.least > known.greatest;
+        let keys = code.key_range(splitter.code);
+        known = PrefillKeyRange { min: known.min.max(keys.min), max: known.max.min(keys.max) };
+        let are_ties = keys.min == keys.max;
+        let have_keys_changed = known.min > known.max;
         // One exit, so that the assembler abandons no convergence barrier.
-        if !splitter.is_crowded(THREADS) | are_ties | have_keys_changed {
+        if !splitter.is_overfull(THREADS) | are_ties | have_keys_changed {
             return splitter;
         }
     }
@@ -58,23 +58,23 @@ pub(super) unsafe fn until_decided<K: Key, const THREADS: u32>(
 /// Numbers the splitter's keys in any order, and leaves one in the sample for each multiple of a step.
 /// Returns how many these are.
 #[inline(always)]
-fn take_sample<K: Key, const THREADS: u32>(row: &Row<K, THREADS>, splitter: Splitter) -> u32 {
+fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) -> u32 {
     begin_stage!("sample again");
     let memory = row.memory();
-    let step = splitter.count.div_ceil(PrefillMemory::SAMPLED).next_power_of_two();
+    let step = splitter.key_count.div_ceil(PrefillMemory::MAX_SAMPLED_KEYS).next_power_of_two();
     let multiples_below = |number: u32| (number + step - 1) >> highest_bit(step);
-    for chunk in strided(thread::index(), row.chunks(), THREADS) {
-        let mut within = chunk::compare(row, chunk, splitter.code).within;
-        let first = memory.collected.fetch_add(0, within.count_ones());
+    for chunk in strided(thread::index(), row.chunk_count(), THREADS) {
+        let mut within = chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter;
+        let first = memory.collected_count.fetch_add(0, within.count_ones());
         // The chunk has no more multiples than keys, so any of these can stand for each.
         for place in multiples_below(first)..multiples_below(first + within.count_ones()) {
             let bit = highest_bit(within);
-            let key = row.load(PrefillMemory::CHUNK * chunk + bit);
-            memory.sample.store(place, ordered::<K>(&row.params().order, key));
+            let key = row.load_key_bits(PrefillMemory::KEYS_PER_CHUNK * chunk + bit);
+            memory.sample.store(place, to_ordered_key::<K>(&row.params().order, key));
             within ^= 1u32.unbounded_shl(bit);
         }
     }
-    multiples_below(splitter.count)
+    multiples_below(splitter.key_count)
 }
 
 /// From the least to the greatest of so many `sampled` keys. But if most of them are equal, the range is that
@@ -84,11 +84,17 @@ fn take_sample<K: Key, const THREADS: u32>(row: &Row<K, THREADS>, splitter: Spli
 ///
 /// All lanes of a warp call it together.
 #[inline(always)]
-unsafe fn range_of_sample<K: Key, const THREADS: u32>(row: &Row<K, THREADS>, sampled: u32) -> KeyRange {
+unsafe fn sample_range<K: Key, const THREADS: u32>(
+    row: &PrefillRow<K, THREADS>,
+    sampled: u32,
+) -> PrefillKeyRange {
     let is_sampled = thread::lane() < sampled;
     let middle = row.memory().sample.load(sampled / 2);
-    let own = row.memory().sample.load_below(thread::lane(), thread::lane(), sampled, middle);
-    let equal = warp::ballot(warp::ALL, is_sampled & (own == middle)).count_ones();
+    let own = row.memory().sample.load_if_below(thread::lane(), thread::lane(), sampled, middle);
+    let equal = warp::ballot(warp::FULL_MASK, is_sampled & (own == middle)).count_ones();
     let own = if 2 * equal > sampled { middle } else { own };
-    KeyRange { least: warp::reduce_min(warp::ALL, own), greatest: warp::reduce_max(warp::ALL, own) }
+    PrefillKeyRange {
+        min: warp::reduce_min(warp::FULL_MASK, own),
+        max: warp::reduce_max(warp::FULL_MASK, own),
+    }
 }

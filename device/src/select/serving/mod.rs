@@ -26,27 +26,27 @@
 //! arbitrary, but every loop terminates and no access is out of bounds.
 
 mod assign;
-mod counts;
+mod bucket_search;
 pub mod divided;
 mod extent;
 mod fast;
 mod general;
 mod group;
+mod index_order;
 mod keys;
-mod lanes;
 mod memory;
-mod order;
+mod non_uniform;
 mod rank;
 mod ring;
-mod runs;
+mod sample_runs;
 mod split;
 
 use crate::arch::parameter::Parameter;
-use crate::primitives::afresh::{lane, thread_index};
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::{FastFlags, ServingParams};
-use extent::Extent;
-use memory::{BlockMemory, Job, Jobs, Reader};
+use crate::primitives::rematerialize::{lane, thread_index};
+use cluster_topk_abi::params::{FastPathFlags, ServingParams};
+use extent::RowExtent;
+use memory::{JobQueue, RowJob, RowReader, ServingBlockMemory};
 
 /// Whether this build is of the ascending form.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
@@ -54,17 +54,17 @@ const IS_ASCENDING: bool = cfg!(feature = "ascending");
 /// How far a job has come. It is a word, since the compiler would test an `enum` with more instructions.
 /// A [`divided`] launch has three more.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Outcome(u32);
+struct JobOutcome(u32);
 
-impl Outcome {
+impl JobOutcome {
     /// The block has done its part.
     const DONE: Self = Self(0);
     /// The job is left to the general path.
-    const LEFT: Self = Self(1);
+    const USE_GENERAL_PATH: Self = Self(1);
     /// The fast path is still to try it.
-    const OPEN: Self = Self(2);
+    const TRY_FAST_PATH: Self = Self(2);
     /// The block has all items of the row, and sorts them.
-    const GATHERED: Self = Self(3);
+    const SORT_GATHERED_ITEMS: Self = Self(3);
 }
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
@@ -76,19 +76,20 @@ impl Outcome {
 /// device memory. The launch is not divided.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
-    let memory = &mut BlockMemory::new();
+    let memory = &mut ServingBlockMemory::new();
     let (mut outcome, mut own_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
-    if outcome == Outcome::DONE {
+    if outcome == JobOutcome::DONE {
         return;
     }
     // Each step reads the parameter and the job anew, so that it takes no registers from the others.
-    let is_assigned = || !IN_CLUSTER && parameter.get().fast.has.contains(FastFlags::ASSIGNED);
-    let job = |jobs: &Jobs, extent| {
+    let is_assigned =
+        || !IN_CLUSTER && parameter.get().fast_path.flags.contains(FastPathFlags::ASSIGNED_BY_LENGTH);
+    let job = |jobs: &JobQueue, extent| {
         if is_assigned() {
             // The compiler then knows that the row is not split.
-            Job { reader: Reader::ALONE, ..jobs.present.load() }
+            RowJob { reader: RowReader::SINGLE_BLOCK, ..jobs.current.load() }
         } else {
-            Job::own::<THREADS, IN_CLUSTER>(extent)
+            RowJob::for_this_group::<THREADS, IN_CLUSTER>(extent)
         }
     };
     if is_assigned()
@@ -97,22 +98,31 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         return;
     }
     loop {
-        if outcome == Outcome::OPEN {
+        if outcome == JobOutcome::TRY_FAST_PATH {
             outcome = fast::select::<K, THREADS, IN_CLUSTER, false>(
                 parameter,
                 job(&memory.jobs, own_extent),
                 memory,
             );
         }
-        if !IS_ASCENDING && outcome == Outcome::GATHERED {
-            fast::write_sorted::<K, THREADS, IN_CLUSTER>(parameter, &memory.for_sort, &mut memory.exchange);
-        } else if outcome != Outcome::DONE {
-            let job = job(&memory.jobs, Extent::UNKNOWN);
-            general::select::<K, THREADS, IN_CLUSTER, false>(parameter, job, Outcome::LEFT, memory);
+        if !IS_ASCENDING && outcome == JobOutcome::SORT_GATHERED_ITEMS {
+            fast::write_sorted::<K, THREADS, IN_CLUSTER>(
+                parameter,
+                &memory.sort_arguments,
+                &mut memory.exchange,
+            );
+        } else if outcome != JobOutcome::DONE {
+            let job = job(&memory.jobs, RowExtent::UNKNOWN);
+            general::select::<K, THREADS, IN_CLUSTER, false>(
+                parameter,
+                job,
+                JobOutcome::USE_GENERAL_PATH,
+                memory,
+            );
         }
         if !is_assigned() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
             return;
         }
-        (outcome, own_extent) = (Outcome::OPEN, Extent::UNKNOWN);
+        (outcome, own_extent) = (JobOutcome::TRY_FAST_PATH, RowExtent::UNKNOWN);
     }
 }

@@ -22,27 +22,27 @@ mod memory;
 mod tile;
 
 use crate::arch::shared::Shared;
-use crate::arch::thread::{self, WARP};
+use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{Scalar, opaque, warp};
-use crate::output::list::write_of_warp;
+use crate::output::list::write_warp_list;
+use crate::primitives::item_set::ItemSet;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::set::Set;
-use crate::primitives::sort::sort;
-use crate::primitives::ties::Preference;
-use crate::primitives::warp_tile::Tile;
-use crate::stages::candidates::{FEW, Staged};
+use crate::primitives::sort::bitonic_sort;
+use crate::primitives::ties::TiePreference;
+use crate::primitives::warp_tile::WarpTile;
+use crate::stages::candidates::{MAX_FEW_CANDIDATES, StagedKeys};
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::WarpMemory;
-use memory::Memory;
-use tile::select_equal;
+use memory::WarpSharedMemory;
+use tile::select_ties;
 
 /// Selects segment `block index × WARPS + warp index`.
 ///
 /// # Safety
 ///
 /// Launched with blocks of `32 × WARPS` threads and [`WarpMemory`] for each warp as dynamic shared memory, of
-/// [`warp_bytes`](cluster_topk_abi::params::LaunchParams::warp_bytes); `params` describes live device memory,
+/// [`smem_bytes_per_warp`](cluster_topk_abi::params::LaunchParams::smem_bytes_per_warp); `params` describes live device memory,
 /// and no segment is longer than `32 × ITEMS` keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelParams) {
@@ -50,12 +50,13 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     if number >= u64::from(params.num_segments) {
         return;
     }
-    let segment = Segment::<K>::of(params, number);
-    let front = thread::warp_index() * params.launch.warp_bytes;
-    let list = front + const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list() };
+    let segment = Segment::<K>::new(params, number);
+    let front = thread::warp_index() * params.launch.smem_bytes_per_warp;
+    let list_offset =
+        front + const { WarpMemory::new(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list_offset() };
     // SAFETY: all lanes are here.
-    unsafe { select::<K, ITEMS>(params, Segment { list, ..segment }, front) };
-    write_of_warp::<K>(params, number as u32, front, list);
+    unsafe { select::<K, ITEMS>(params, Segment { list_offset, ..segment }, front) };
+    write_warp_list::<K>(params, number as u32, front, list_offset);
 }
 
 /// [`run`] with the warps of the planner's blocks, for a tile of `ITEMS × LANES` keys.
@@ -65,7 +66,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
 /// As for [`run`].
 #[inline(always)]
 pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
-    const { assert!(LANES == WARP) };
+    const { assert!(LANES == WARP_SIZE) };
     run::<K, ITEMS, { WarpMemory::WARPS_PER_BLOCK }>(params)
 }
 
@@ -77,7 +78,7 @@ pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &Ke
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
     let number = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
-    match Segment::<K>::whole(params, number.into()).len() {
+    match Segment::<K>::without_window(params, number.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),
         _ => {}
@@ -89,60 +90,78 @@ pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
 /// As for [`run`]. All lanes call it together; the warp's shared memory starts at byte `front`.
 #[inline(always)]
 unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Segment<'_, K>, front: u32) {
-    let (len, k) = (segment.len(), segment.selected());
-    segment.fill(thread::lane(), WARP);
+    let (len, k) = (segment.len(), segment.selected_count());
+    segment.fill_padding(thread::lane(), WARP_SIZE);
     let sorted = params.flags.contains(Flags::SORTED);
-    let preference = Preference::of(params.flags, len);
-    let memory @ Memory { selected, items, .. } = Memory::<K::Ordered, ITEMS>::carve(front);
+    let preference = TiePreference::from_flags(params.flags, len);
+    let memory @ WarpSharedMemory { selected_indices, sort_items, .. } =
+        WarpSharedMemory::<K::Ordered, ITEMS>::carve(front);
     let selects = k < len;
     if selects || sorted {
         if k == 0 {
             return;
         }
-        let candidates = memory.candidates(k);
-        let key_order = KeyOrder::of(params);
-        let held = segment.ordered_keys::<ITEMS, WARP>(thread::lane(), key_order);
-        let tile = Tile { held, left: segment.left(thread::lane()) };
-        let (mut bound, is_best) = tile.bound(k, K::ONES.widened());
+        let candidates = memory.init_candidates(k);
+        let key_order = KeyOrder::from_params(params);
+        let keys = segment.load_ordered_tile::<ITEMS, WARP_SIZE>(thread::lane(), key_order);
+        let tile = WarpTile { keys, remaining: segment.remaining_from(thread::lane()) };
+        let (mut bound, is_best) = tile.find_bound(k, K::ONES.zero_extended());
         // What is held beyond the last key must not be within the bound.
-        let is_bounded = bound < KeyOrder::<K>::least_worst();
-        warp::sync(warp::ALL);
-        let mut count = if len <= FEW { len } else { u32::MAX };
+        let is_bounded = bound < KeyOrder::<K>::min_ordered_of_worst();
+        warp::sync(warp::FULL_MASK);
+        let mut count = if len <= MAX_FEW_CANDIDATES { len } else { u32::MAX };
         if is_bounded {
-            let staged = Staged::<_, ITEMS, WARP>::new(
-                &tile.held,
+            let staged = StagedKeys::<_, ITEMS, WARP_SIZE>::new(
+                &tile.keys,
                 bound,
                 memory.staging,
                 ITEMS as u32,
                 thread::lane(),
             );
             if is_best {
-                return write_equal::<K, ITEMS>(&segment, staged.items, k, preference, selected);
+                return write_best_key_ties::<K, ITEMS>(
+                    &segment,
+                    staged.items,
+                    k,
+                    preference,
+                    selected_indices,
+                );
             }
             candidates.add(&staged, thread::lane());
-            warp::sync(warp::ALL);
+            warp::sync(warp::FULL_MASK);
             count = candidates.count();
             if count > candidates.capacity {
-                (bound, count) =
-                    tile.thin_out(staged, candidates, bound, k, Preference::of(params.flags, opaque(len)));
+                (bound, count) = tile.shrink_candidates(
+                    staged,
+                    candidates,
+                    bound,
+                    k,
+                    TiePreference::from_flags(params.flags, opaque(len)),
+                );
             }
-        } else if len <= FEW {
-            tile.each_of_few(|item, ordered| candidates.items.set(item, ordered, item));
-            warp::sync(warp::ALL);
+        } else if len <= MAX_FEW_CANDIDATES {
+            tile.for_each_short_segment_key(|item, ordered| candidates.items.set(item, ordered, item));
+            warp::sync(warp::FULL_MASK);
         }
         if count <= candidates.capacity {
             return candidates.write_best(&segment, key_order, count, k, bound);
         }
         let store = |offset, index, ordered| {
-            if sorted { items.set(offset, ordered, index) } else { selected.store(offset, index) }
+            if sorted {
+                sort_items.set(offset, ordered, index)
+            } else {
+                selected_indices.store(offset, index)
+            }
         };
-        tile.select(bound, k, preference, store);
-        warp::sync(warp::ALL);
+        tile.select_by_bisection(bound, k, preference, store);
+        warp::sync(warp::FULL_MASK);
         if sorted {
-            sort::<WARP>(k, |low, high| items.exchange(low, high));
+            bitonic_sort::<WARP_SIZE>(k, |low, high| sort_items.compare_and_swap(low, high));
         }
     }
-    segment.write_listed(thread::lane(), WARP, k, |offset| memory.index(offset, sorted, selects));
+    segment.write_from_indices(thread::lane(), WARP_SIZE, k, |offset| {
+        memory.selected_index(offset, sorted, selects)
+    });
 }
 
 /// Writes k of the keys that all equal the best one. `equal` are those of this lane.
@@ -152,15 +171,15 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
 /// All lanes call it together, with at least k keys between them. Nobody reads the staged keys any more,
 /// whose place `selected` takes.
 #[inline(always)]
-unsafe fn write_equal<K: Key, const ITEMS: usize>(
+unsafe fn write_best_key_ties<K: Key, const ITEMS: usize>(
     segment: &Segment<'_, K>,
-    equal: Set,
+    equal: ItemSet,
     k: u32,
-    preference: Preference,
+    preference: TiePreference,
     selected: Shared<u32>,
 ) {
-    warp::sync(warp::ALL);
-    select_equal::<ITEMS>(equal, k, preference, |offset, index| selected.store(offset, index));
-    warp::sync(warp::ALL);
-    segment.write_listed(thread::lane(), WARP, k, |offset| selected.load(offset));
+    warp::sync(warp::FULL_MASK);
+    select_ties::<ITEMS>(equal, k, preference, |offset, index| selected.store(offset, index));
+    warp::sync(warp::FULL_MASK);
+    segment.write_from_indices(thread::lane(), WARP_SIZE, k, |offset| selected.load(offset));
 }

@@ -1,14 +1,14 @@
 //! Moves the items of a part to their buckets, in the other half of the row.
 
-use super::row::{Part, Row};
+use super::row::{GridSortPart, GridSortRow};
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, thread};
-use crate::group::{Grid, Group};
-use crate::primitives::interpolation_sort::Sorter;
-use crate::primitives::items::Items;
+use crate::group::{GridGroup, Group};
+use crate::primitives::interpolation_sort::InterpolationSorter;
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::{Key, OrderedKey};
-use crate::primitives::{block_sum_before, strided};
-use cluster_topk_abi::policy::GroupOrderMemory;
+use crate::primitives::{block_exclusive_sum_no_total, strided};
+use cluster_topk_abi::policy::GridSortLayout;
 use core::num::NonZero;
 
 /// Buckets for as many items as a block holds, if the histogram has enough. Small buckets make full runs.
@@ -19,20 +19,20 @@ const BUCKETS_PER_RUN: u32 = 6;
 const SAMPLES_PER_RUN: u32 = 48;
 
 /// The fewest and the most sampled items for each bucket, if a block holds so many.
-const OVERSAMPLING: [u32; 2] = [4, 12];
+const OVERSAMPLING_RANGE: [u32; 2] = [4, 12];
 
 /// Items that a thread loads before it counts them.
-const BATCH: usize = 4;
+const ITEMS_PER_BATCH: usize = 4;
 
 /// The shared memory with which a block distributes items.
 #[derive(Clone, Copy)]
 pub(super) struct Distributor<W, const ITEMS: usize> {
-    sorter: Sorter<W, ITEMS>,
+    sorter: InterpolationSorter<W, ITEMS>,
     /// The first items of all buckets but the first, as a search tree whose node `n` has the children `2n`
     /// and `2n + 1`. In sorted order the splitters of one step of the search would share a bank.
-    splitters: Items<W, u32>,
+    splitters: SharedItems<W, u32>,
     /// The place of this block's next item in each bucket.
-    next: Shared<u32>,
+    next_slots: Shared<u32>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
@@ -40,9 +40,13 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     ///
     /// The launch provides `memory`, which is laid out for so many `buckets`.
     #[inline(always)]
-    pub(super) unsafe fn carve(memory: &GroupOrderMemory, sorter: Sorter<W, ITEMS>, buckets: u32) -> Self {
-        let splitters = Items::carve(memory.splitters, memory.indices, buckets);
-        Self { sorter, splitters, next: Shared::carve(memory.next, buckets) }
+    pub(super) unsafe fn carve(
+        memory: &GridSortLayout,
+        sorter: InterpolationSorter<W, ITEMS>,
+        buckets: u32,
+    ) -> Self {
+        let splitters = SharedItems::carve(memory.splitters, memory.splitter_indices, buckets);
+        Self { sorter, splitters, next_slots: Shared::carve(memory.bucket_cursors, buckets) }
     }
 
     /// Distributes a part that is not empty. Returns the end of each bucket within it. Two barriers of the
@@ -54,22 +58,22 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     pub(super) unsafe fn distribute<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &mut Grid<THREADS, BUCKETS>,
-        row: &Row<'_, K>,
-        part: Part,
+        grid: &mut GridGroup<THREADS, BUCKETS>,
+        row: &GridSortRow<'_, K>,
+        part: GridSortPart,
     ) -> Shared<u32> {
         let capacity = self.sorter.capacity();
         let wanted = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(grid.size());
         let most = part.count.min(BUCKETS).min(self.sorter.fine.len);
         let levels = wanted.bit_length().min((most / 2).bit_length());
-        grid.clear();
+        grid.clear_histogram();
         self.choose_splitters(row, part, levels);
 
         begin_stage!("count");
         let share = part.count.div_ceil(grid.size().max(1));
         let [from, to] = [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * share));
         self.count_items(grid, row, part.slice(from, to), levels);
-        let ends = self.claim_places(grid, part.start).slice(0, 1 << levels);
+        let ends = self.reserve_slots(grid, part.start).slice(0, 1 << levels);
 
         begin_stage!("scatter");
         for first in strided(from, to, capacity) {
@@ -89,11 +93,17 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     ///
     /// All threads of the block call it together. The part has an item for each bucket.
     #[inline(always)]
-    unsafe fn choose_splitters<K: Key<Ordered = W>>(&self, row: &Row<'_, K>, part: Part, levels: u32) {
+    unsafe fn choose_splitters<K: Key<Ordered = W>>(
+        &self,
+        row: &GridSortRow<'_, K>,
+        part: GridSortPart,
+        levels: u32,
+    ) {
         let capacity = self.sorter.capacity();
         let wanted = (part.count.div_ceil(capacity.max(1)) * SAMPLES_PER_RUN).div_ceil(1 << levels);
-        let per_bucket =
-            wanted.clamp(OVERSAMPLING[0], OVERSAMPLING[1]).min(part.count.min(capacity) >> levels);
+        let per_bucket = wanted
+            .clamp(OVERSAMPLING_RANGE[0], OVERSAMPLING_RANGE[1])
+            .min(part.count.min(capacity) >> levels);
         let per_bucket = NonZero::new(per_bucket).unwrap_or(NonZero::<u32>::MIN);
         let count = per_bucket.get() << levels;
         let stride = part.count / count.max(1);
@@ -102,7 +112,9 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
             let within = (u64::from(nth.wrapping_mul(0x9e37_79b9)) * u64::from(stride)) >> 32;
             part.start + nth * stride + within as u32
         };
-        let held = Sorter::<W, ITEMS>::hold(0, count, |numbers| row.load(part, numbers.map(sampled)));
+        let held = InterpolationSorter::<W, ITEMS>::load_thread_items(0, count, |numbers| {
+            row.load(part, numbers.map(sampled))
+        });
         let keep = |place: u32, ordered, index| {
             let bucket = place / per_bucket;
             if bucket > 0 && bucket * per_bucket.get() == place {
@@ -110,13 +122,13 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
             }
         };
         self.sorter.sort(count, count, row.selected.last_index(), |nth| held[nth]);
-        self.sorter.each_best(count, keep);
+        self.sorter.for_each_best(count, keep);
         block::sync();
     }
 
     /// The buckets of some items, by a tree of so many `levels`. Any thread.
     #[inline(always)]
-    fn buckets_of<const N: usize>(&self, items: &[(W, u32); N], levels: u32) -> [u32; N] {
+    fn find_buckets<const N: usize>(&self, items: &[(W, u32); N], levels: u32) -> [u32; N] {
         let mut nodes = [1u32; N];
         for _ in strided(0, levels, 1) {
             for (node, &(ordered, index)) in nodes.iter_mut().zip(items) {
@@ -131,21 +143,21 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     fn count_items<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &Grid<THREADS, BUCKETS>,
-        row: &Row<'_, K>,
-        share: Part,
+        grid: &GridGroup<THREADS, BUCKETS>,
+        row: &GridSortRow<'_, K>,
+        share: GridSortPart,
         levels: u32,
     ) {
         let end = share.start + share.count;
-        for first in strided(share.start + thread::index(), end, BATCH as u32 * THREADS) {
-            let positions: [u32; BATCH] = core::array::from_fn(|nth| first + nth as u32 * THREADS);
+        for first in strided(share.start + thread::index(), end, ITEMS_PER_BATCH as u32 * THREADS) {
+            let positions: [u32; ITEMS_PER_BATCH] = core::array::from_fn(|nth| first + nth as u32 * THREADS);
             let items = row.load(share, positions.map(|at| at.min(end - 1)));
-            let buckets = self.buckets_of(&items, levels);
-            for nth in 0..BATCH {
+            let buckets = self.find_buckets(&items, levels);
+            for nth in 0..ITEMS_PER_BATCH {
                 if positions[nth] < end {
-                    grid.count(buckets[nth]);
-                    if share.are_indices {
-                        row.half_of(share).set(positions[nth], items[nth].0, items[nth].1);
+                    grid.count_in_bucket(buckets[nth]);
+                    if share.has_only_indices {
+                        row.records_of(share).set(positions[nth], items[nth].0, items[nth].1);
                     }
                 }
             }
@@ -159,22 +171,22 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     ///
     /// All threads of the group call it together, after they have counted their items.
     #[inline(always)]
-    unsafe fn claim_places<const THREADS: u32, const BUCKETS: u32>(
+    unsafe fn reserve_slots<const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &mut Grid<THREADS, BUCKETS>,
+        grid: &mut GridGroup<THREADS, BUCKETS>,
         start: u32,
     ) -> Shared<u32> {
         let (histogram, per_thread) = (grid.block.histogram, const { BUCKETS / THREADS });
         let own_buckets = || (0..per_thread).map(|nth| thread::index() * per_thread + nth);
         block::sync();
-        own_buckets().for_each(|bucket| self.next.store(bucket, histogram.load(bucket)));
-        grid.sum();
+        own_buckets().for_each(|bucket| self.next_slots.store(bucket, histogram.load(bucket)));
+        grid.sum_histograms();
         let sum = own_buckets().map(|bucket| histogram.load(bucket)).sum();
-        let mut end = block_sum_before(THREADS, grid.block.scratch, sum);
+        let mut end = block_exclusive_sum_no_total(THREADS, grid.block.scratch, sum);
         for bucket in own_buckets() {
-            let own = self.next.load(bucket);
-            let of_others = if own > 0 && grid.size() > 1 { grid.claim_in_bucket(bucket, own) } else { 0 };
-            self.next.store(bucket, start + end + of_others);
+            let own = self.next_slots.load(bucket);
+            let of_others = if own > 0 && grid.size() > 1 { grid.reserve_in_bucket(bucket, own) } else { 0 };
+            self.next_slots.store(bucket, start + end + of_others);
             end += histogram.load(bucket);
             histogram.store(bucket, end);
         }
@@ -190,32 +202,35 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     unsafe fn move_tile<K: Key<Ordered = W>, const THREADS: u32>(
         &self,
-        row: &Row<'_, K>,
-        tile: Part,
+        row: &GridSortRow<'_, K>,
+        tile: GridSortPart,
         levels: u32,
     ) {
         let (sorter, count) = (&self.sorter, tile.count);
-        sorter.clear();
+        sorter.clear_fine_histogram();
         block::sync();
-        let held = Sorter::<W, ITEMS>::hold(tile.start, count, |positions| row.load(tile, positions));
+        let held = InterpolationSorter::<W, ITEMS>::load_thread_items(tile.start, count, |positions| {
+            row.load(tile, positions)
+        });
         let mut slots = [0; ITEMS];
-        if Sorter::<W, ITEMS>::holds_any(count) {
-            slots = self.buckets_of(&held, levels);
+        if InterpolationSorter::<W, ITEMS>::thread_has_items(count) {
+            slots = self.find_buckets(&held, levels);
         }
-        sorter.assign(count, count, count, &mut slots);
-        sorter.store(count, &slots, |nth| held[nth]);
+        sorter.assign_positions(count, count, count, &mut slots);
+        sorter.store_items(count, &slots, |nth| held[nth]);
         for at in strided(thread::index(), count, THREADS) {
-            let bucket = sorter.buckets.load(at).into();
-            let place = self.next.load(bucket).wrapping_add(at - sorter.fine.extent(bucket).start);
-            let (ordered, index) = W::of_item(sorter.list.item(at));
+            let bucket = sorter.item_buckets.load(at).into();
+            let place = self.next_slots.load(bucket).wrapping_add(at - sorter.fine.extent(bucket).start);
+            let (ordered, index) = W::split_item(sorter.list.item(at));
             // There are as many places as items, unless somebody else writes to the workspace.
             if place < row.selected.count {
-                row.half_of(tile.moved()).set(place, ordered, index);
+                row.records_of(tile.in_other_half()).set(place, ordered, index);
             }
         }
         block::sync();
         for bucket in strided(thread::index(), 1 << levels, THREADS) {
-            self.next.store(bucket, self.next.load(bucket).wrapping_add(sorter.fine.extent(bucket).len));
+            self.next_slots
+                .store(bucket, self.next_slots.load(bucket).wrapping_add(sorter.fine.extent(bucket).len));
         }
         block::sync();
     }

@@ -10,62 +10,67 @@
 //! input distorts the estimate. The sampled keys stay in registers.
 
 use crate::arch::{begin_stage, opaque, thread, warp};
-use crate::group::Block;
+use crate::group::BlockGroup;
 use crate::primitives::extremes::block_extremes;
 use crate::primitives::ordered_key::{Key, OrderedKey};
-use crate::primitives::ties::Preference;
-use crate::source::{Keys, Source};
+use crate::primitives::ties::TiePreference;
+use crate::source::{GlobalKeys, ItemSource};
 use crate::stages::cutoff::Cutoff;
-use crate::stages::refine::{Search, refine};
+use crate::stages::refine::{KthSearch, refine};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
 /// The most vectors of a thread, and the most keys in them.
-const VECTORS: usize = 4;
-const KEYS: usize = 16;
+const MAX_VECTORS_PER_THREAD: usize = 4;
+const MAX_KEYS_PER_THREAD: usize = 16;
 
 /// What a sample says of a segment.
 #[derive(Clone, Copy, Debug)]
-pub struct Sampled<W> {
+pub struct SampleEstimate<W> {
     /// The best key of the sample.
-    pub least: W,
+    pub best_key: W,
     /// An item that is probably worse than the k-th.
     pub cutoff: Cutoff<W>,
 }
 
-impl<W: OrderedKey> Sampled<W> {
+impl<W: OrderedKey> SampleEstimate<W> {
     /// What is known without a sample.
-    pub const NOTHING: Self = Self { least: W::BEST, cutoff: Cutoff::ALL };
+    pub const UNBOUNDED: Self = Self { best_key: W::BEST, cutoff: Cutoff::ALL };
 }
 
 /// The sampled vectors of a segment: neighbours from each of many equal parts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Parts {
+pub(super) struct SampleLayout {
     /// The number of sampled vectors: two to this power.
-    bits: u32,
-    vectors: u32,
+    log2_count: u32,
+    segment_vectors: u32,
     /// The binary logarithm of the number of neighbours. A vector alone takes as long to load as a line of
     /// the cache.
-    neighbours: u32,
+    log2_run_vectors: u32,
 }
 
-impl Parts {
+impl SampleLayout {
     /// Samples the greatest power of two of vectors that is at most `max` and at most the number of vectors.
     /// Both are at least 1.
     #[inline(always)]
-    pub(super) fn of(vectors: u32, max: u32, neighbours: u32) -> Self {
-        Self { bits: vectors.min(max).bit_length().wrapping_sub(1), vectors, neighbours }
+    pub(super) fn new(segment_vectors: u32, max: u32, log2_run_vectors: u32) -> Self {
+        Self {
+            log2_count: segment_vectors.min(max).bit_length().wrapping_sub(1),
+            segment_vectors,
+            log2_run_vectors,
+        }
     }
 
     #[inline(always)]
     pub(super) fn count(self) -> u32 {
-        1u32.wrapping_shl(self.bits)
+        1u32.wrapping_shl(self.log2_count)
     }
 
     /// Sampled vector `nth`. The neighbours of a part begin at a pseudorandom place.
     #[inline(always)]
-    pub(super) fn vector(self, nth: u32) -> u32 {
-        let neighbours = self.bits.min(self.neighbours);
-        let (places, bits) = (self.vectors.wrapping_shr(neighbours), self.bits.wrapping_sub(neighbours));
+    pub(super) fn vector_index(self, nth: u32) -> u32 {
+        let neighbours = self.log2_count.min(self.log2_run_vectors);
+        let (places, bits) =
+            (self.segment_vectors.wrapping_shr(neighbours), self.log2_count.wrapping_sub(neighbours));
         let part = nth.wrapping_shr(neighbours);
         let first = (u64::from(part) * u64::from(places)).wrapping_shr(bits) as u32;
         // Any multiplicative hash will do.
@@ -76,52 +81,52 @@ impl Parts {
 }
 
 /// A thread's sampled keys, in registers.
-struct Sample<K: Key> {
-    ordered: [K::Ordered; KEYS],
+struct ThreadKeySample<K: Key> {
+    ordered: [K::Ordered; MAX_KEYS_PER_THREAD],
     /// The index of the first key of each vector.
-    indices: [u32; VECTORS],
+    first_indices: [u32; MAX_VECTORS_PER_THREAD],
     /// The number of vectors that are part of the sample.
-    vectors: u32,
+    vector_count: u32,
     /// If only the thread's best key counts: that key, and the index of the first key of its vector.
     delegate: Option<(K::Ordered, u32)>,
 }
 
-impl<K: Key> Sample<K> {
-    const VECTORS: usize = GridPolicy::sampled_vectors(K::BYTES) as usize;
+impl<K: Key> ThreadKeySample<K> {
+    const VECTORS_PER_THREAD: usize = GridPolicy::sample_vectors_per_thread(K::BYTES) as usize;
 
-    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::SAMPLED_RUN`]
+    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::MAX_SAMPLE_RUN`]
     /// keys, or are a line of the cache.
-    const NEIGHBOURS: u32 =
-        if K::BYTES > 4 { 3 } else { (GridPolicy::SAMPLED_RUN / K::PER_VEC16 as u32).ilog2() };
+    const LOG2_RUN_VECTORS: u32 =
+        if K::BYTES > 4 { 3 } else { (GridPolicy::MAX_SAMPLE_RUN / K::PER_VEC16 as u32).ilog2() };
 
     /// The best key, and the index of the first key of its vector.
     #[inline(always)]
-    fn best(&self, preference: Preference) -> (K::Ordered, u32) {
-        let mut best = (K::Ordered::WORST, self.indices[0]);
-        for nth in 0..Self::VECTORS {
+    fn best(&self, preference: TiePreference) -> (K::Ordered, u32) {
+        let mut best = (K::Ordered::WORST, self.first_indices[0]);
+        for nth in 0..Self::VECTORS_PER_THREAD {
             let of_vector = (0..K::PER_VEC16).map(|lane| self.ordered[nth * K::PER_VEC16 + lane]);
             let of_vector = of_vector.fold(K::Ordered::WORST, Ord::min);
             // Vectors come in the order of their indices.
             let is_better = of_vector < best.0 || (of_vector == best.0 && preference.is_reversed());
-            if is_better && (nth as u32) < self.vectors {
-                best = (of_vector, self.indices[nth]);
+            if is_better && (nth as u32) < self.vector_count {
+                best = (of_vector, self.first_indices[nth]);
             }
         }
         best
     }
 }
 
-impl<K: Key> Source<K::Ordered> for Sample<K> {
+impl<K: Key> ItemSource<K::Ordered> for ThreadKeySample<K> {
     #[inline(always)]
-    fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+    fn for_each(&self, mut each: impl FnMut(K::Ordered, u32)) {
         if let Some((ordered, index)) = self.delegate {
             return each(ordered, index);
         }
-        for nth in 0..Self::VECTORS {
-            if (nth as u32) < self.vectors {
+        for nth in 0..Self::VECTORS_PER_THREAD {
+            if (nth as u32) < self.vector_count {
                 // Opaque, so that the compiler does not compute the preferences of all keys ahead of the
                 // passes, most of which need none.
-                let first = opaque(self.indices[nth]);
+                let first = opaque(self.first_indices[nth]);
                 for lane in 0..K::PER_VEC16 {
                     each(self.ordered[nth * K::PER_VEC16 + lane], first + lane as u32);
                 }
@@ -144,54 +149,66 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 ///
 /// All threads of the block call it together, and nobody else uses its memory.
 #[inline(always)]
-pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
-    block: &mut Block<THREADS, BUCKETS>,
-    keys: &Keys<'_, K, THREADS>,
+pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
+    block: &mut BlockGroup<THREADS, BUCKETS>,
+    keys: &GlobalKeys<'_, K, THREADS>,
     k: u32,
     len: u32,
-    preference: Preference,
+    preference: TiePreference,
     room: u32,
     in_runs: bool,
     meanwhile: impl FnOnce(),
-) -> Sampled<K::Ordered> {
+) -> SampleEstimate<K::Ordered> {
     begin_stage!("sample");
-    const { assert!(Sample::<K>::VECTORS * K::PER_VEC16 <= KEYS && THREADS.is_power_of_two()) };
+    const {
+        assert!(
+            ThreadKeySample::<K>::VECTORS_PER_THREAD * K::PER_VEC16 <= MAX_KEYS_PER_THREAD
+                && THREADS.is_power_of_two()
+        )
+    };
     // For up to four keys of each thread, selecting takes less time than sampling.
-    if keys.vectors() == 0 || len <= room.min(const { 4 * THREADS }) {
-        return Sampled::NOTHING;
+    if keys.vector_count() == 0 || len <= room.min(const { 4 * THREADS }) {
+        return SampleEstimate::UNBOUNDED;
     }
-    let neighbours = if in_runs { Sample::<K>::NEIGHBOURS } else { 0 };
-    let parts = Parts::of(keys.vectors(), const { Sample::<K>::VECTORS as u32 * THREADS }, neighbours);
+    let neighbours = if in_runs { ThreadKeySample::<K>::LOG2_RUN_VECTORS } else { 0 };
+    let parts = SampleLayout::new(
+        keys.vector_count(),
+        const { ThreadKeySample::<K>::VECTORS_PER_THREAD as u32 * THREADS },
+        neighbours,
+    );
     // Vectors beyond the sample repeat its first ones: without a branch all loads are in flight together.
-    let numbers: [u32; VECTORS] = core::array::from_fn(|nth| {
-        parts.vector((nth as u32 * THREADS + thread::index()) & (parts.count() - 1))
+    let numbers: [u32; MAX_VECTORS_PER_THREAD] = core::array::from_fn(|nth| {
+        parts.vector_index((nth as u32 * THREADS + thread::index()) & (parts.count() - 1))
     });
-    let vectors = keys.load(numbers);
+    let vectors = keys.load_vectors(numbers);
     meanwhile();
     let sampled = parts.count() * const { K::PER_VEC16 as u32 };
     let rank = sample_rank(k, len, sampled);
     if rank >= sampled {
-        return Sampled::NOTHING;
+        return SampleEstimate::UNBOUNDED;
     }
     // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so
     // do those up to the next run.
-    let loosest = u64::from(rank + rank / 4 + const { 1 << Sample::<K>::NEIGHBOURS })
-        * u64::from(len.wrapping_shr(parts.bits));
+    let loosest = u64::from(rank + rank / 4 + const { 1 << ThreadKeySample::<K>::LOG2_RUN_VECTORS })
+        * u64::from(len.wrapping_shr(parts.log2_count));
     let takes_best = in_runs && rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
 
-    let held = core::array::from_fn(|nth| vectors[nth / K::PER_VEC16 % VECTORS].get(nth % K::PER_VEC16));
-    let mut sample = Sample::<K> {
-        ordered: keys.key_order.ordered_each(&held),
-        indices: numbers.map(|number| keys.index_of(number)),
-        vectors: parts.count().saturating_sub(thread::index()).div_ceil(THREADS),
+    let held = core::array::from_fn(|nth| {
+        vectors[nth / K::PER_VEC16 % MAX_VECTORS_PER_THREAD].get(nth % K::PER_VEC16)
+    });
+    let mut sample = ThreadKeySample::<K> {
+        ordered: keys.key_order.ordered_array(&held),
+        first_indices: numbers.map(|number| keys.first_key_index(number)),
+        vector_count: parts.count().saturating_sub(thread::index()).div_ceil(THREADS),
         delegate: None,
     };
     let best = sample.best(preference);
     sample.delegate = takes_best.then_some(best);
-    let reached = reached_by::<_, THREADS>(best.0, rank);
-    let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
+    let reached = best_among_neighbors::<_, THREADS>(best.0, rank);
+    let reached =
+        if rank <= THREADS { reached.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
     // SAFETY: there are more keys than the rank says.
-    unsafe { bound(block, &sample, best.0, reached, rank, preference) }
+    unsafe { bound_from_sample(block, &sample, best.0, reached, rank, preference) }
 }
 
 /// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank`
@@ -202,12 +219,12 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
 ///
 /// All threads of the block call it together with the same `rank`.
 #[inline(always)]
-unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
+unsafe fn best_among_neighbors<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
     let mut reached = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {
             // SAFETY: the branch is the same in the whole block.
-            reached = reached.min(unsafe { warp::shuffle_xor(warp::ALL, reached, 1 << step) });
+            reached = reached.min(unsafe { warp::shuffle_xor(warp::FULL_MASK, reached, 1 << step) });
         }
     }
     reached
@@ -220,19 +237,19 @@ unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W
 ///
 /// As for [`sample`].
 #[inline(always)]
-pub(super) unsafe fn bound<S, W, const THREADS: u32, const BUCKETS: u32>(
-    block: &mut Block<THREADS, BUCKETS>,
+pub(super) unsafe fn bound_from_sample<S, W, const THREADS: u32, const BUCKETS: u32>(
+    block: &mut BlockGroup<THREADS, BUCKETS>,
     sample: &S,
     least: W,
     greatest: W,
     rank: u32,
-    preference: Preference,
-) -> Sampled<W>
+    preference: TiePreference,
+) -> SampleEstimate<W>
 where
-    S: Source<W>,
+    S: ItemSource<W>,
     W: OrderedKey,
 {
-    let (least, greatest) = block_extremes::<W, THREADS>(block.extremes(), least, greatest);
-    let search = Search { k: rank, least, greatest, slack: rank / 4, has_better: false };
-    Sampled { least, cutoff: refine(block, sample, preference, search) }
+    let (min_key, max_key) = block_extremes::<W, THREADS>(block.extremes_scratch(), least, greatest);
+    let search = KthSearch { k: rank, min_key, max_key, slack: rank / 4, may_have_better: false };
+    SampleEstimate { best_key: min_key, cutoff: refine(block, sample, preference, search) }
 }

@@ -10,46 +10,46 @@ mod write_best;
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
-use crate::primitives::items::Items;
+use crate::primitives::item_set::ItemSet;
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::OrderedKey;
-use crate::primitives::set::Set;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The most candidates of which the worst may be dropped one after another.
-pub(crate) const FEW: u32 = WarpMemory::FEW;
+pub(crate) const MAX_FEW_CANDIDATES: u32 = WarpMemory::SMALL_K_CANDIDATES;
 /// The most candidates that are selected from.
-pub(crate) const MANY: u32 = WarpMemory::MANY;
+pub(crate) const MAX_CANDIDATES: u32 = WarpMemory::LARGE_K_CANDIDATES;
 /// The largest k that one warp selects from them.
-pub(crate) const MAX_K: u32 = 128;
+pub(crate) const MAX_WARP_K: u32 = 128;
 
 /// A thread's keys within a bound, copied to shared memory.
-pub(crate) struct Staged<W, const ITEMS: usize, const THREADS: u32> {
+pub(crate) struct StagedKeys<W, const ITEMS: usize, const THREADS: u32> {
     /// The block's columns, from this thread's on: a row has a place for each thread.
     column: Shared<W>,
     /// The rows.
     rows: u32,
     /// Which of the thread's items they are.
-    pub(crate) items: Set,
+    pub(crate) items: ItemSet,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THREADS> {
+impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS, THREADS> {
     /// Copies the keys up to `greatest`. `columns` has `rows` places for each thread, a constant. With fewer
     /// than `ITEMS` some keys may be missing: see [`Self::fits`]. Any thread; nobody else uses its
     /// column.
     #[inline(always)]
     pub(crate) fn new(held: &[W; ITEMS], greatest: W, columns: Shared<W>, rows: u32, thread: u32) -> Self {
         let column = columns.slice(thread, columns.len().wrapping_sub(thread));
-        let unchecked = Self::unchecked(rows);
+        let unchecked = Self::keys_between_checks(rows);
         // From here on there is room for as many keys as are copied before the place is checked again.
         let last = rows.saturating_sub(unchecked) * THREADS;
         let last = column.slice(last, column.len().wrapping_sub(last));
-        let (mut items, mut next) = (Set::EMPTY, column);
+        let (mut items, mut next) = (ItemSet::EMPTY, column);
         for (item, &ordered) in held.iter().enumerate() {
             if rows < ITEMS as u32 {
-                next.append(ordered, greatest, THREADS, items.flag_of(item));
+                next.append_if_at_most(ordered, greatest, THREADS, items.word_and_bit(item));
                 if (item as u32 + 1).is_multiple_of(unchecked) {
-                    next = next.up_to(last);
+                    next = next.clamp_start(last);
                 }
             } else if ordered <= greatest {
                 column.store(item as u32 * THREADS, ordered);
@@ -61,21 +61,22 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THR
 
     /// How many keys are copied before the place of the next is checked.
     #[inline(always)]
-    const fn unchecked(rows: u32) -> u32 {
+    const fn keys_between_checks(rows: u32) -> u32 {
         if rows >= 16 { 4 } else { 1 }
     }
 
     /// Whether no key is missing.
     #[inline(always)]
     pub(crate) fn fits(&self) -> bool {
-        self.rows >= ITEMS as u32 || self.items.count() + Self::unchecked(self.rows) - 1 <= self.rows
+        self.rows >= ITEMS as u32
+            || self.items.count() + Self::keys_between_checks(self.rows) - 1 <= self.rows
     }
 
     /// Calls `each` with the number and the ordered key of every staged item.
     #[inline(always)]
-    pub(crate) fn each(&self, mut each: impl FnMut(u32, W)) {
+    pub(crate) fn for_each(&self, mut each: impl FnMut(u32, W)) {
         let mut next = 0;
-        self.items.each(|item| {
+        self.items.for_each(|item| {
             each(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
             next += THREADS;
         });
@@ -84,21 +85,21 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THR
 
 /// The candidates of a warp or a block, in no particular order.
 #[derive(Clone, Copy)]
-pub(crate) struct Candidates<W> {
-    pub(crate) items: Items<W>,
+pub(crate) struct CandidateBuffer<W> {
+    pub(crate) items: SharedItems<W>,
     /// Their number, including those beyond the capacity, which are not there.
     count: Shared<u32>,
     /// How many of them have room.
     pub(crate) capacity: u32,
 }
 
-impl<W: OrderedKey> Candidates<W> {
+impl<W: OrderedKey> CandidateBuffer<W> {
     /// # Safety
     ///
-    /// As for [`Items::carve`]; the word at `count` is there, too.
+    /// As for [`SharedItems::carve`]; the word at `count` is there, too.
     #[inline(always)]
     pub(crate) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
-        let items = Items::carve(front, indices, capacity);
+        let items = SharedItems::carve(front, indices, capacity);
         let count = Shared::carve(count, 1);
         Self { items, count, capacity }
     }
@@ -110,14 +111,14 @@ impl<W: OrderedKey> Candidates<W> {
     }
 
     /// What the count says beside their number if some were added without their keys.
-    const KEYLESS: u32 = 1 << 20;
+    const MISSING_KEYS_FLAG: u32 = 1 << 20;
 
     /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key
     /// `THREADS × i + t`.
     #[inline(always)]
     pub(crate) fn add<const ITEMS: usize, const THREADS: u32>(
         self,
-        staged: &Staged<W, ITEMS, THREADS>,
+        staged: &StagedKeys<W, ITEMS, THREADS>,
         thread: u32,
     ) {
         let own = staged.items.count();
@@ -126,8 +127,8 @@ impl<W: OrderedKey> Candidates<W> {
             self.count.fetch_add(0, self.capacity + 1);
         } else if !staged.fits() {
             // The same, but the caller may complete them.
-            let mut at = self.count.fetch_add(0, Self::KEYLESS + own) % Self::KEYLESS;
-            staged.items.each_while(|item| {
+            let mut at = self.count.fetch_add(0, Self::MISSING_KEYS_FLAG + own) % Self::MISSING_KEYS_FLAG;
+            staged.items.for_each_while(|item| {
                 let fits = at < self.capacity;
                 if fits {
                     self.items.set(at, W::BEST, item * THREADS + thread);
@@ -138,11 +139,11 @@ impl<W: OrderedKey> Candidates<W> {
         } else if own > 0 {
             let mut at = self.count.fetch_add(0, own);
             if ITEMS >= 64 {
-                at %= Self::KEYLESS;
+                at %= Self::MISSING_KEYS_FLAG;
             }
             // Where many keys are equal, most threads have nothing to add any more.
             if at < self.capacity {
-                staged.each(|item, ordered| {
+                staged.for_each(|item, ordered| {
                     if at < self.capacity {
                         self.items.set(at, ordered, item * THREADS + thread);
                     }
@@ -159,8 +160,12 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// All threads of the block call it together, with the same count.
     #[inline(always)]
-    pub(crate) unsafe fn complete<const THREADS: u32>(self, count: u32, ordered: impl Fn(u32) -> W) -> u32 {
-        let own = count % Self::KEYLESS;
+    pub(crate) unsafe fn reload_missing_keys<const THREADS: u32>(
+        self,
+        count: u32,
+        ordered: impl Fn(u32) -> W,
+    ) -> u32 {
+        let own = count % Self::MISSING_KEYS_FLAG;
         if own > self.capacity {
             return count;
         }

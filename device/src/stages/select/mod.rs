@@ -18,44 +18,44 @@ mod ties;
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
-use crate::output::writer::PairsRow;
-use crate::primitives::distribution::{BucketMap, Distribution};
-use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::items::Items;
+use crate::output::writer::KeyIndexRow;
+use crate::primitives::distribution::{BucketMap, UniformBucketMap};
+use crate::primitives::extremes::{block_extremes, extremes_scratch_len};
+use crate::primitives::items::SharedItems;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
-use crate::primitives::ties::Preference;
-use crate::primitives::{clear, strided};
-use crate::source::Source;
+use crate::primitives::ties::TiePreference;
+use crate::primitives::{clear_shared, strided};
+use crate::source::ItemSource;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::SelectMemory;
 
 /// The most candidates of a bucket that are ranked by counting.
-const COUNTED: u32 = SelectMemory::COUNTED;
+const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
 /// What [`BucketSelect::write_best`] has done.
 #[derive(Clone, Copy, Debug)]
-pub enum Outcome<W> {
+pub enum BucketSelectOutcome<W> {
     /// It has written the k best items.
     Written,
     /// It has written nothing. The ordered keys of the candidates lie within these limits.
     Declined {
         /// The best one.
-        least: W,
+        min_key: W,
         /// The worst one.
-        greatest: W,
+        max_key: W,
     },
 }
 
 /// The limits of the candidates.
 #[derive(Clone, Copy)]
-struct Limits<W> {
+struct CandidateLimits<W> {
     /// No ordered key is less.
-    least: W,
+    min_key: W,
     /// No ordered key is greater.
-    greatest: W,
+    max_key: W,
     /// No preference is greater.
-    last: u32,
+    max_preference: u32,
 }
 
 /// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets. An `I` holds any
@@ -63,12 +63,12 @@ struct Limits<W> {
 #[derive(Clone, Copy, Debug)]
 pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32, I = u32> {
     /// Where the scratch of scans and reductions starts, in bytes.
-    scratch: u32,
+    scratch_start: u32,
     /// Where the list starts, in bytes.
     list_start: u32,
     histogram: Shared<u32>,
     /// Ordered keys with their preferences.
-    list: Items<W, I>,
+    list: SharedItems<W, I>,
 }
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
@@ -79,10 +79,10 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// The launch provides `memory`, which is laid out for so many threads, buckets and items.
     #[inline(always)]
     pub unsafe fn carve(memory: SelectMemory, listed: u32) -> Self {
-        let capacity = listed + COUNTED;
+        let capacity = listed + MAX_RANKED_BY_COUNTING;
         let histogram = Shared::carve(memory.histogram, BUCKETS);
-        let list = Items::carve(memory.list, memory.list + 8 * capacity, capacity);
-        Self { scratch: memory.scratch, list_start: memory.list, histogram, list }
+        let list = SharedItems::carve(memory.list, memory.list + 8 * capacity, capacity);
+        Self { scratch_start: memory.scratch, list_start: memory.list, histogram, list }
     }
 
     /// Writes the best candidates to the segment's output row, as many as the segment selects. Ties are
@@ -99,45 +99,52 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
         candidates: &S,
-    ) -> Outcome<W>
+    ) -> BucketSelectOutcome<W>
     where
-        S: Source<W>,
+        S: ItemSource<W>,
     {
         begin_stage!("select");
-        let preference = Preference::of(segment.flags(), segment.len());
-        self.clear();
+        let preference = TiePreference::from_flags(segment.flags(), segment.len());
+        self.clear_histogram();
         // SAFETY: what is branched on is the same in the whole block.
-        let (least, greatest) = unsafe { Self::extremes(self.scratch, candidates, |ordered, _| ordered) };
-        let mut last = preference.greatest();
-        if least == greatest {
+        let (min_key, max_key) =
+            unsafe { Self::extremes(self.scratch_start, candidates, |ordered, _| ordered) };
+        let mut max_preference = preference.max_value();
+        if min_key == max_key {
             // The filter keeps only the first ties, whose preferences are a small part of all.
-            let preferences = |_, index| preference.of_index(index);
+            let preferences = |_, index| preference.for_index(index);
             // SAFETY: other threads may still read the scratch, but the list is free.
-            (_, last) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
+            (_, max_preference) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
         }
-        let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
-        let limits = Limits { least, greatest, last };
+        let distribution = UniformBucketMap::for_key_order(
+            min_key,
+            max_key,
+            key_order,
+            max_preference.bit_length(),
+            BUCKETS,
+        );
+        let limits = CandidateLimits { min_key, max_key, max_preference };
         let flags = segment.flags();
-        match self.write(
+        match self.try_write(
             segment,
             flags,
-            || segment.pairs_row(),
+            || segment.key_index_row(),
             key_order,
             candidates,
             (limits, distribution),
         ) {
-            Outcome::Declined { .. } => {
-                self.write_ties_apart(segment, flags, key_order, candidates, least, greatest)
+            BucketSelectOutcome::Declined { .. } => {
+                self.write_with_separate_ties(segment, flags, key_order, candidates, min_key, max_key)
             }
-            Outcome::Written => Outcome::Written,
+            BucketSelectOutcome::Written => BucketSelectOutcome::Written,
         }
     }
 
     /// Clears the histogram for [`write_sorted`](Self::write_sorted). All threads of the block; a barrier is
     /// to follow.
     #[inline(always)]
-    pub fn clear(&self) {
-        clear::<THREADS, BUCKETS>(self.histogram);
+    pub fn clear_histogram(&self) {
+        clear_shared::<THREADS, BUCKETS>(self.histogram);
     }
 
     /// [`write_best`](Self::write_best) for sorted output, where the caller has the `distribution` of the
@@ -154,50 +161,54 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        distribution: Distribution<W>,
+        distribution: UniformBucketMap<W>,
     ) -> bool
     where
-        S: Source<W>,
+        S: ItemSource<W>,
     {
         // The widest limits. With these flags they only go into the outcome.
-        let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
-        // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
+        let limits = CandidateLimits { min_key: W::BEST, max_key: W::WORST, max_preference: u32::MAX };
+        // No `key_index_row`: its addresses would make the baseline's kernels spill more registers.
         let outcome =
-            self.write(segment, Flags::SORTED, || None, key_order, candidates, (limits, distribution));
-        matches!(outcome, Outcome::Written)
+            self.try_write(segment, Flags::SORTED, || None, key_order, candidates, (limits, distribution));
+        matches!(outcome, BucketSelectOutcome::Written)
     }
 
     /// Counts, moves and writes the candidates as `flags` say. `row` gives the
-    /// [`pairs_row`](Segment::pairs_row), if that is to be used.
+    /// [`key_index_row`](Segment::key_index_row), if that is to be used.
     ///
     /// # Safety
     ///
     /// As for [`write_best`](Self::write_best). A barrier has followed the clearing of the histogram.
     #[inline(always)]
-    unsafe fn write<K, S>(
+    unsafe fn try_write<K, S>(
         &self,
         segment: &Segment<'_, K>,
         flags: Flags,
-        row: impl FnOnce() -> Option<PairsRow<K>>,
+        row: impl FnOnce() -> Option<KeyIndexRow<K>>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        (Limits { least, greatest, last }, distribution): (Limits<W>, impl BucketMap<W>),
-    ) -> Outcome<W>
+        (CandidateLimits { min_key, max_key, max_preference }, distribution): (
+            CandidateLimits<W>,
+            impl BucketMap<W>,
+        ),
+    ) -> BucketSelectOutcome<W>
     where
         K: Key<Ordered = W>,
-        S: Source<W>,
+        S: ItemSource<W>,
     {
-        let k = segment.selected();
-        let (preference, is_sorted) = (Preference::of(flags, segment.len()), flags.contains(Flags::SORTED));
-        candidates.each(|ordered, index| {
-            self.histogram.add(distribution.bucket(ordered, preference.of_index(index)), 1);
+        let k = segment.selected_count();
+        let (preference, is_sorted) =
+            (TiePreference::from_flags(flags, segment.len()), flags.contains(Flags::SORTED));
+        candidates.for_each(|ordered, index| {
+            self.histogram.add(distribution.bucket(ordered, preference.for_index(index)), 1);
         });
         // SAFETY: what is branched on is the same in the whole block.
         let Some(boundary) = (unsafe { self.scan(k, is_sorted) }) else {
-            return Outcome::Declined { least, greatest };
+            return BucketSelectOutcome::Declined { min_key, max_key };
         };
-        candidates.each(|ordered, index| {
-            let preferred = preference.of_index(index);
+        candidates.for_each(|ordered, index| {
+            let preferred = preference.for_index(index);
             let bucket = distribution.bucket(ordered, preferred);
             if bucket <= boundary.bucket {
                 self.list.set(self.histogram.fetch_add(bucket, 1), ordered, preferred);
@@ -216,42 +227,42 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
             let ordered = self.list.ordered(at);
             let bucket = distribution.bucket(ordered, self.list.index(at));
-            let start = self.start(bucket);
-            let mut offset = start + self.list.rank_within(at, start, self.end(bucket));
+            let start = self.bucket_start(bucket);
+            let mut offset = start + self.list.rank_within(at, start, self.bucket_end(bucket));
             if offset >= k {
                 continue;
             }
             if flags.contains(Flags::STABLE.union(Flags::PREFER_LARGER_INDEX)) {
                 // The output has equal keys in the order of their indices, which is the reverse of the
                 // list's.
-                let buckets = (distribution.bucket(ordered, 0), distribution.bucket(ordered, last));
+                let buckets = (distribution.bucket(ordered, 0), distribution.bucket(ordered, max_preference));
                 let (start, end) = self.equal_range(ordered, buckets, boundary);
                 offset = start + (end.min(k) - 1 - offset);
             }
             write(offset, at);
         }
         strided(thread::index(), first_ranked, THREADS).for_each(|at| write(at, at));
-        Outcome::Written
+        BucketSelectOutcome::Written
     }
 
     /// The least and the greatest `value` of the candidates. One barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. At byte `scratch` lie [`extremes_words`] values that nobody
+    /// All threads of the block call it together. At byte `scratch` lie [`extremes_scratch_len`] values that nobody
     /// else uses until the next barrier.
     #[inline(always)]
     unsafe fn extremes<V: OrderedKey>(
         scratch: u32,
-        candidates: &impl Source<W>,
+        candidates: &impl ItemSource<W>,
         value: impl Fn(W, u32) -> V,
     ) -> (V, V) {
         let (mut least, mut greatest) = (V::WORST, V::BEST);
-        candidates.each(|ordered, index| {
+        candidates.for_each(|ordered, index| {
             let value = value(ordered, index);
             (least, greatest) = (least.min(value), greatest.max(value));
         });
-        let of_warps = Shared::carve(scratch, const { extremes_words(THREADS) });
+        let of_warps = Shared::carve(scratch, const { extremes_scratch_len(THREADS) });
         block_extremes::<V, THREADS>(of_warps, least, greatest)
     }
 }

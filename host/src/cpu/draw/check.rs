@@ -1,10 +1,10 @@
-//! A draw that [checks](Check) the leaders of its races, and so needs no search.
+//! A draw that [checks](SurvivalCheck) the leaders of its races, and so needs no search.
 
 use super::{BLOCK, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::sampling::{Check, RoughSums, Verdict};
+use cluster_topk_abi::sampling::{ApproximateSums, CheckOutcome, SurvivalCheck};
 
 /// The logits that are added side by side.
 const LANES: usize = 16;
@@ -16,16 +16,16 @@ impl<K: Logit> Vocabulary<'_, K> {
     /// the race among the tokens up to a place, and `best` is that of the best token.
     pub(super) fn first_survivor(
         self,
-        check: Check,
+        check: SurvivalCheck,
         best: u64,
         mut leader: impl FnMut(u64) -> Result<u64, Error>,
     ) -> Result<Option<u64>, Error> {
         let mut place = leader(u64::MAX)?;
         while place > best {
-            match check.verdict(dispatch(Pass { row: self, check, leader: place }), ADDITIONS) {
-                Verdict::Survives => break,
-                Verdict::Removed => place = leader(place - 1)?,
-                Verdict::Unclear => return Ok(None),
+            match check.outcome(dispatch(Pass { row: self, check, leader: place }), ADDITIONS) {
+                CheckOutcome::Survives => break,
+                CheckOutcome::Removed => place = leader(place - 1)?,
+                CheckOutcome::Inconclusive => return Ok(None),
             }
         }
         Ok(Some(place))
@@ -34,15 +34,15 @@ impl<K: Logit> Vocabulary<'_, K> {
 
 struct Pass<'a, K> {
     row: Vocabulary<'a, K>,
-    check: Check,
+    check: SurvivalCheck,
     leader: u64,
 }
 
 impl<K: Logit> Vectorized for Pass<'_, K> {
-    type Output = RoughSums;
+    type Output = ApproximateSums;
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> RoughSums {
+    fn call<S: Simd>(self, _simd: S) -> ApproximateSums {
         let (Self { row, check, leader }, mut room) = (self, [0.0; BLOCK]);
         let (mut all, mut before, mut tokens_before) = (0f64, 0f64, 0);
         for first in (0..row.length).step_by(BLOCK) {
@@ -53,8 +53,8 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
                 if run.is_empty() {
                     continue;
                 }
-                let least = Check::least_before(end as u32 - 1, leader);
-                if check.needs_total() {
+                let least = SurvivalCheck::min_logit_before_winner(end as u32 - 1, leader);
+                if check.needs_total_weight() {
                     let sums = weigh::<S>(check, run, least);
                     (all, before) = (all + f64::from(sums[0]), before + f64::from(sums[1]));
                 }
@@ -63,13 +63,13 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
                 }
             }
         }
-        RoughSums { all: all as f32, before: before as f32, tokens_before }
+        ApproximateSums { total_weight: all as f32, weight_before: before as f32, tokens_before }
     }
 }
 
 /// The rough weight of the `logits` that count, and of those from `least` on.
 #[inline(always)]
-fn weigh<S: Simd>(check: Check, logits: &[f32], least: f32) -> [f32; 2] {
+fn weigh<S: Simd>(check: SurvivalCheck, logits: &[f32], least: f32) -> [f32; 2] {
     let is_fused = has_fused_multiply_add::<S>();
     let multiply_add = |a: f32, b: f32, c: f32| if is_fused { a.mul_add(b, c) } else { a * b + c };
     let (chunks, rest) = logits.as_chunks::<LANES>();
@@ -81,8 +81,8 @@ fn weigh<S: Simd>(check: Check, logits: &[f32], least: f32) -> [f32; 2] {
     for chunks in [chunks, padded.as_slice()] {
         for logits in chunks {
             for lane in 0..LANES {
-                let weight = check.rough_weight(logits[lane], multiply_add);
-                all[lane] += if check.counts(logits[lane]) { weight } else { 0.0 };
+                let weight = check.approximate_weight(logits[lane], multiply_add);
+                all[lane] += if check.counts_in_total(logits[lane]) { weight } else { 0.0 };
                 before[lane] += if logits[lane] >= least { weight } else { 0.0 };
             }
         }

@@ -3,7 +3,7 @@
 use super::{BLOCK, Largest, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch, has_fused_multiply_add};
 use crate::logit::Logit;
-use cluster_topk_abi::sampling::{MOST_TERMS, Mass, Softmax};
+use cluster_topk_abi::sampling::{MAX_SOFTMAX_TERMS, Softmax, WideSum};
 
 /// The log-probabilities that are computed at once.
 const LANES: usize = 16;
@@ -36,30 +36,30 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
             #[inline(always)]
             |a, b, c| multiply_add::<S>(a, b, c),
         );
-        let mut total = Mass::default();
+        let mut total = WideSum::default();
         // Clearing the room for a copy would take as long as the sum of a short row.
         if let Some(whole) = row.as_floats() {
-            for terms in whole.chunks(MOST_TERMS) {
+            for terms in whole.chunks(MAX_SOFTMAX_TERMS) {
                 total = softmax.accumulate(total, terms);
             }
         } else {
             let mut room = [0.0; BLOCK];
             for first in (0..row.length).step_by(BLOCK) {
-                for terms in row.block(first, &mut room).chunks(MOST_TERMS) {
+                for terms in row.block(first, &mut room).chunks(MAX_SOFTMAX_TERMS) {
                     total = softmax.accumulate(total, terms);
                 }
             }
         }
 
-        let log_softmax = softmax.with_total(total);
+        let log_softmax = softmax.to_log_softmax(total);
         let (chunks, rest) = logits.as_chunks_mut::<LANES>();
         for chunk in chunks {
             for logit in chunk {
-                *logit = log_softmax.of(*logit);
+                *logit = log_softmax.log_probability(*logit);
             }
         }
         for logit in rest {
-            *logit = log_softmax.of(*logit);
+            *logit = log_softmax.log_probability(*logit);
         }
         log_softmax.log_sum_exp()
     }

@@ -16,8 +16,8 @@ use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::cpu::runtime::strided::read_strided;
 use crate::logit::{Logit, largest, widen};
-use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::sampling::{DrawRule, FilterRule, Mass};
+use cluster_topk_abi::logits::is_above_neg_infinity;
+use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 
 /// So many logits are widened at a time. It is a multiple of the 32 that a word of a mask stands for.
 const BLOCK: usize = 512;
@@ -43,7 +43,7 @@ impl<K: Logit> Vocabulary<'_, K> {
     #[inline]
     pub(crate) fn possible_logit(self, token: usize) -> f32 {
         let logit = (token < self.length).then(|| self.logit(token));
-        logit.filter(|&logit| is_possible(logit)).unwrap_or(f32::NEG_INFINITY)
+        logit.filter(|&logit| is_above_neg_infinity(logit)).unwrap_or(f32::NEG_INFINITY)
     }
 
     /// The whole row, if it needs no conversion.
@@ -80,12 +80,12 @@ impl<K: Logit> Vocabulary<'_, K> {
     }
 
     /// The units of all tokens, whatever min-p makes of them.
-    pub(crate) fn units(self, rule: DrawRule) -> Mass {
-        self.admitted_units(DrawRule { least_exponent: f32::NEG_INFINITY, ..rule })
+    pub(crate) fn units(self, rule: SamplingRule) -> WideSum {
+        self.admitted_units(SamplingRule { min_exponent: f32::NEG_INFINITY, ..rule })
     }
 
     /// Those of the tokens that min-p leaves.
-    pub(crate) fn admitted_units(self, rule: DrawRule) -> Mass {
+    pub(crate) fn admitted_units(self, rule: SamplingRule) -> WideSum {
         dispatch(Total { of: self, rule })
     }
 }
@@ -109,40 +109,40 @@ impl<K: Logit> Vectorized for Largest<'_, K> {
 
 struct Total<'a, K> {
     of: Vocabulary<'a, K>,
-    rule: DrawRule,
+    rule: SamplingRule,
 }
 
 impl<K: Logit> Vectorized for Total<'_, K> {
-    type Output = Mass;
+    type Output = WideSum;
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> Mass {
+    fn call<S: Simd>(self, _simd: S) -> WideSum {
         let (mut high, mut whole, mut room, mut weights) = (0u64, 0u64, [0.0; BLOCK], [0.0; BLOCK]);
         for first in (0..self.of.length).step_by(BLOCK) {
             for &weight in weigh(self.rule, self.of.block(first, &mut room), &mut weights) {
-                let units = DrawRule::units_of(weight);
+                let units = SamplingRule::weight_to_fixed(weight);
                 (high, whole) = (high.wrapping_add(units >> 32), whole.wrapping_add(units));
             }
         }
         // The sum of the low halves has fewer than 64 bits, so what has wrapped around cancels.
-        Mass([high, whole.wrapping_sub(high << 32)])
+        WideSum([high, whole.wrapping_sub(high << 32)])
     }
 }
 
-/// The [admitted weights](DrawRule::admitted_weight) of a block. In a loop with integers of 64 bits the
+/// The [admitted weights](SamplingRule::weight_after_min_p) of a block. In a loop with integers of 64 bits the
 /// floats would get half of each vector.
 #[inline(always)]
-fn weigh<'w>(rule: DrawRule, logits: &[f32], weights: &'w mut [f32; BLOCK]) -> &'w [f32] {
+fn weigh<'w>(rule: SamplingRule, logits: &[f32], weights: &'w mut [f32; BLOCK]) -> &'w [f32] {
     let weights = &mut weights[..logits.len()];
     // The steps of a weight wait for each other, so those of several vectors are interleaved.
     let ((chunks, rest), (of_chunks, of_rest)) = (logits.as_chunks::<64>(), weights.as_chunks_mut::<64>());
     for (weights, logits) in of_chunks.iter_mut().zip(chunks) {
         for at in 0..64 {
-            weights[at] = rule.admitted_weight(logits[at]);
+            weights[at] = rule.weight_after_min_p(logits[at]);
         }
     }
     for (weight, &logit) in of_rest.iter_mut().zip(rest) {
-        *weight = rule.admitted_weight(logit);
+        *weight = rule.weight_after_min_p(logit);
     }
     weights
 }

@@ -3,7 +3,7 @@
 use super::{BLOCK, Vocabulary};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::logit::{Logit, largest};
-use cluster_topk_abi::sampling::{DrawRule, Race, ScoreBounds};
+use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, ScoreBounds};
 use fearless_simd::{SimdBase, SimdMask, f32x16};
 
 /// The tokens whose ceilings are computed at once. Each has a bit of a `u64`.
@@ -12,7 +12,7 @@ const CHUNK: usize = 64;
 /// The race of a row, and the checked ids of its columns if it has any.
 #[derive(Clone, Copy)]
 pub(crate) struct RowRace<'a> {
-    pub(crate) race: Race,
+    pub(crate) race: ExponentialRace,
     pub(crate) ids: Option<&'a [i64]>,
 }
 
@@ -27,9 +27,9 @@ impl RowRace<'_> {
 impl<K: Logit> Vocabulary<'_, K> {
     /// The place of the token that wins, if the survivors end at the place `last`. The best token has the logit
     /// that `rule` says.
-    pub(super) fn winner(self, rule: DrawRule, RowRace { race, ids }: RowRace<'_>, last: u64) -> u64 {
-        let (bounds, least) = (ScoreBounds::new(race, rule), rule.least_winning_logit(last));
-        let leader = (Race::NO_ENTRY, u64::MAX);
+    pub(super) fn winner(self, rule: SamplingRule, RowRace { race, ids }: RowRace<'_>, last: u64) -> u64 {
+        let (bounds, least) = (ScoreBounds::new(race, rule), rule.min_winning_logit(last));
+        let leader = (ExponentialRace::NO_ENTRY, u64::MAX);
         let standing = Standing { rule, race, last, bounds, least, bar: f32::NEG_INFINITY, leader };
         dispatch(Pass { row: self, ids, standing })
     }
@@ -86,8 +86,8 @@ impl<K: Logit> Vectorized for Pass<'_, K> {
 
 /// How far a race has come.
 struct Standing {
-    rule: DrawRule,
-    race: Race,
+    rule: SamplingRule,
+    race: ExponentialRace,
     last: u64,
     bounds: ScoreBounds,
     /// No lower logit can win.
@@ -122,7 +122,7 @@ impl Standing {
             return false;
         }
         // The compiler drops the subtraction of an origin that it knows to be 0.
-        match bounds.without_origin() {
+        match bounds.if_zero_origin() {
             Some(bounds) => any_reaches(bounds, (logits, id_of), bar),
             None => any_reaches(bounds, (logits, id_of), bar),
         }
@@ -135,7 +135,7 @@ impl Standing {
         let heavy = marks(simd, logits, |logits| logits.simd_ge(least).to_bitmask());
         let (mut ceilings, mut of_heavy) = ([0.0; CHUNK], [0.0; CHUNK]);
         for nth in 0..CHUNK {
-            ceilings[nth] = bounds.ceiling(logits[nth], id_of(nth));
+            ceilings[nth] = bounds.upper_bound(logits[nth], id_of(nth));
             of_heavy[nth] = if logits[nth] >= least { ceilings[nth] } else { f32::NAN };
         }
         let reaching =
@@ -146,7 +146,7 @@ impl Standing {
         // The highest ceiling goes first: behind it few tokens contend.
         let favourite = reaching(largest(&of_heavy)).trailing_zeros() % CHUNK as u32;
         if rule.may_win(logits[favourite as usize], first + favourite, last) {
-            let floor = bounds.floor(logits[favourite as usize], id_of(favourite as usize));
+            let floor = bounds.lower_bound(logits[favourite as usize], id_of(favourite as usize));
             self.bar = if floor > self.bar { floor } else { self.bar };
         }
         let mut contenders = reaching(self.bar);
@@ -155,8 +155,8 @@ impl Standing {
             contenders &= contenders - 1;
             let (logit, token) = (logits[item as usize], first + item);
             if rule.may_win(logit, token, last) {
-                let entry = rule.entry(race, logit, id_of(item as usize));
-                self.leader = self.leader.min((entry, DrawRule::place(logit, token)));
+                let entry = rule.race_entry(race, logit, id_of(item as usize));
+                self.leader = self.leader.min((entry, SamplingRule::sort_key(logit, token)));
             }
         }
     }
@@ -171,7 +171,7 @@ fn any_reaches(
 ) -> bool {
     let mut any = false;
     for (nth, &logit) in logits.iter().enumerate() {
-        any |= ScoreBounds::reaches(bounds.ceiling(logit, id_of(nth)), bar);
+        any |= ScoreBounds::reaches_threshold(bounds.upper_bound(logit, id_of(nth)), bar);
     }
     any
 }

@@ -4,7 +4,7 @@ use super::sorted::Weights;
 use super::{RowRace, Search, Sorted, Vocabulary};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::sampling::{Check, DrawRule, Mass};
+use cluster_topk_abi::sampling::{SamplingRule, SurvivalCheck, WideSum};
 
 /// A row takes 1 − ln(chance) races in the mean. With a lower chance a search is faster.
 const LEAST_CHANCE: f32 = 0.2;
@@ -18,7 +18,7 @@ pub(crate) struct Row<'a, K> {
     pub(crate) sorted: Option<Sorted<'a, K>>,
     /// The place of the best token.
     pub(crate) best: u64,
-    pub(crate) rule: DrawRule,
+    pub(crate) rule: SamplingRule,
     /// The number of candidates.
     pub(crate) k: u32,
     /// Whether it has a top-p that is a share of the vocabulary.
@@ -32,19 +32,19 @@ pub(crate) struct Winner {
     pub(crate) token: u32,
     pub(crate) logit: f32,
     /// The number of survivors if the candidates are sorted, and their units.
-    pub(crate) survivors: (usize, Mass),
+    pub(crate) survivors: (usize, WideSum),
 }
 
 impl Winner {
     /// The token at a place.
-    const fn at(place: u64, survivors: (usize, Mass)) -> Self {
-        Self { token: place as u32, logit: DrawRule::logit_at(place), survivors }
+    const fn at(place: u64, survivors: (usize, WideSum)) -> Self {
+        Self { token: place as u32, logit: SamplingRule::logit_from_sort_key(place), survivors }
     }
 
     /// That of sorted candidates. Top-p is a share of the units of the `vocabulary`, if they are given.
     pub(crate) fn among<K: Logit>(
         sorted: Sorted<'_, K>,
-        (rule, vocabulary): (DrawRule, Option<Mass>),
+        (rule, vocabulary): (SamplingRule, Option<WideSum>),
         race: RowRace<'_>,
         scratch: &mut Scratch,
     ) -> Result<Self, Error> {
@@ -54,7 +54,7 @@ impl Winner {
 
     /// The only survivor, which has this place.
     pub(crate) const fn best(place: u64) -> Self {
-        Self::at(place, (1, Mass::of(DrawRule::units_of(1.0))))
+        Self::at(place, (1, WideSum::from_u64(SamplingRule::weight_to_fixed(1.0))))
     }
 }
 
@@ -84,13 +84,13 @@ impl<K: Logit> Row<'_, K> {
             return Ok(None);
         }
         let racing = if sorted.is_some() { k } else { whole.length as u32 };
-        let check = Check::of(rule, [k, whole.length as u32], needs_vocabulary);
-        let Some(check) = check.filter(|check| check.has_chance(LEAST_CHANCE, racing)) else {
+        let check = SurvivalCheck::new(rule, [k, whole.length as u32], needs_vocabulary);
+        let Some(check) = check.filter(|check| check.has_survival_chance(LEAST_CHANCE, racing)) else {
             return Ok(None);
         };
         whole.first_survivor(check, self.best, |last| match sorted {
             Some(sorted) => {
-                let without_top_p = (DrawRule { top_p: 1.0, ..rule }, None);
+                let without_top_p = (SamplingRule { top_p: 1.0, ..rule }, None);
                 Ok(sorted.place(sorted.up_to(last).draw(without_top_p, race, weights)?.0))
             }
             None => Ok(self.leader(last)),
@@ -109,7 +109,7 @@ impl<K: Logit> Row<'_, K> {
         } else if self.needs_survivors {
             (u64::MAX, whole.admitted_units(rule))
         } else {
-            (u64::MAX, Mass::default())
+            (u64::MAX, WideSum::default())
         };
         Ok(Winner::at(self.leader(last), (0, total)))
     }

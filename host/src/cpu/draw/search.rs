@@ -6,15 +6,15 @@ use crate::cpu::runtime::scratch::{filled, reserve};
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::logits::{descending, is_possible};
-use cluster_topk_abi::sampling::{DrawRule, FilterRule, Limit, Mass, Sums};
+use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
+use cluster_topk_abi::sampling::{CutoffLimit, FilterRule, SamplingRule, TokenSums, WideSum};
 
 /// The bits of a float's fraction. Its significand has one more.
 const FRACTION: u32 = f32::MANTISSA_DIGITS - 1;
 /// A weight that is so many halvings below 1 has no units.
 const OCTAVES: u32 = 64;
 /// Down to so many the units have all bits of its significand.
-const EXACT_OCTAVES: u32 = DrawRule::units_of(1.0).ilog2() - FRACTION;
+const EXACT_OCTAVES: u32 = SamplingRule::weight_to_fixed(1.0).ilog2() - FRACTION;
 /// The most bits of a weight's fraction that tell its bucket.
 const FINEST: u32 = 5;
 /// A tally has the units of its tokens in so many low bits, and their number above these. So a token takes
@@ -34,7 +34,7 @@ pub(crate) struct Search {
     /// Each halving of the weight has two to this power of them.
     fineness: u32,
     tallies: Vec<[u64; TALLIES]>,
-    histogram: Vec<Sums>,
+    histogram: Vec<TokenSums>,
     /// The places and the units of a bucket's tokens.
     members: Vec<(u64, u64)>,
     /// Why there was no room for these. A selection then finds any token.
@@ -54,19 +54,20 @@ impl Search {
         // A short row would take less time than a fine histogram.
         let fineness = (length / 1024).max(1).ilog2().min(FINEST);
         let count = if length < LEAST_LENGTH { 0 } else { (OCTAVES << fineness) as usize + 1 };
-        let (tallies, histogram) = (filled([0; TALLIES], count)?, filled(Sums::default(), count.max(1))?);
+        let (tallies, histogram) =
+            (filled([0; TALLIES], count)?, filled(TokenSums::default(), count.max(1))?);
         let buckets = filled(0, length.next_multiple_of(64))?;
         Ok(Self { buckets, fineness, tallies, histogram, members: Vec::new(), failure: None })
     }
 
-    /// [`DrawRule::survivors`]. The best token has the logit that `rule` says.
+    /// [`SamplingRule::survivors`]. The best token has the logit that `rule` says.
     pub(crate) fn survivors<K: Logit>(
         &mut self,
         row: Vocabulary<'_, K>,
-        (rule, k, vocabulary): (DrawRule, u32, Option<Mass>),
-    ) -> Result<(u64, Mass), Error> {
+        (rule, k, vocabulary): (SamplingRule, u32, Option<WideSum>),
+    ) -> Result<(u64, WideSum), Error> {
         let (all, find) = self.of(Tokens { row, rule, need_units: true });
-        let survivors = rule.survivors((k, all, vocabulary), find);
+        let survivors = rule.find_cutoff_and_weight((k, all, vocabulary), find);
         self.failure.take().map_or(Ok(survivors), Err)
     }
 
@@ -75,19 +76,23 @@ impl Search {
         &mut self,
         row: Vocabulary<'_, K>,
         rule: FilterRule,
-        vocabulary: Option<Mass>,
+        vocabulary: Option<WideSum>,
     ) -> Result<u64, Error> {
-        let (all, find) = self.of(Tokens { row, rule: rule.draw, need_units: false });
-        let last = rule.last_place((all, vocabulary), find, |place| {
+        let (all, find) = self.of(Tokens { row, rule: rule.sampling, need_units: false });
+        let last = rule.find_cutoff((all, vocabulary), find, |place| {
             let Some(place) = place else { return 0 };
             let behind = place as u32 as usize + 1..row.length;
-            behind.filter(|&token| u64::from(descending(row.logit(token))) == place >> 32).count() as u32
+            behind.filter(|&token| u64::from(to_descending_key(row.logit(token))) == place >> 32).count()
+                as u32
         });
         self.failure.take().map_or(Ok(last), Err)
     }
 
-    /// The sums of the tokens, and the selection among them that [`DrawRule::survivors`] describes.
-    fn of<K: Logit>(&mut self, tokens: Tokens<'_, K>) -> (Sums, impl FnMut(Limit) -> (u64, Mass)) {
+    /// The sums of the tokens, and the selection among them that [`SamplingRule::survivors`] describes.
+    fn of<K: Logit>(
+        &mut self,
+        tokens: Tokens<'_, K>,
+    ) -> (TokenSums, impl FnMut(CutoffLimit) -> (u64, WideSum)) {
         // The members stay for the next selection, which often finds the same bucket.
         let mut listed = None;
         if self.tallies.is_empty() {
@@ -96,36 +101,37 @@ impl Search {
         } else {
             dispatch(Tally { search: self, tokens });
         }
-        let all = self.histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
+        let all = self.histogram.iter().fold(TokenSums::default(), |all, &sums| all.plus(sums));
         let find = move |limit| {
-            let (mut before, mut bucket) = (Sums::default(), 0);
-            while !before.and(self.histogram[bucket]).exceed(limit) {
-                before = before.and(self.histogram[bucket]);
+            let (mut before, mut bucket) = (TokenSums::default(), 0);
+            while !before.plus(self.histogram[bucket]).exceeds(limit) {
+                before = before.plus(self.histogram[bucket]);
                 bucket += 1;
             }
             if listed.replace(bucket) != Some(bucket) {
                 dispatch(List { search: self, tokens, bucket: bucket as u16 });
             }
             if self.failure.is_some() {
-                return (0, Mass::default());
+                return (0, WideSum::default());
             }
             let mut left = &mut self.members[..];
             while left.len() > 1 {
                 let half = left.len() / 2;
                 left.select_nth_unstable_by_key(half, |&(place, _)| place);
                 let (better, worse) = left.split_at_mut(half);
-                let through = before.and(sums_of(better));
-                (left, before) = if through.exceed(limit) { (better, before) } else { (worse, through) };
+                let through = before.plus(sums_of(better));
+                (left, before) = if through.exceeds(limit) { (better, before) } else { (worse, through) };
             }
-            (left[0].0, before.units)
+            (left[0].0, before.fixed_weight)
         };
         (all, find)
     }
 }
 
-fn sums_of(members: &[(u64, u64)]) -> Sums {
-    let units = members.iter().map(|&(_, units)| Mass::of(units)).fold(Mass::default(), Mass::and);
-    Sums { tokens: members.len() as u32, units }
+fn sums_of(members: &[(u64, u64)]) -> TokenSums {
+    let fixed_weight =
+        members.iter().map(|&(_, units)| WideSum::from_u64(units)).fold(WideSum::default(), WideSum::plus);
+    TokenSums { token_count: members.len() as u32, fixed_weight }
 }
 
 /// A bucket that does not fall as the logit does, though a weight may by its last bit. A test tries all.
@@ -153,7 +159,7 @@ const fn significant_bits(weight: f32) -> u32 {
 #[derive(Clone, Copy)]
 struct Tokens<'a, K> {
     row: Vocabulary<'a, K>,
-    rule: DrawRule,
+    rule: SamplingRule,
     /// Whether only those with units count, or all that are possible.
     need_units: bool,
 }
@@ -161,7 +167,7 @@ struct Tokens<'a, K> {
 impl<K> Tokens<'_, K> {
     #[inline(always)]
     const fn counts(&self, logit: f32, units: u32) -> bool {
-        (units > 0) | (!self.need_units & is_possible(logit))
+        (units > 0) | (!self.need_units & is_above_neg_infinity(logit))
     }
 }
 
@@ -180,7 +186,7 @@ impl<K: Logit> Vectorized for Tally<'_, '_, K> {
         let (Tokens { row, rule, .. }, fineness) = (tokens, *fineness);
         let (mut room, mut weights, mut terms) = ([0.0; BLOCK], [0.0; BLOCK], [0u32; BLOCK]);
         let tallies = tallies.as_flattened_mut();
-        histogram.fill(Sums::default());
+        histogram.fill(TokenSums::default());
         for (first, buckets) in (0..row.length).step_by(BLOCK).zip(buckets.chunks_mut(BLOCK)) {
             let logits = row.block(first, &mut room);
             let weights = weigh(rule, logits, &mut weights);
@@ -207,14 +213,14 @@ impl<K: Logit> Vectorized for Tally<'_, '_, K> {
 }
 
 /// Leaves the tallies at 0.
-fn add_to_histogram(tallies: &mut [u64], fineness: u32, histogram: &mut [Sums]) {
+fn add_to_histogram(tallies: &mut [u64], fineness: u32, histogram: &mut [TokenSums]) {
     for (bucket, (tallies, sums)) in (0..).zip(tallies.as_chunks_mut::<TALLIES>().0.iter_mut().zip(histogram))
     {
         let tally: u64 = core::mem::take(tallies).iter().sum();
         if tally > 0 {
             let units = u128::from(tally % (1 << UNIT_BITS)) << zero_bits(bucket, fineness);
-            let units = Mass([(units >> 32) as u64, (units as u32).into()]);
-            *sums = sums.and(Sums { tokens: (tally >> UNIT_BITS) as u32, units });
+            let fixed_weight = WideSum([(units >> 32) as u64, (units as u32).into()]);
+            *sums = sums.plus(TokenSums { token_count: (tally >> UNIT_BITS) as u32, fixed_weight });
         }
     }
 }
@@ -247,14 +253,14 @@ impl<K: Logit> Vectorized for List<'_, '_, K> {
                 let token = first + found.trailing_zeros() as usize;
                 found &= found - 1;
                 let logit = tokens.row.logit(token);
-                if is_possible(logit) {
-                    members.push((DrawRule::place(logit, token as u32), 0));
+                if is_above_neg_infinity(logit) {
+                    members.push((SamplingRule::sort_key(logit, token as u32), 0));
                 }
             }
         }
         // In a loop of their own the units are computed in vectors.
         for (place, units) in &mut *members {
-            *units = tokens.rule.admitted_units(DrawRule::logit_at(*place));
+            *units = tokens.rule.fixed_weight_after_min_p(SamplingRule::logit_from_sort_key(*place));
         }
         if tokens.need_units {
             members.retain(|&(_, units)| units > 0);
@@ -289,7 +295,7 @@ mod tests {
             for fineness in [0, FINEST] {
                 let units =
                     u64::from(significant_bits(weight)) << zero_bits(bucket_of(weight, fineness), fineness);
-                assert_eq!(units, DrawRule::units_of(weight), "{weight}");
+                assert_eq!(units, SamplingRule::weight_to_fixed(weight), "{weight}");
             }
         }
     }

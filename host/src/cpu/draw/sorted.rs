@@ -5,8 +5,8 @@ use crate::cpu::runtime::scratch::reserve;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::Logit;
-use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::sampling::{DrawRule, Mass, Race};
+use cluster_topk_abi::logits::is_above_neg_infinity;
+use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 use core::array::from_fn;
 
 /// The candidates that are computed at once.
@@ -23,14 +23,15 @@ pub(crate) struct Sorted<'a, K> {
 }
 
 impl<K: Logit> Sorted<'_, K> {
-    /// The [place](DrawRule::place) of the candidate with this rank.
+    /// The [place](SamplingRule::place) of the candidate with this rank.
     pub(super) fn place(self, rank: usize) -> u64 {
-        DrawRule::place(self.logits[rank].into(), self.tokens[rank] as u32)
+        SamplingRule::sort_key(self.logits[rank].into(), self.tokens[rank] as u32)
     }
 
     /// Those up to the place `last`.
     pub(super) fn up_to(self, last: u64) -> Self {
-        let is_within = |&rank: &usize| is_possible(self.logits[rank].into()) && self.place(rank) <= last;
+        let is_within =
+            |&rank: &usize| is_above_neg_infinity(self.logits[rank].into()) && self.place(rank) <= last;
         let count = (0..self.logits.len()).take_while(is_within).count();
         Self { logits: &self.logits[..count], tokens: &self.tokens[..count] }
     }
@@ -39,11 +40,11 @@ impl<K: Logit> Sorted<'_, K> {
     /// `vocabulary`, if they are given.
     pub(super) fn draw(
         self,
-        (rule, vocabulary): (DrawRule, Option<Mass>),
+        (rule, vocabulary): (SamplingRule, Option<WideSum>),
         race: RowRace<'_>,
         weights: &mut Weights,
-    ) -> Result<(usize, usize, Mass), Error> {
-        let admits = |&logit: &K| rule.admits(logit.into());
+    ) -> Result<(usize, usize, WideSum), Error> {
+        let admits = |&logit: &K| rule.passes_min_p(logit.into());
         let admitted = match self.logits.last() {
             Some(last) if admits(last) => self.logits.len(),
             _ => self.logits.partition_point(admits),
@@ -57,14 +58,14 @@ impl<K: Logit> Sorted<'_, K> {
 
 struct Draw<'a, K> {
     admitted: Sorted<'a, K>,
-    rule: DrawRule,
-    vocabulary: Option<Mass>,
+    rule: SamplingRule,
+    vocabulary: Option<WideSum>,
     race: RowRace<'a>,
     weights: &'a mut Weights,
 }
 
 impl<K: Logit> Vectorized for Draw<'_, K> {
-    type Output = (usize, usize, Mass);
+    type Output = (usize, usize, WideSum);
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> Self::Output {
@@ -79,7 +80,7 @@ impl<K: Logit> Vectorized for Draw<'_, K> {
         }
         let (count, total) = nucleus(rule, &weights.as_flattened()[..logits.len()], vocabulary);
 
-        let (mut rank, mut least) = (0, Race::NO_ENTRY);
+        let (mut rank, mut least) = (0, ExponentialRace::NO_ENTRY);
         for (nth, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
             let (mut all, mut scores) = (padded(tokens, i32::cast_unsigned), [0.0; LANES]);
             if race.ids.is_some() {
@@ -89,7 +90,7 @@ impl<K: Logit> Vectorized for Draw<'_, K> {
                 scores[lane] = race.race.score(weights[lane], all[lane]);
             }
             for lane in 0..tokens.len() {
-                let entry = Race::entry(scores[lane], all[lane]);
+                let entry = ExponentialRace::pack_entry(scores[lane], all[lane]);
                 (rank, least) = if entry < least { (nth * LANES + lane, entry) } else { (rank, least) };
             }
         }
@@ -108,14 +109,15 @@ fn padded<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LANES] {
 
 /// How many of the tokens with these `weights` top-p leaves, and their units.
 #[inline(always)]
-fn nucleus(rule: DrawRule, weights: &[f32], vocabulary: Option<Mass>) -> (usize, Mass) {
-    let with = |units: Mass, &weight: &f32| units.and(Mass::of(DrawRule::units_of(weight)));
-    let all = weights.iter().fold(Mass::default(), with);
-    let limit = rule.nucleus(vocabulary.unwrap_or(all));
+fn nucleus(rule: SamplingRule, weights: &[f32], vocabulary: Option<WideSum>) -> (usize, WideSum) {
+    let with =
+        |units: WideSum, &weight: &f32| units.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
+    let all = weights.iter().fold(WideSum::default(), with);
+    let limit = rule.top_p_limit(vocabulary.unwrap_or(all));
     if !all.exceeds(limit) {
         return (weights.len(), all);
     }
-    let (mut count, mut through) = (0, Mass::default());
+    let (mut count, mut through) = (0, WideSum::default());
     while !through.exceeds(limit) {
         (count, through) = (count + 1, with(through, &weights[count]));
     }

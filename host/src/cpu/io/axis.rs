@@ -28,13 +28,13 @@ impl<'o> AxisOut<'o> {
     pub(crate) fn rows(shape: &HostShape<'_>) -> Option<Pitches> {
         let rows = Pitches { keys: shape.keys_output.len as usize, payload: shape.output.len as usize };
         let is_one_item = rows.payload == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
-        (shape.axis.inner > 1 && !is_one_item).then_some(rows)
+        (shape.axis.inner_size > 1 && !is_one_item).then_some(rows)
     }
 
     /// Takes the keys, the payloads and the raw indices from `out`.
     pub(crate) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
         let columns = |bytes, width, output: OutputRows| {
-            let (inner, row) = (shape.axis.inner as usize, output.len as usize);
+            let (inner, row) = (shape.axis.inner_size as usize, output.len as usize);
             // With one outer index the pitch has no effect, and may be any number.
             let pitch = if shape.num_segments == inner { row } else { output.pitch as usize };
             let layout = Layout { pitch, inner, row, width };

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::key::Direction;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::segments::Segments;
-use cluster_topk_abi::params::{RouterRule, RouterShape};
+use cluster_topk_abi::params::{RouterConfig, RouterShape};
 
 /// The key of an expert whose group is left out: a NaN that comes behind −∞.
 const LEFT_OUT: f32 = -f32::NAN;
@@ -33,15 +33,15 @@ impl Groups {
         &mut self,
         selector: Selector,
         shape: RouterShape,
-        rule: RouterRule,
+        rule: RouterConfig,
         keys: &mut Tile,
     ) -> Result<(), Error> {
         let (tokens, groups, size) = (keys.rows().count, shape.groups as usize, shape.group_size() as usize);
-        let others = groups - shape.best_groups as usize;
+        let others = groups - shape.selected_groups as usize;
         if others == 0 {
             return Ok(());
         }
-        let counted = if size == 1 || rule.is_by_best { 1 } else { 2 };
+        let counted = if size == 1 || rule.scores_groups_by_max { 1 } else { 2 };
         self.best.resize(tokens * groups * counted, 0.0);
         let members = Segments::rows(keys.rows().all(), tokens * groups, size);
         selector.largest_keys(members, counted, &mut self.best)?;
@@ -50,7 +50,7 @@ impl Groups {
         } else {
             self.sums.clear();
             self.sums.extend(
-                self.best.as_chunks().0.iter().map(|&[first, second]| RouterShape::sum(first, second)),
+                self.best.as_chunks().0.iter().map(|&[first, second]| RouterShape::add_scores(first, second)),
             );
             &self.sums
         };

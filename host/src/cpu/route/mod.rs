@@ -21,7 +21,7 @@ use crate::logit::widen;
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
 use crate::segments::Segments;
-use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, Scoring};
+use cluster_topk_abi::params::{RouteParams, RouterConfig, RouterShape, Scoring};
 use core::iter::repeat_with;
 use groups::Groups;
 use scores::Scores;
@@ -111,7 +111,7 @@ fn route_by(selector: Selector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) 
 struct Router<'a> {
     selector: Selector,
     shape: RouterShape,
-    rule: RouterRule,
+    rule: RouterConfig,
     /// The bytes of the scores or logits.
     given: &'a [u8],
     score_type: KeyType,
@@ -132,7 +132,7 @@ impl Router<'_> {
     ) -> Result<(), Error> {
         let &Self { selector, shape, rule, pitch, .. } = self;
         let (k, step) = (shape.k as usize, tokens_of_a_tile(shape));
-        let is_activated = !rule.is_by_logits && rule.scoring != Scoring::Given;
+        let is_activated = !rule.selects_by_logits && rule.scoring != Scoring::Precomputed;
         let (mut copy, mut scores, mut selected) = (Tile::default(), Scores::default(), Vec::new());
         let (mut groups, mut weighing) = (Groups::default(), Weights::default());
         let of_tile = pitch.saturating_mul(step);
@@ -197,6 +197,6 @@ impl Vectorized for AddBias<'_> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
-        self.keys.map_beside(self.scores, self.bias, RouterShape::sum);
+        self.keys.map_beside(self.scores, self.bias, RouterShape::add_scores);
     }
 }

@@ -3,8 +3,8 @@
 use super::tile::{Rows, Tile};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::logit::largest;
-use cluster_topk_abi::logits::{TAIL, sigmoid, softmax_term, sqrt_softplus};
-use cluster_topk_abi::params::{RouterRule, Scoring};
+use cluster_topk_abi::logits::{EXPONENTIAL_TAIL_LOGIT, sigmoid, softmax_term, sqrt_softplus};
+use cluster_topk_abi::params::{RouterConfig, Scoring};
 use core::ops::Add;
 use fearless_simd::{Select, SimdBase, f32x16};
 
@@ -46,7 +46,7 @@ impl Vectorized for Activation<'_> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         match self.scoring {
-            Scoring::Given => self.scores.tile.map(self.logits, |score| score),
+            Scoring::Precomputed => self.scores.tile.map(self.logits, |score| score),
             Scoring::Sigmoid => self.each(sigmoid),
             Scoring::SqrtSoftplus => self.each(sqrt_softplus),
             Scoring::Softmax => self.softmax(simd),
@@ -61,7 +61,7 @@ impl Activation<'_> {
         // With such a reduction LLVM also overlaps several vectors, whose chains of operations are long.
         let mut in_tail = 0u32;
         scores.tile.map(logits, |logit| {
-            in_tail += u32::from(logit < TAIL);
+            in_tail += u32::from(logit < EXPONENTIAL_TAIL_LOGIT);
             score(logit)
         });
         if !may_lift || in_tail == 0 {
@@ -69,9 +69,9 @@ impl Activation<'_> {
         }
         for (scores, logits) in scores.tile.each_mut().zip(logits.each()) {
             let best = largest(logits);
-            if RouterRule::can_lift(best) {
+            if RouterConfig::can_shift_logits(best) {
                 for (to, &logit) in scores.iter_mut().zip(logits) {
-                    *to = score(RouterRule::lifted(logit, best));
+                    *to = score(RouterConfig::shifted_logit(logit, best));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use super::scores::Scores;
 use super::tile::{Rows, Tile};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use cluster_topk_abi::params::{RouterRule, Scaling};
+use cluster_topk_abi::params::{RouterConfig, Scaling};
 
 /// The memory to compute weights. Its tiles have a float for each selected expert.
 #[derive(Default)]
@@ -20,12 +20,12 @@ impl Weights {
     /// without the bias.
     pub(super) fn of(
         &mut self,
-        rule: RouterRule,
+        rule: RouterConfig,
         given: Rows<'_>,
         scores: Rows<'_>,
         experts: &[u32],
     ) -> Rows<'_> {
-        let (k, may_lift) = (experts.len() / given.count, rule.scaling == Scaling::Sum);
+        let (k, may_lift) = (experts.len() / given.count, rule.scaling == Scaling::Normalize);
         if self.starts.len() < experts.len() {
             let starts = (0..given.count).map(|token| (token * given.length) as u32);
             self.starts = starts.flat_map(|start| core::iter::repeat_n(start, k)).collect();
@@ -36,19 +36,19 @@ impl Weights {
                 *to = from[(start + expert) as usize];
             }
         };
-        if rule.is_by_logits {
+        if rule.selects_by_logits {
             gather(given, &mut self.logits);
             self.scores.activate(rule.scoring, may_lift, self.logits.rows());
         } else {
             gather(scores, &mut self.scores.tile);
-            if rule.remakes_faint(false) && self.scores.tile.rows().each().any(is_faint) {
+            if rule.recomputes_tiny_scores(false) && self.scores.tile.rows().each().any(is_faint) {
                 let mut remade = Scores::default();
                 gather(given, &mut self.logits);
                 remade.activate(rule.scoring, may_lift, self.logits.rows());
                 for ((scores, remade), given) in
                     self.scores.tile.each_mut().zip(remade.tile.rows().each()).zip(given.each())
                 {
-                    if is_faint(scores) && rule.remakes_faint(given.contains(&f32::INFINITY)) {
+                    if is_faint(scores) && rule.recomputes_tiny_scores(given.contains(&f32::INFINITY)) {
                         scores.copy_from_slice(remade);
                     }
                 }
@@ -61,11 +61,11 @@ impl Weights {
 }
 
 fn is_faint(scores: &[f32]) -> bool {
-    scores.iter().all(|&score| score < RouterRule::FAINT)
+    scores.iter().all(|&score| score < RouterConfig::TINY_SCORE)
 }
 
 struct Scale<'a> {
-    rule: RouterRule,
+    rule: RouterConfig,
     scores: Rows<'a>,
     sums: &'a mut Vec<f32>,
     weights: &'a mut Tile,
@@ -77,7 +77,7 @@ impl Vectorized for Scale<'_> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { rule, scores, sums, weights } = self;
-        if rule.scaling != Scaling::Sum {
+        if rule.scaling != Scaling::Normalize {
             return weights.map(scores, |score| rule.weight(score, 0.0));
         }
         sums.clear();

@@ -39,7 +39,7 @@ struct Allocation {
 
 impl Counters {
     /// The most rows that a launch splits.
-    pub(in crate::gpu) const SLABS: u64 = ServingPlan::MAX_BLOCKS as u64 / 2;
+    pub(in crate::gpu) const SLABS: u64 = ServingPlan::MAX_DIVIDED_BLOCKS as u64 / 2;
 
     /// Allocates counters for engines in the same context as `gpu`. This does not wait for the engine's
     /// stream.

@@ -41,22 +41,22 @@ pub(in crate::gpu) fn limits(
         let value = context.attribute(attribute).map_err(failed("cuDeviceGetAttribute"))?;
         Ok::<u32, Error>(value.unsigned_abs())
     };
-    let multiprocessors = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
+    let sm_count = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
     let shared_bytes = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
     let empty = modules.function(EMPTY, false)?;
 
-    let clusters = clusters_at_once(&empty, capability, shared_bytes)?;
+    let max_active_clusters = clusters_at_once(&empty, capability, shared_bytes)?;
     // Blocks that fill a multiprocessor are the worst case.
     let is_launched = |&width: &u32| {
-        let [alone, _] = clusters[width.ilog2() as usize];
+        let [alone, _] = max_active_clusters[width.ilog2() as usize];
         alone > 0
     };
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
         max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launched).max().unwrap_or(1),
-        clusters,
-        multiprocessors,
-        max_cooperative_blocks: None,
+        max_active_clusters,
+        sm_count,
+        max_grid_kernel_blocks: None,
     })
 }
 

@@ -16,7 +16,7 @@ use crate::validate::{long_enough, no_overlap};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{Eligibility, ScalarSource, ScalarType, TableRows};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
-use cluster_topk_abi::policy::Workspace;
+use cluster_topk_abi::policy::SortWorkspace;
 use core::marker::PhantomData;
 
 /// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of
@@ -41,7 +41,7 @@ impl Gpu {
     #[doc(hidden)]
     #[must_use]
     pub const fn multiprocessors(&self) -> u32 {
-        self.planner.limits.multiprocessors
+        self.planner.limits.sm_count
     }
 
     /// The plan of a job that is this one launch.
@@ -72,7 +72,7 @@ impl Gpu {
             copies_keys: false,
             wants_copy: false,
             estimates: None,
-            max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
+            max_cooperative_blocks: self.planner.limits.max_grid_kernel_blocks,
             widest_cluster: shape.cluster_width,
             code: self.modules.code(kernel.module),
             path: KernelPath::OfJob,
@@ -206,8 +206,8 @@ impl<'s> Beside<'s> {
         Ok(Eligibility {
             // An empty mask may lie at 0, which stands for none. It is not read.
             mask: address.max(4),
-            rows: TableRows { map, pitch: pitch as u64, count: count as u64 },
-            words: width as u32,
+            rows: TableRows { row_map: map, pitch: pitch as u64, count: count as u64 },
+            words_per_row: width as u32,
             ..Eligibility::ALL
         })
     }
@@ -230,7 +230,7 @@ impl<'s> Beside<'s> {
             let required = scratch.used as u64;
             let given = scratch.given.ok_or(Error::WorkspaceMissing { required })?;
             long_enough(name, required.into(), given)?;
-            let address = aligned(name, scratch.address, Workspace::ALIGN as usize)?;
+            let address = aligned(name, scratch.address, SortWorkspace::ALIGN as usize)?;
             self.written.push((name, address, required));
         }
         no_overlap(&self.written, &self.read)?;
@@ -251,7 +251,7 @@ impl<'s> Beside<'s> {
         params: &P,
     ) -> Result<(), Error> {
         // SAFETY: the caller's promise.
-        unsafe { self.launch_as(LaunchShape::of(blocks, threads, shared_bytes), params) }
+        unsafe { self.launch_as(LaunchShape::new(blocks, threads, shared_bytes), params) }
     }
 
     /// [`launch`](Self::launch) in any shape.
@@ -308,7 +308,7 @@ impl Scratch {
     pub(crate) fn take<T>(&mut self, count: usize) -> Part<T> {
         let address = self.address.wrapping_add(self.used as u64);
         let end = self.used.saturating_add(count.saturating_mul(size_of::<T>()));
-        self.used = end.checked_next_multiple_of(Workspace::ALIGN as usize).unwrap_or(usize::MAX);
+        self.used = end.checked_next_multiple_of(SortWorkspace::ALIGN as usize).unwrap_or(usize::MAX);
         Part { address, count, elements: PhantomData }
     }
 
@@ -327,7 +327,7 @@ impl Scratch {
         spec: &Spec,
     ) -> Result<Call<'i, 'o, K, DeviceMemory>, Error> {
         let left = self.given.map_or(u64::MAX, |given| given.saturating_sub(self.used) as u64);
-        let room = left - left % Workspace::ALIGN;
+        let room = left - left % SortWorkspace::ALIGN;
         let bytes = usize::try_from(gpu.workspace_bytes_within(&call, spec, room)?).unwrap_or(usize::MAX);
         call.workspace = Some(self.take(bytes).view_mut());
         Ok(call)

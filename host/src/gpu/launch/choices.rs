@@ -2,7 +2,7 @@
 //! than all else that the library does for a call on the host.
 
 use crate::gpu::tuning::{Advice, Tuned};
-use cluster_topk_abi::plan::{Around, Choice, Demand, NoPlan, Planner, Variant};
+use cluster_topk_abi::plan::{AuxiliaryLaunches, Choice, PlanError, Planner, Problem, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -30,7 +30,7 @@ pub(in crate::gpu) struct Chosen {
 /// All that a choice depends on, beside the workspace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Question {
-    demand: Demand,
+    demand: Problem,
     backend: BackendOverride,
     planner: Planner,
     pinned: Option<Variant>,
@@ -58,10 +58,10 @@ thread_local! {
 pub(super) fn choose(
     planner: &Planner,
     preference: Preference<'_>,
-    demand: &Demand,
+    demand: &Problem,
     backend: BackendOverride,
     workspace: u64,
-) -> Result<Chosen, NoPlan> {
+) -> Result<Chosen, PlanError> {
     let question = Question {
         demand: *demand,
         backend,
@@ -77,8 +77,8 @@ pub(super) fn choose(
         let chosen = question.answer(preference.table, workspace)?;
         // The fastest launches stay so with any workspace that holds them. So a call that has asked for its
         // workspace is not planned again when it comes with that.
-        let needed = chosen.choice.whole_workspace();
-        let is_fastest = chosen.choice.wanted_workspace.is_none() && needed <= workspace;
+        let needed = chosen.choice.total_workspace_bytes();
+        let is_fastest = chosen.choice.preferred_workspace_bytes.is_none() && needed <= workspace;
         let workspace = if is_fastest { needed..=u64::MAX } else { workspace..=workspace };
         latest.answers[latest.oldest] = Some(Answer { question, workspace, chosen });
         latest.oldest = (latest.oldest + 1) % KEPT;
@@ -87,7 +87,7 @@ pub(super) fn choose(
 }
 
 impl Question {
-    fn answer(&self, table: Option<&Tuned>, workspace: u64) -> Result<Chosen, NoPlan> {
+    fn answer(&self, table: Option<&Tuned>, workspace: u64) -> Result<Chosen, PlanError> {
         if let Some(variant) = self.pinned {
             // No table has had a say.
             return Ok(Chosen { entry: None, ..self.with_variant(variant, workspace)? });
@@ -98,30 +98,30 @@ impl Question {
         }
     }
 
-    fn planned(&self, workspace: u64) -> Result<Choice, NoPlan> {
+    fn planned(&self, workspace: u64) -> Result<Choice, PlanError> {
         self.planner.choose(&self.demand, self.backend, workspace)
     }
 
     /// That variant, or the planner's choice and the reason for it.
-    fn with_variant(&self, variant: Variant, workspace: u64) -> Result<Chosen, NoPlan> {
+    fn with_variant(&self, variant: Variant, workspace: u64) -> Result<Chosen, PlanError> {
         let taken = Some(Advice::Take(variant));
-        let Some(offer) = self.planner.variant(variant, &self.demand, self.backend) else {
+        let Some(offer) = self.planner.plan_variant(variant, &self.demand, self.backend) else {
             let entry = Some(Advice::PassedOver("its launch cannot serve this call"));
             return Ok(Chosen { choice: self.planned(workspace)?, overrules: false, entry });
         };
-        if offer.whole_workspace() <= workspace {
-            let compacts = matches!(offer.demand.around, Around::Compaction { .. });
+        if offer.total_workspace_bytes() <= workspace {
+            let compacts = matches!(offer.problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
             let overrules = compacts && self.planned(u64::MAX)?.variant != variant;
-            let choice = Choice { why: "the least time by measurement", ..offer };
+            let choice = Choice { reason: "the least time by measurement", ..offer };
             return Ok(Chosen { choice, overrules, entry: taken });
         }
         let planned = self.planned(workspace)?;
-        if planned.variant == variant && planned.wanted_workspace.is_none() {
+        if planned.variant == variant && planned.preferred_workspace_bytes.is_none() {
             // The call needs that workspace in any case.
             return Ok(Chosen { choice: planned, overrules: false, entry: taken });
         }
         Ok(Chosen {
-            choice: Choice { wanted_workspace: Some(offer.whole_workspace()), ..planned },
+            choice: Choice { preferred_workspace_bytes: Some(offer.total_workspace_bytes()), ..planned },
             overrules: false,
             entry: Some(Advice::PassedOver("its launch needs a larger workspace")),
         })
@@ -139,10 +139,11 @@ mod tests {
         let planners = [Planner::H200, Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 }];
         let backends = [BackendOverride::Automatic, BackendOverride::ForceCluster];
         for length in (8..24).flat_map(|bits| [1 << bits; 2]) {
-            let demand = Demand::rows(KeyWidth::W32, 2, length, 100);
+            let demand = Problem::for_plain_rows(KeyWidth::W32, 2, length, 100);
             for (planner, backend) in planners.iter().flat_map(|one| backends.map(|backend| (one, backend))) {
-                let wanted =
-                    planner.choose(&demand, backend, u64::MAX).map_or(0, |choice| choice.whole_workspace());
+                let wanted = planner
+                    .choose(&demand, backend, u64::MAX)
+                    .map_or(0, |choice| choice.total_workspace_bytes());
                 for bytes in [0, u64::MAX, wanted, wanted.saturating_sub(1), wanted + 1, 0] {
                     assert_eq!(
                         choose(planner, Preference::default(), &demand, backend, bytes)

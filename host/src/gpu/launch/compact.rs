@@ -8,8 +8,8 @@ use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadReg
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::Magnitude;
 use cluster_topk_abi::params::{
-    Axis, CollectParams, Collected, Flags, KernelParams, KthParams, Options, TransposeParams, ValueKind,
-    WriteParams,
+    AxisStrides, CollectParams, CollectedKeys, Flags, KernelParams, KthParams, Options, TransposeParams,
+    ValueKind, WriteItemsParams,
 };
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::{CollectMemory, TransposeTile};
@@ -47,28 +47,32 @@ impl Job {
         if !self.is_needed(layout, call, shape) {
             return None;
         }
-        let threads = CollectMemory::threads(shape.max_size);
+        let threads = CollectMemory::block_threads(shape.max_size);
         let for_each_segment = |blocks: u64, shared_bytes| {
-            LaunchShape::of((blocks as u32).saturating_mul(shape.num_segments as u32), threads, shared_bytes)
+            LaunchShape::new((blocks as u32).saturating_mul(shape.num_segments as u32), threads, shared_bytes)
         };
         let launch = match self {
             Self::CountEligible | Self::Collect => {
-                for_each_segment(layout.blocks_per_segment, CollectMemory::of(threads).bytes)
+                for_each_segment(layout.blocks_per_segment, CollectMemory::new(threads).bytes)
             }
             Self::Transpose => {
                 let (tile, width) = (tile_of(layout, shape), call.key_type.width());
                 let blocks = shape.num_segments.div_ceil(tile.width().into())
                     * shape.max_size.div_ceil(tile.height.into());
                 // No device has the memory for more tiles than a grid has blocks.
-                LaunchShape::of(
+                LaunchShape::new(
                     blocks.try_into().unwrap_or(u32::MAX),
                     TransposeTile::THREADS,
-                    tile.bytes(width),
+                    tile.shared_bytes(width),
                 )
             }
-            Self::FindWorst => for_each_segment(layout.find_kth_blocks, CollectMemory::of_kth(threads)),
-            Self::FindKth => for_each_segment(1, CollectMemory::of_kth(threads)),
-            Self::CountKth => for_each_segment(layout.blocks_per_segment, CollectMemory::of_kth(threads)),
+            Self::FindWorst => {
+                for_each_segment(layout.find_kth_blocks, CollectMemory::kth_shared_bytes(threads))
+            }
+            Self::FindKth => for_each_segment(1, CollectMemory::kth_shared_bytes(threads)),
+            Self::CountKth => {
+                for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
+            }
             Self::Write | Self::WriteKeys => {
                 let in_whole_groups = shape.num_segments.next_multiple_of(1 << side_by_side_log2(shape));
                 map_indices::of_items(in_whole_groups, items_at_once(shape)).shape
@@ -115,7 +119,9 @@ impl Job {
     ) -> Params {
         let compaction = Compaction { layout, numbers, shape, lowered };
         match self {
-            Self::CountEligible => Params::Collect(CollectParams { only_counts: 1, ..compaction.collect() }),
+            Self::CountEligible => {
+                Params::Collect(CollectParams { is_count_only: 1, ..compaction.collect() })
+            }
             Self::Collect => Params::Collect(compaction.collect()),
             Self::Transpose => Params::Transpose(compaction.transpose()),
             Self::FindWorst => Params::Kth(compaction.find_worst()),
@@ -128,17 +134,17 @@ impl Job {
 }
 
 /// How the segments lie that are transposed.
-const fn axis_of_keys(layout: &WorkspaceLayout) -> Axis {
-    if let KeyCopy::Transposed(axis) = layout.copy { axis } else { Axis::NONE }
+const fn axis_of_keys(layout: &WorkspaceLayout) -> AxisStrides {
+    if let KeyCopy::Transposed(axis) = layout.copy { axis } else { AxisStrides::NONE }
 }
 
 fn tile_of(layout: &WorkspaceLayout, shape: &DeviceShape) -> TransposeTile {
-    TransposeTile::of(shape.max_size as u32, axis_of_keys(layout).inner)
+    TransposeTile::new(shape.max_size as u32, axis_of_keys(layout).inner_size)
 }
 
-/// See [`WriteParams::side_by_side_log2`]. The items of a warp fill whole sectors even if they have one byte.
+/// See [`WriteItemsParams::side_by_side_log2`]. The items of a warp fill whole sectors even if they have one byte.
 fn side_by_side_log2(shape: &DeviceShape) -> u32 {
-    shape.axis.inner.clamp(1, 32).next_power_of_two().ilog2()
+    shape.axis.inner_size.clamp(1, 32).next_power_of_two().ilog2()
 }
 
 /// The items of a segment that are written at a time, each by a thread. To start a thread takes longer than
@@ -163,18 +169,18 @@ impl Compaction<'_> {
     }
 
     /// Where the eligible keys are collected, if they are.
-    const fn collected(&self) -> Collected {
+    const fn collected(&self) -> CollectedKeys {
         let layout = self.layout;
-        let all = Collected {
+        let all = CollectedKeys {
             keys: self.address(layout.keys_offset),
             pitch: layout.collected_pitch,
-            ..Collected::NOTHING
+            ..CollectedKeys::NONE
         };
         let keeps_indices = self.numbers.eligible.keeps_indices();
         match layout.copy {
-            KeyCopy::None => Collected::NOTHING,
+            KeyCopy::None => CollectedKeys::NONE,
             KeyCopy::Transposed(_) => all,
-            KeyCopy::Collected => Collected {
+            KeyCopy::Collected => CollectedKeys {
                 indices: if keeps_indices { 0 } else { self.address(layout.indices_offset) },
                 spans: self.address(0),
                 ks: self.address(layout.ks_offset),
@@ -196,11 +202,11 @@ impl Compaction<'_> {
         CollectParams {
             call: self.lowered.params,
             axis: self.shape.axis,
-            to: self.collected(),
+            destination: self.collected(),
             magnitude: self.magnitude(),
             counts: self.layout.counts_offset.map_or(0, |offset| self.address(offset)),
             blocks_per_segment: self.layout.blocks_per_segment as u32,
-            only_counts: 0,
+            is_count_only: 0,
         }
     }
 
@@ -211,7 +217,7 @@ impl Compaction<'_> {
             key_stride: call.key_element_stride,
             axis: axis_of_keys(layout),
             magnitude: self.magnitude(),
-            rows: self.address(layout.keys_offset),
+            rows_out: self.address(layout.keys_offset),
             segments: call.num_segments,
             length: shape.max_size as u32,
             tile: tile_of(layout, shape),
@@ -224,20 +230,20 @@ impl Compaction<'_> {
         KthParams {
             call: self.lowered.params,
             axis: self.shape.axis,
-            from: self.collected(),
+            collected: self.collected(),
             selected: self.address(layout.selected_offset),
             selected_pitch: layout.selected_pitch,
-            ordered: self.address(layout.kth_keys_offset),
-            worst_of_blocks: 0,
-            blocks_per_segment: layout.blocks_per_segment as u32,
-            find_blocks: 1,
+            kth_ordered_keys: self.address(layout.kth_keys_offset),
+            block_worst_slots: 0,
+            count_blocks_per_segment: layout.blocks_per_segment as u32,
+            find_blocks_per_segment: 1,
         }
     }
 
     const fn find_worst(&self) -> KthParams {
         KthParams {
-            worst_of_blocks: self.address(self.layout.worst_items_offset),
-            find_blocks: self.layout.find_kth_blocks as u32,
+            block_worst_slots: self.address(self.layout.worst_items_offset),
+            find_blocks_per_segment: self.layout.find_kth_blocks as u32,
             ..self.among_all_items()
         }
     }
@@ -254,7 +260,7 @@ impl Compaction<'_> {
         }
     }
 
-    fn write_items(&self) -> WriteParams {
+    fn write_items(&self) -> WriteItemsParams {
         let mut call = self.lowered.params;
         if writes_twice(self.numbers, self.shape) {
             call.flags.remove(Flags::WRITE_KEYS);
@@ -262,31 +268,31 @@ impl Compaction<'_> {
         self.write(call)
     }
 
-    fn write_keys(&self) -> WriteParams {
+    fn write_keys(&self) -> WriteItemsParams {
         let mut call = self.lowered.params;
-        let filled_len = if self.numbers.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };
+        let fill_len = if self.numbers.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };
         call.output_pitch = self.shape.keys_pitch;
         call.value_kind = ValueKind::None;
-        call.options = Options { eligible: call.options.eligible, filled_len, ..Options::NONE };
+        call.options = Options { eligibility: call.options.eligibility, fill_len, ..Options::NONE };
         self.write(call)
     }
 
     /// Those with which the outputs of `call` are written.
-    fn write(&self, call: KernelParams) -> WriteParams {
+    fn write(&self, call: KernelParams) -> WriteItemsParams {
         let Self { layout, numbers, shape, .. } = self;
         let places =
             if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
         let (call, axis) = if self.has_keys_in_rows() { self.of_rows(call) } else { (call, shape.axis) };
-        WriteParams {
+        WriteItemsParams {
             call,
             axis,
-            from: self.collected(),
+            collected: self.collected(),
             selected: self.address(places),
             selected_pitch: layout.selected_pitch,
             threads_log2: map_indices::of_items(shape.num_segments, items_at_once(shape)).threads_log2,
-            side_by_side_log2: side_by_side_log2(shape),
+            interleaved_segments_log2: side_by_side_log2(shape),
             magnitude: Magnitude::NONE,
-            sorts: 0,
+            sorts_in_block: 0,
             reserved: 0,
         }
     }
@@ -300,7 +306,7 @@ impl Compaction<'_> {
 
     /// The same call and outputs, with the transposed rows as its keys. These are what was selected from, and
     /// may still be in the cache.
-    fn of_rows(&self, call: KernelParams) -> (KernelParams, Axis) {
+    fn of_rows(&self, call: KernelParams) -> (KernelParams, AxisStrides) {
         let Self { layout, shape, .. } = self;
         let pitch = layout.collected_pitch;
         let call = KernelParams {
@@ -310,7 +316,14 @@ impl Compaction<'_> {
             key_element_stride: 1,
             ..call
         };
-        (call, Axis { outer_stride: pitch * u64::from(shape.axis.inner), inner_stride: pitch, ..shape.axis })
+        (
+            call,
+            AxisStrides {
+                outer_stride: pitch * u64::from(shape.axis.inner_size),
+                inner_stride: pitch,
+                ..shape.axis
+            },
+        )
     }
 }
 
@@ -324,7 +337,7 @@ mod tests {
     fn launches_name_kernels_that_are_built() {
         for (width, threads) in KeyWidth::ALL
             .into_iter()
-            .flat_map(|width| [1024, 1025].map(|longest| (width, CollectMemory::threads(longest))))
+            .flat_map(|width| [1024, 1025].map(|longest| (width, CollectMemory::block_threads(longest))))
         {
             for job in Job::BEFORE.into_iter().chain(Job::AFTER) {
                 let kernel = built(job.kernel(width, threads));

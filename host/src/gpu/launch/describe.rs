@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::plan::{
     Backend, ClusterPlan, EnginePlan, Estimates, GpuPlan, GridPlan, KernelPath, OrderPlan, Plan, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, FamilyWords, SortLaunch, Style};
+use cluster_topk_abi::plan::{Choice, FamilyDescription, LaunchStyle, SortLaunch};
 
 impl Gpu {
     pub(crate) fn plan<K: Key>(
@@ -62,21 +62,21 @@ impl Gpu {
         let steps = planned.steps();
         let choice = &planned.items.choice;
         // Warps take most rows, if there are any.
-        let launch = choice.warps.unwrap_or(choice.launch);
-        let FamilyWords { backend, worker, .. } = launch.family.words();
+        let launch = choice.short_row_launch.unwrap_or(choice.launch);
+        let FamilyDescription { backend, worker, .. } = launch.family.description();
         let for_copy = self.workspace_for_copy(planned, spec);
         let next_best = self.planner.next_best(choice, &planned.items.demand, spec.backend);
         GpuPlan {
             compute_capability: self.planner.capability,
             backend,
-            why: choice.why,
-            worker: if choice.variant.style == Style::Divided && choice.warps.is_none() {
+            why: choice.reason,
+            worker: if choice.variant.style == LaunchStyle::Divided && choice.short_row_launch.is_none() {
                 "a wave of thread blocks, divided by the lengths"
             } else {
                 worker
             },
             kernel: launch.kernel.entry,
-            keys_per_worker: u64::from(launch.params.members) * u64::from(launch.block_keys),
+            keys_per_worker: u64::from(launch.params.members) * u64::from(launch.key_capacity),
             blocks: launch.shape.blocks,
             threads_per_block: launch.shape.threads,
             cluster_width: if backend == Backend::Cluster { launch.params.members } else { 1 },
@@ -90,7 +90,7 @@ impl Gpu {
             copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
             wants_copy: for_copy.is_some(),
             estimates: Some(Estimates::of(choice, next_best)),
-            max_cooperative_blocks: self.planner.limits.max_cooperative_blocks,
+            max_cooperative_blocks: self.planner.limits.max_grid_kernel_blocks,
             widest_cluster: steps.launches().map(|(.., shape)| shape.cluster_width).max().unwrap_or(1),
             code: self.modules.code(launch.kernel.module),
             path: self.path_of(planned, spec.backend),
@@ -108,29 +108,29 @@ impl Gpu {
     }
 
     fn describe_grid(&self, choice: &Choice) -> GridPlan {
-        let Choice { launch, demand, .. } = choice;
+        let Choice { launch, problem, .. } = choice;
         GridPlan {
             blocks_per_segment: launch.params.members,
-            segments_at_once: launch.params.groups.min(self.planner.limits.multiprocessors),
+            segments_at_once: launch.params.groups.min(self.planner.limits.sm_count),
             method: "sample",
-            sorted_items: demand.sorted(),
-            workspace_bytes: choice.workspace_bytes(),
+            sorted_items: problem.max_sorted_items(),
+            workspace_bytes: choice.select_and_sort_workspace_bytes(),
         }
     }
 
     fn describe_clusters(&self, choice: &Choice) -> ClusterPlan {
-        let Choice { launch, demand, .. } = *choice;
+        let Choice { launch, problem, .. } = *choice;
         let gathering = ClusterPlan {
             width_reason: WidthReason::ReadsOnce,
             waves: None,
-            chunk_bytes: launch.block_keys.saturating_mul(demand.key_width.bytes()),
+            chunk_bytes: launch.key_capacity.saturating_mul(problem.key_width.bytes()),
             chunks_per_block: 1,
             resident_chunks: 1,
             reread_chunks: 0,
             streams: false,
-            sorted_items: demand.sorted(),
+            sorted_items: problem.max_sorted_items(),
         };
-        let Some(radix) = launch.radix else { return gathering };
+        let Some(radix) = launch.radix_plan else { return gathering };
         ClusterPlan {
             width_reason: radix.reason,
             waves: radix.waves,
@@ -138,7 +138,7 @@ impl Gpu {
             chunks_per_block: radix.chunks_per_rank,
             resident_chunks: radix.resident_chunks_per_rank(),
             reread_chunks: radix.reread_chunks_per_rank(),
-            streams: radix.streams,
+            streams: radix.is_streaming,
             ..gathering
         }
     }
@@ -151,7 +151,7 @@ fn describe_sort(sort: SortLaunch) -> OrderPlan {
         blocks_per_segment: sort.members,
         threads_per_block: sort.shape.threads,
         shared_bytes_per_block: sort.shape.shared_bytes,
-        in_shared_memory: sort.rows.items <= sort.capacity,
+        in_shared_memory: sort.index_rows.row_capacity <= sort.capacity,
         workspace_bytes: sort.workspace_bytes,
     }
 }
@@ -162,7 +162,7 @@ fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
     for (job, kernel, _) in steps.launches() {
         let is_named = match job {
             // If there are warps, the plan describes these.
-            Job::Select(Part::Items) => items.warps.is_none(),
+            Job::Select(Part::Items) => items.short_row_launch.is_none(),
             Job::SelectShort(Part::Items) | Job::Sort(Part::Items) => true,
             _ => false,
         };
@@ -177,10 +177,10 @@ fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
 /// Bytes of a workspace with which the call would get faster launches.
 fn wanted_workspace(planned: &Planned, steps: &Steps) -> Option<u64> {
     let Planned { chosen, items, compact, places, .. } = planned;
-    let by_items = items.choice.wanted_workspace;
-    let by_places = places.as_ref().and_then(|places| places.choice.wanted_workspace);
+    let by_items = items.choice.preferred_workspace_bytes;
+    let by_places = places.as_ref().and_then(|places| places.choice.preferred_workspace_bytes);
     let is_entry_passed_over = matches!(chosen.entry, Some(Advice::PassedOver(_)));
-    let by_table = if is_entry_passed_over { chosen.choice.wanted_workspace } else { None };
+    let by_table = if is_entry_passed_over { chosen.choice.preferred_workspace_bytes } else { None };
     // `None` is less than any number.
     let by_selections = by_items.max(by_places);
     let Some(layout) = compact else { return by_selections.max(by_table) };

@@ -2,7 +2,7 @@
 //! pure functions over plain numbers.
 
 use crate::gpu::lower::DeviceShape;
-use cluster_topk_abi::params::{KernelParams, MapParams};
+use cluster_topk_abi::params::{KernelParams, MapIndicesParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// One for all key types, since keys are not read.
@@ -23,7 +23,7 @@ pub(super) fn of_items(num_segments: u64, items: u64) -> ForItems {
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
     // There are at most two threads for each item of the output, so the number of blocks fits 32 bits.
     let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
-    ForItems { shape: LaunchShape::of(blocks as u32, THREADS, 0), threads_log2 }
+    ForItems { shape: LaunchShape::new(blocks as u32, THREADS, 0), threads_log2 }
 }
 
 fn of_call(shape: &DeviceShape) -> ForItems {
@@ -34,8 +34,8 @@ pub(super) fn shape(shape: &DeviceShape) -> LaunchShape {
     of_call(shape).shape
 }
 
-pub(super) fn params(shape: &DeviceShape, call: KernelParams) -> MapParams {
-    MapParams { call, threads_log2: of_call(shape).threads_log2, reserved: 0 }
+pub(super) fn params(shape: &DeviceShape, call: KernelParams) -> MapIndicesParams {
+    MapIndicesParams { call, threads_log2: of_call(shape).threads_log2, reserved: 0 }
 }
 
 #[cfg(test)]

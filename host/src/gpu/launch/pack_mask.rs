@@ -10,7 +10,7 @@ use crate::gpu::{DeviceMemory, Gpu};
 use crate::memory::{Input, Output};
 use crate::validate::{long_enough, segment_count};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
-use cluster_topk_abi::params::{Axis, PackMaskParams};
+use cluster_topk_abi::params::{AxisStrides, PackMaskParams};
 use cluster_topk_abi::plan::KernelName;
 
 const KERNEL: KernelName = KernelName { module: "pack_mask_32", entry: "pack_mask_32" };
@@ -64,12 +64,12 @@ impl Gpu {
         let [outer_stride, inner_stride, stride] = strides.map(|stride| stride as u64);
         let params = PackMaskParams {
             booleans: launch.read(BufferName::Mask, &booleans, reached as usize)?,
-            readable: reached as u64,
-            axis: Axis { outer_stride, inner_stride, inner: inner as u32, reserved: 0 },
+            readable_bytes: reached as u64,
+            axis: AxisStrides { outer_stride, inner_stride, inner_size: inner as u32, reserved: 0 },
             stride,
             rows: outer as u64 * inner,
             length: length as u64,
-            words: launch.write(BufferName::Mask, &mut words, count as usize)?.address,
+            mask_out: launch.write(BufferName::Mask, &mut words, count as usize)?.address,
         };
         launch.begin(&Scratch::NONE)?;
         // SAFETY: a thread for each word, and both buffers were found long enough. The caller has promised

@@ -7,10 +7,10 @@ use crate::error::Error;
 use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
 use cluster_topk_abi::params::{
-    CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
-    PrefillParams, ServingParams, TransposeParams, WriteParams,
+    CollectParams, GridSortParams, KernelParams, KthParams, LaunchParams, MapIndicesParams, PrefillParams,
+    ServingParams, SortParams, SplitRowExchange, TransposeParams, WriteItemsParams,
 };
-use cluster_topk_abi::plan::{Choice, Launch};
+use cluster_topk_abi::plan::{Choice, SelectionLaunch};
 
 /// The parameters of a kernel.
 #[allow(clippy::large_enum_variant, reason = "it lives for one launch, and a call allocates nothing")]
@@ -18,12 +18,12 @@ pub(super) enum Params {
     Select(KernelParams),
     Serving(ServingParams),
     Prefill(PrefillParams),
-    Sort(GroupOrderParams),
+    Sort(GridSortParams),
     Collect(CollectParams),
     Transpose(TransposeParams),
     Kth(KthParams),
-    Write(WriteParams),
-    MapIndices(MapParams),
+    Write(WriteItemsParams),
+    MapIndices(MapIndicesParams),
 }
 
 /// A call whose buffers have addresses, and have been checked.
@@ -71,7 +71,7 @@ impl<'p> LoweredCall<'p> {
             }
             Job::SelectShort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, choice.warps.as_ref()?, address)
+                self.select(call, choice, choice.short_row_launch.as_ref()?, address)
             }
             Job::Sort(part) => {
                 let (Selection { choice, .. }, call) = self.selection(part)?;
@@ -88,19 +88,25 @@ impl<'p> LoweredCall<'p> {
     }
 
     /// Those of a `launch` of the choice: its selecting kernel, or the warps in front of that.
-    fn select(&self, mut call: KernelParams, choice: &Choice, launch: &Launch, workspace: u64) -> Params {
+    fn select(
+        &self,
+        mut call: KernelParams,
+        choice: &Choice,
+        launch: &SelectionLaunch,
+        workspace: u64,
+    ) -> Params {
         if let Some(sort) = choice.sort {
             // The selection leaves its items to the sort, at the front of their common workspace.
             let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
-            call = OrderParams::of(call, sort.rows, start).selection();
+            call = SortParams::new(call, sort.index_rows, start).selection_params();
         }
-        let has_options = choice.demand.has_options;
-        if let Some(plan) = launch.serving {
+        let has_options = choice.problem.has_options;
+        if let Some(plan) = launch.serving_plan {
             let handover = self.handover(launch, workspace);
-            return Params::Serving(ServingParams::of(call, plan, has_options, handover));
+            return Params::Serving(ServingParams::new(call, plan, has_options, handover));
         }
-        if let Some(memory) = launch.prefill {
-            return Params::Prefill(PrefillParams::of(call, memory, has_options));
+        if let Some(memory) = launch.prefill_memory {
+            return Params::Prefill(PrefillParams::new(call, memory, has_options));
         }
         if has_options {
             call = call.with_options();
@@ -110,11 +116,11 @@ impl<'p> LoweredCall<'p> {
     }
 
     /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.
-    const fn handover(&self, launch: &Launch, workspace: u64) -> Handover {
+    const fn handover(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
         match self.planned.counters {
-            Some(counters) => Handover { counters, lasting_slabs: Counters::SLABS, slabs },
-            None => Handover { counters: workspace, lasting_slabs: 0, slabs },
+            Some(counters) => SplitRowExchange { counters, persistent_slabs: Counters::SLABS, slabs },
+            None => SplitRowExchange { counters: workspace, persistent_slabs: 0, slabs },
         }
     }
 }

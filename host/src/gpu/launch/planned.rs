@@ -13,16 +13,16 @@ use crate::memory::HostMemory;
 use crate::validate::HostShape;
 use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::plan::{
-    Around, CallFlags, Choice, Demand, KernelName, Loads, NoPlan, Planner, Variant,
+    AuxiliaryLaunches, CallFlags, Choice, KernelName, LoadMethod, PlanError, Planner, Problem, Variant,
 };
-use cluster_topk_abi::selector::{BackendOverride, Unsupported};
+use cluster_topk_abi::selector::{BackendOverride, UnsupportedRequest};
 
 /// A call and its kernels.
 pub(crate) struct Planned {
     pub(in crate::gpu) numbers: DeviceCall,
     pub(in crate::gpu) shape: DeviceShape,
     /// What the whole call asks for, and what serves it.
-    pub(in crate::gpu) demand: Demand,
+    pub(in crate::gpu) demand: Problem,
     pub(in crate::gpu) chosen: Chosen,
     /// The selection of the items.
     pub(super) items: Selection,
@@ -47,7 +47,7 @@ impl Planned {
 pub(super) struct Selection {
     pub(super) shape: DeviceShape,
     /// What the planner was asked.
-    pub(super) demand: Demand,
+    pub(super) demand: Problem,
     pub(super) choice: Choice,
 }
 
@@ -101,7 +101,8 @@ impl Gpu {
         let demand = demand_of(&numbers, &shape, layout.as_ref());
         let preference = Preference { pinned: self.pinned, table: self.tuned.as_deref() };
         // Whoever names a family, a backend or the shape of clusters gets it.
-        let is_left_open = self.planner.forced.is_none() && self.planner.exclusion(spec.backend).is_none();
+        let is_left_open =
+            self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none();
         let short_columns = layout
             .filter(|_| is_left_open)
             .and_then(|layout| ShortColumns::of(&numbers, &shape, &layout, self.multiprocessors()));
@@ -124,7 +125,7 @@ impl Gpu {
         };
         // A kernel that serves the options itself needs no compaction.
         if let Some(layout) = layout
-            && chosen.choice.demand.around == demand.around
+            && chosen.choice.problem.auxiliary_launches == demand.auxiliary_launches
         {
             planned.short_columns = short_columns.filter(|_| !chosen.overrules);
             if planned.short_columns.is_none() {
@@ -145,7 +146,7 @@ impl Gpu {
         let Planned { numbers, shape, chosen, .. } = planned;
         let workspace = workspace.saturating_sub(layout.rest_offset);
         let pinned = if chosen.overrules {
-            Some(Variant { options_in_other_launches: false, ..chosen.choice.variant })
+            Some(Variant { uses_auxiliary_launches: false, ..chosen.choice.variant })
         } else {
             None
         };
@@ -211,18 +212,21 @@ impl Gpu {
     }
 }
 
-fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Demand {
+fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Problem {
     let numbers = [shape.num_segments, shape.max_size, shape.max_k];
-    let mut demand = Demand::of(call.key_type.width(), numbers, flags_of(call, shape, layout));
-    demand.loads = Loads::of_stride(call.element_stride as u64);
+    let mut demand = Problem::new(call.key_type.width(), numbers, flags_of(call, shape, layout));
+    demand.load_method = LoadMethod::for_stride(call.element_stride as u64);
     demand.mean_length = mean_length(call, shape);
-    match (&mut demand.around, layout) {
-        (Around::Compaction { bytes, collects, .. }, Some(layout)) => {
-            debug_assert_eq!(*collects, layout.copy == KeyCopy::Collected, "{call:?}");
-            *bytes = layout.rest_offset;
+    match (&mut demand.auxiliary_launches, layout) {
+        (AuxiliaryLaunches::Compaction { workspace_bytes, collects_keys, .. }, Some(layout)) => {
+            debug_assert_eq!(*collects_keys, layout.copy == KeyCopy::Collected, "{call:?}");
+            *workspace_bytes = layout.rest_offset;
         }
         (around, _) => {
-            debug_assert!(layout.is_none() && !matches!(around, Around::Compaction { .. }), "{call:?}");
+            debug_assert!(
+                layout.is_none() && !matches!(around, AuxiliaryLaunches::Compaction { .. }),
+                "{call:?}"
+            );
         }
     }
     demand
@@ -232,24 +236,24 @@ fn flags_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLay
     let DeviceCall { contract, eligible, indexer, kth, .. } = call;
     let flag = |flag, is_set| if is_set { flag } else { CallFlags::empty() };
     let plain = flag(CallFlags::SORTED, contract.is_sorted())
-        | flag(CallFlags::DEFERRED, !call.is_known())
-        | flag(CallFlags::LENGTHS, call.lengths_vary())
-        | flag(CallFlags::FLOATS, call.key_type.kind() == KeyKind::Float)
-        | flag(CallFlags::FAST_ROWS, call.obstacle_to_fast_path(shape).is_none())
-        | flag(CallFlags::PREFILL_ROWS, call.obstacle_to_prefill(shape).is_none())
+        | flag(CallFlags::SIZES_ON_DEVICE, !call.is_known())
+        | flag(CallFlags::LENGTHS_ON_DEVICE, call.lengths_vary())
+        | flag(CallFlags::FLOAT_KEYS, call.key_type.kind() == KeyKind::Float)
+        | flag(CallFlags::SUPPORTS_FAST_PATH, call.obstacle_to_fast_path(shape).is_none())
+        | flag(CallFlags::SUPPORTS_PREFILL, call.obstacle_to_prefill(shape).is_none())
         | flag(CallFlags::MAPS_INDICES, call.maps_indices())
-        | flag(CallFlags::INDEXER, *indexer != Indexer::NONE);
+        | flag(CallFlags::INDEXER_ARGUMENTS, *indexer != Indexer::NONE);
     // Without a layout the call has none of the other options, or no item.
     let Some(layout) = layout else { return plain };
     // Ties are counted among all keys, and a selecting kernel copies no keys and writes rows of one pitch.
-    let always_compacts = kth.ties.is_some() || shape.axis.inner > 1 || writes_twice(call, shape);
+    let always_compacts = kth.ties.is_some() || shape.axis.inner_size > 1 || writes_twice(call, shape);
     plain
         | flag(CallFlags::BY_INDEX, contract.is_by_index())
         | flag(CallFlags::MASK, eligible.mask.is_some())
-        | flag(CallFlags::SKIPS, eligible.skipped != 0)
+        | flag(CallFlags::SKIPS_NEG_INFINITY, eligible.skipped != 0)
         | flag(CallFlags::FORCED_KEYS, eligible.first != 0 || eligible.last != 0)
         | flag(CallFlags::BY_MAGNITUDE, eligible.by_magnitude)
-        | flag(CallFlags::KTH, *kth != KthRegions::NONE)
+        | flag(CallFlags::KTH_OUTPUTS, *kth != KthRegions::NONE)
         | flag(CallFlags::DERIVES_LENGTHS, indexer.derives_lengths())
         | flag(CallFlags::INDEXER_OUTPUTS, indexer.writes())
         | flag(CallFlags::ALWAYS_COMPACTS, always_compacts)
@@ -264,13 +268,13 @@ fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
 }
 
 /// The planner's refusal as the library's error.
-fn refused(reason: NoPlan) -> Error {
+fn refused(reason: PlanError) -> Error {
     match reason {
-        NoPlan::TooManySegments { given, limit, cluster_width } => {
+        PlanError::TooManySegments { given, limit, cluster_width } => {
             Error::TooManySegments { given: given.into(), limit, cluster_width }
         }
         // Another device would help.
-        NoPlan::Unsupported(Unsupported::ForcedClusterNeedsClusters { cc }) => {
+        PlanError::Unsupported(UnsupportedRequest::ForcedClusterNeedsClusters { cc }) => {
             Error::UnsupportedArchitecture { capability: cc.to_string(), reason: reason.to_string() }
         }
         _ => Error::Unsupported { reason: reason.to_string() },
@@ -286,12 +290,14 @@ mod tests {
 
     #[test]
     fn refusals_are_typed() {
-        let many = NoPlan::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
+        let many = PlanError::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
         assert_eq!(refused(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
-        assert_matches!(refused(NoPlan::NothingLaunchable), Error::Unsupported { .. });
+        assert_matches!(refused(PlanError::NothingLaunchable), Error::Unsupported { .. });
         let ampere = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
         let error = |size, backend| {
-            refused(ampere.choose(&Demand::rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err())
+            refused(
+                ampere.choose(&Problem::for_plain_rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err(),
+            )
         };
         match error(9, BackendOverride::ForceCluster) {
             Error::UnsupportedArchitecture { capability, reason } => {

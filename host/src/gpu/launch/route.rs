@@ -10,7 +10,7 @@ use crate::key::KeyType;
 use crate::plan::GpuPlan;
 use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
-use cluster_topk_abi::policy::RouterBlock;
+use cluster_topk_abi::policy::RouterBlockPolicy;
 
 /// The kernel that gives each token a block.
 const BY_BLOCK: KernelName = KernelName { module: "route_32", entry: "route_32_by_block" };
@@ -21,7 +21,7 @@ const THREADS_OF_WAVE: u64 = 1024;
 
 /// Whether few tokens of a router get a block each. It takes several warps to gain from one.
 const fn suits_blocks(shape: RouterShape) -> bool {
-    RouterBlock::takes(shape) && shape.experts > 32
+    RouterBlockPolicy::supports(shape) && shape.experts > 32
 }
 
 /// The kernel that gives each token a warp, and how that holds the experts.
@@ -50,17 +50,17 @@ impl ByWarp {
     const fn launch_shape(&self, tokens: u32) -> LaunchShape {
         let warps = RouteParams::THREADS / 32;
         let shared_bytes = warps * RouteParams::warp_bytes(self.experts_of_lane);
-        LaunchShape::of(tokens.div_ceil(warps), RouteParams::THREADS, shared_bytes)
+        LaunchShape::new(tokens.div_ceil(warps), RouteParams::THREADS, shared_bytes)
     }
 }
 
 impl Gpu {
     /// The launch with a block for each token, if that is the faster.
     fn launch_by_blocks(&self, shape: RouterShape, tokens: u32) -> Option<LaunchShape> {
-        let threads = 32 * RouterBlock::warps(shape);
-        let at_once = u64::from(self.planner.limits.multiprocessors) * (THREADS_OF_WAVE / u64::from(threads));
+        let threads = 32 * RouterBlockPolicy::warps(shape);
+        let at_once = u64::from(self.planner.limits.sm_count) * (THREADS_OF_WAVE / u64::from(threads));
         (suits_blocks(shape) && u64::from(tokens) <= at_once)
-            .then(|| LaunchShape::of(tokens, threads, RouterBlock::BYTES))
+            .then(|| LaunchShape::new(tokens, threads, RouterBlockPolicy::SHARED_BYTES))
     }
 
     pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
@@ -116,26 +116,26 @@ impl Gpu {
                 Some(bias) => launch.read(BufferName::Bias, bias, shape.experts as usize)?,
                 None => 0,
             },
-            unpadded: match &call.unpadded {
+            unpadded_tokens: match &call.unpadded {
                 Some(count) => {
                     let (address, scalar) = launch.integers(BufferName::UnpaddedTokens, count, 1)?;
                     ScalarSource::deferred(address, scalar, i64::MAX)
                 }
                 None => ScalarSource::immediate(tokens.into()),
             },
-            experts: launch.write(BufferName::Experts, &mut call.experts, written)?.address,
-            weights: launch.write(BufferName::Weights, &mut call.weights, written)?.address,
-            padding: match &call.padding {
+            experts_out: launch.write(BufferName::Experts, &mut call.experts, written)?.address,
+            weights_out: launch.write(BufferName::Weights, &mut call.weights, written)?.address,
+            padding_flags: match &call.padding {
                 Some(flags) => launch.read(BufferName::Padding, flags, tokens as usize)?,
                 None => 0,
             },
-            pitch: pitch as u64,
+            output_pitch: pitch as u64,
             shape,
             rule,
             tokens,
             group_size: shape.group_size(),
-            lanes_log2: by_warp.lanes_of_group.ilog2(),
-            bytes: width as u32,
+            lanes_per_group_log2: by_warp.lanes_of_group.ilog2(),
+            score_bytes: width as u32,
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
         };

@@ -5,9 +5,11 @@ use crate::error::Error;
 use crate::gpu::{Beside, Gpu};
 use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
-use cluster_topk_abi::params::{DrawParams, LogSoftmaxParams, SearchMemory, ShortParams, Teams};
+use cluster_topk_abi::params::{
+    CutoffSearchLayout, LogSoftmaxParams, SamplingParams, TeamLayout, TeamParams,
+};
 use cluster_topk_abi::plan::{
-    CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner, weighed_by_width,
+    CLUSTER_WIDTHS, DeviceLimits, KernelName, LaunchShape, Planner, with_width_penalty,
 };
 use cluster_topk_abi::policy::ClusterSizing;
 
@@ -51,7 +53,7 @@ impl Bisects {
             Self { for_top_p: true, has_many_ties, .. } if has_many_ties || rows <= 16 * multiprocessors => {
                 4096
             }
-            _ => Teams::LONGEST_ROW as u64,
+            _ => TeamLayout::MAX_ROW_LENGTH as u64,
         }
     }
 }
@@ -62,7 +64,7 @@ pub(crate) struct Search {
     pub(crate) kernel: KernelName,
     shape: LaunchShape,
     /// If the rows are short.
-    teams: Option<Teams>,
+    teams: Option<TeamLayout>,
     /// The kernel for long rows if these are short, and the other way round.
     other_kernel: KernelName,
     length: u64,
@@ -71,7 +73,7 @@ pub(crate) struct Search {
 impl Gpu {
     /// The search of `[rows, length]` logits.
     pub(crate) fn search(&self, kernels: SearchKernels, dimensions: [usize; 2], bisects: Bisects) -> Search {
-        self.over_whole_rows(kernels, dimensions, bisects, SearchMemory::BYTES)
+        self.over_whole_rows(kernels, dimensions, bisects, CutoffSearchLayout::BYTES)
     }
 
     /// The same for a job that only adds up each row.
@@ -93,11 +95,12 @@ impl Gpu {
         let for_long_rows = if has_clusters { for_clusters } else { for_blocks };
         let Some(teams) = teams_for(&self.planner.limits, [rows, length], bisects) else {
             let cluster_width = if has_clusters { fastest_width(&self.planner, rows, length) } else { 1 };
-            let of_blocks = LaunchShape::of(rows as u32 * cluster_width, DrawParams::THREADS, shared_bytes);
+            let of_blocks =
+                LaunchShape::new(rows as u32 * cluster_width, SamplingParams::MAX_THREADS, shared_bytes);
             let shape = LaunchShape { cluster_width, ..of_blocks };
             return Search { kernel: for_long_rows, shape, teams: None, other_kernel: for_teams, length };
         };
-        let shape = LaunchShape::of(teams.blocks(), teams.block_threads(), Teams::SHARED_BYTES);
+        let shape = LaunchShape::new(teams.blocks(), teams.block_threads(), TeamLayout::SHARED_BYTES);
         Search { kernel: for_teams, shape, teams: Some(teams), other_kernel: for_long_rows, length }
     }
 }
@@ -141,26 +144,26 @@ impl Search {
     /// # Safety
     ///
     /// `launch` has begun, and has this kernel. `call` describes buffers that are long enough for these rows.
-    pub(crate) unsafe fn launch<P: Copy>(self, launch: &Beside<'_>, call: P) -> Result<(), Error> {
+    pub(crate) unsafe fn launch<P: Copy>(self, launch: &Beside<'_>, base: P) -> Result<(), Error> {
         match self.teams {
             // SAFETY: the caller's promise, and the launch that the teams ask for.
-            Some(teams) => unsafe { launch.launch_as(self.shape, &ShortParams { call, teams }) },
+            Some(layout) => unsafe { launch.launch_as(self.shape, &TeamParams { base, layout }) },
             // SAFETY: the caller's promise, and the launch that the kernel for long rows asks for.
-            None => unsafe { launch.launch_as(self.shape, &call) },
+            None => unsafe { launch.launch_as(self.shape, &base) },
         }
     }
 }
 
 /// The teams for rows that are short. Many rows get the fewest threads that hold one, which takes the fewest
 /// instructions. Few rows get more, down to a chunk for each thread.
-fn teams_for(limits: &DeviceLimits, [rows, length]: [u64; 2], bisects: Bisects) -> Option<Teams> {
-    let multiprocessors = u64::from(limits.multiprocessors);
+fn teams_for(limits: &DeviceLimits, [rows, length]: [u64; 2], bisects: Bisects) -> Option<TeamLayout> {
+    let multiprocessors = u64::from(limits.sm_count);
     if length > bisects.longest_for_teams(rows, multiprocessors) {
         return None;
     }
     let busy = (multiprocessors * BUSY_THREADS / rows.max(1)).max(1).isolate_highest_one();
-    let most = length.div_ceil(Teams::CHUNK.into()).min(Teams::MOST_THREADS.into());
-    Some(Teams::of(rows as u32, length as u32, most.min(busy) as u32))
+    let most = length.div_ceil(TeamLayout::ITEMS_PER_CHUNK.into()).min(TeamLayout::MAX_THREADS.into());
+    Some(TeamLayout::new(rows as u32, length as u32, most.min(busy) as u32))
 }
 
 /// Of the widths that the device and the engine's caps allow, the one that takes the least time. Clusters
@@ -174,9 +177,9 @@ fn fastest_width(planner: &Planner, rows: u64, length: u64) -> u32 {
     };
     let time = |&width: &u32| {
         let of_wave = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
-        (weighed_by_width(rows.div_ceil(clusters_at_once(limits, width).into()) * of_wave, width), width)
+        (with_width_penalty(rows.div_ceil(clusters_at_once(limits, width).into()) * of_wave, width), width)
     };
-    (1..=planner.widest_cluster()).filter(is_allowed).min_by_key(time).unwrap_or(1)
+    (1..=planner.max_allowed_width()).filter(is_allowed).min_by_key(time).unwrap_or(1)
 }
 
 /// How many clusters run at once, or fewer. The driver has answered for powers of two, and any other width
@@ -185,11 +188,11 @@ fn clusters_at_once(limits: &DeviceLimits, width: u32) -> u32 {
     let mut clusters = 0;
     let mut wider = 0;
     for room in CLUSTER_WIDTHS {
-        let [alone, _] = limits.clusters[room.ilog2() as usize];
+        let [alone, _] = limits.max_active_clusters[room.ilog2() as usize];
         clusters += alone.saturating_sub(2 * wider) * (room / width);
         wider = alone;
     }
-    clusters.min(limits.multiprocessors / width).max(1)
+    clusters.min(limits.sm_count / width).max(1)
 }
 
 #[cfg(test)]
@@ -206,7 +209,8 @@ mod tests {
     #[test]
     fn the_threads_of_a_short_row_follow_its_length_and_the_rows() {
         let threads = |rows, length| {
-            teams_for(&DeviceLimits::H200, [rows, length], Bisects::default()).map(|teams| teams.threads)
+            teams_for(&DeviceLimits::H200, [rows, length], Bisects::default())
+                .map(|teams| teams.threads_per_team)
         };
         let lengths = [0, 5, 32, 33, 1024, 2049, 8192, 8193];
         let of_many = [Some(1), Some(1), Some(1), Some(2), Some(32), Some(96), Some(256), None];

@@ -11,13 +11,13 @@ use crate::key::Key;
 use crate::requirement::Contract;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{CandidateParams, Samples};
+use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// The samples by which candidates are found.
 #[derive(Clone, Copy)]
 pub(crate) struct Sampled {
-    pub(crate) samples: Samples,
+    pub(crate) samples: RegularSamples,
     pub(crate) rank: usize,
     /// Device address of the samples' keys.
     pub(crate) keys: u64,
@@ -70,14 +70,23 @@ impl Gpu {
         acquire::acquire(&mut call, &mut numbers, &mut streams)?;
         let call = lower(&numbers, &shape, 0)?.params;
         let blocks_per_segment = blocks_per_segment(call.num_segments, shape.max_size);
-        let all = Sampled { samples: Samples::new(1, 1), rank: 0, keys: 0, items: 0, counts: 0 };
-        let Sampled { samples, rank, keys, items, counts } = sampled.unwrap_or(all);
+        let all = Sampled { samples: RegularSamples::new(1, 1), rank: 0, keys: 0, items: 0, counts: 0 };
+        let Sampled { samples, rank, keys: sample_keys, items: list_lengths, counts: candidate_counts } =
+            sampled.unwrap_or(all);
         let rank = rank as u32;
-        let params = CandidateParams { call, samples, keys, items, counts, rank, blocks_per_segment };
+        let params = ShardCandidateParams {
+            call,
+            samples,
+            sample_keys,
+            list_lengths,
+            candidate_counts,
+            rank,
+            blocks_per_segment,
+        };
         let launch = LaunchShape {
             blocks: blocks_per_segment * call.num_segments,
             threads: THREADS,
-            shared_bytes: CandidateParams::SHARED_BYTES,
+            shared_bytes: ShardCandidateParams::SHARED_BYTES,
             cluster_width: 1,
         };
         streams.begin()?;

@@ -5,7 +5,7 @@ use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyWidth, Magnitude};
-use cluster_topk_abi::params::{Collected, Flags, KernelParams, WriteParams};
+use cluster_topk_abi::params::{CollectedKeys, Flags, KernelParams, WriteItemsParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// With more blocks for a multiprocessor, to sort whole segments takes longer than the copy to rows and a
@@ -31,44 +31,48 @@ impl ShortColumns {
         layout: &WorkspaceLayout,
         multiprocessors: u32,
     ) -> Option<Self> {
-        let is_along_axis = layout.transposes() && shape.axis.inner > 1;
+        let is_along_axis = layout.transposes() && shape.axis.inner_size > 1;
         // The threads of a segment also fill its output row, so a long row needs as many.
         let longest = shape.max_size.max(shape.output_len);
         if !is_along_axis
             || call.kth != KthRegions::NONE
             || writes_twice(call, shape)
-            || longest > WriteParams::SORTED_PLACES.into()
+            || longest > WriteItemsParams::SORT_SLOTS.into()
         {
             return None;
         }
         let places = (longest as u32).max(2).next_power_of_two();
-        let blocks = shape.num_segments.div_ceil((WriteParams::SORTED_PLACES / places).into());
+        let blocks = shape.num_segments.div_ceil((WriteItemsParams::SORT_SLOTS / places).into());
         if blocks > most_blocks_of_multiprocessor(call.key_type.width(), places) * u64::from(multiprocessors)
         {
             return None;
         }
         Some(Self {
             kernel: kernel_for!(call.key_type.width(), "compact", "_write"),
-            shape: LaunchShape::of(blocks as u32, WriteParams::THREADS, WriteParams::SORTING_BYTES),
+            shape: LaunchShape::new(
+                blocks as u32,
+                WriteItemsParams::THREADS,
+                WriteItemsParams::SORT_SHARED_BYTES,
+            ),
             places,
         })
     }
 
-    pub(super) const fn params(self, shape: &DeviceShape, call: KernelParams) -> WriteParams {
-        WriteParams {
+    pub(super) const fn params(self, shape: &DeviceShape, call: KernelParams) -> WriteItemsParams {
+        WriteItemsParams {
             call,
             axis: shape.axis,
-            from: Collected::NOTHING,
+            collected: CollectedKeys::NONE,
             selected: 0,
             selected_pitch: 0,
             threads_log2: (self.places / 2).ilog2(),
-            side_by_side_log2: (WriteParams::SORTED_PLACES / self.places).ilog2(),
+            interleaved_segments_log2: (WriteItemsParams::SORT_SLOTS / self.places).ilog2(),
             magnitude: if call.flags.contains(Flags::BY_MAGNITUDE) {
                 Magnitude::of(call.key_type)
             } else {
                 Magnitude::NONE
             },
-            sorts: 1,
+            sorts_in_block: 1,
             reserved: 0,
         }
     }

@@ -1,29 +1,25 @@
 //! The parameters of the launches that sort the selected items.
 
 use cluster_topk_abi::params::{
-    GroupOrderParams, KernelParams, LaunchParams, OrderParams, ScalarForm, ScalarSource, SegmentForm,
-    ValueKind,
+    GridSortParams, KernelParams, LaunchParams, ScalarForm, ScalarSource, SegmentForm, SortParams, ValueKind,
 };
 use cluster_topk_abi::plan::SortLaunch;
 
 /// Those of the first launch, whose workspace starts at `address`. The kernel of one block reads only the
 /// first field, `order`.
-pub(super) const fn params(call: KernelParams, sort: &SortLaunch, address: u64) -> GroupOrderParams {
-    let order = OrderParams::of(KernelParams { launch: sort.params(), ..call }, sort.rows, address);
-    GroupOrderParams { order, exchange: address + sort.exchange }
+pub(super) const fn params(call: KernelParams, sort: &SortLaunch, address: u64) -> GridSortParams {
+    let order = SortParams::new(KernelParams { launch: sort.params(), ..call }, sort.index_rows, address);
+    GridSortParams { sort: order, exchange: address + sort.exchange_offset }
 }
 
 /// Those of the launch for the [rest](SortLaunch::rest), to which the segments look like a call of their own.
-pub(super) fn params_of_rest(
-    call: KernelParams,
-    sort: &SortLaunch,
-    address: u64,
-) -> Option<GroupOrderParams> {
-    let rest = sort.rest?;
+pub(super) fn params_of_rest(call: KernelParams, sort: &SortLaunch, address: u64) -> Option<GridSortParams> {
+    let rest = sort.tail_launch?;
     let launch = LaunchParams { members: rest.members, ..sort.params() };
-    let call = KernelParams { launch, ..without_first_segments(call, rest.first) };
-    let order = OrderParams::of(call, sort.rows, address + sort.rows.bytes(rest.first.into()));
-    Some(GroupOrderParams { order, exchange: address + rest.exchange })
+    let call = KernelParams { launch, ..without_first_segments(call, rest.first_segment) };
+    let order =
+        SortParams::new(call, sort.index_rows, address + sort.index_rows.bytes(rest.first_segment.into()));
+    Some(GridSortParams { sort: order, exchange: address + rest.exchange_offset })
 }
 
 /// A plain call without its first `count` segments. It reaches no memory that the whole call does not.
@@ -32,7 +28,7 @@ fn without_first_segments(call: KernelParams, count: u32) -> KernelParams {
     let numbers = |source: ScalarSource| match source.form {
         ScalarForm::Immediate | ScalarForm::Deferred => source,
         ScalarForm::DeferredSequence => ScalarSource {
-            address: source.address + segments * u64::from(source.scalar.bytes()),
+            address: source.address + segments * u64::from(source.element_type.bytes()),
             len: source.len.saturating_sub(segments),
             ..source
         },

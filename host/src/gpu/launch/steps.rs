@@ -4,7 +4,9 @@ use super::planned::Planned;
 use super::{compact, map_indices};
 use crate::gpu::lower::compact::WorkspaceLayout;
 use arrayvec::ArrayVec;
-use cluster_topk_abi::plan::{Around, Choice, KernelName, Launch, LaunchShape, SortLaunch, SortRest};
+use cluster_topk_abi::plan::{
+    AuxiliaryLaunches, Choice, KernelName, LaunchShape, SelectionLaunch, SortLaunch, SortTailLaunch,
+};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
@@ -37,7 +39,7 @@ pub(super) enum Job {
     SelectShort(Part),
     /// Sorts what has been selected.
     Sort(Part),
-    /// Sorts the [rest](SortLaunch::rest) of the segments.
+    /// Sorts the [rest](SortLaunch::tail_launch) of the segments.
     SortRest(Part),
     Compact(compact::Job),
     MapIndices,
@@ -96,7 +98,7 @@ impl Planned {
     /// The steps of a call whose selecting kernel writes the items.
     fn add_direct_call(&self, steps: &mut Steps) {
         self.add_selection(steps, Part::Items, &self.items.choice, 0);
-        if self.items.choice.demand.around == Around::MapIndices {
+        if self.items.choice.problem.auxiliary_launches == AuxiliaryLaunches::MapIndices {
             steps.launch(Job::MapIndices, map_indices::KERNEL, map_indices::shape(&self.shape), 0..0);
         }
     }
@@ -127,10 +129,10 @@ impl Planned {
 
     /// The steps of a selection whose workspace starts at `start`.
     fn add_selection(&self, steps: &mut Steps, part: Part, choice: &Choice, start: u64) {
-        let Launch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
+        let SelectionLaunch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
         let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
         let own_start =
-            if has_workspace { start.saturating_add(choice.selecting_workspace()) } else { start };
+            if has_workspace { start.saturating_add(choice.selection_workspace_offset()) } else { start };
         let workspace = span(own_start, workspace_bytes);
 
         // The engine's counters replace those in the workspace of a divided launch, and need no fill.
@@ -138,7 +140,7 @@ impl Planned {
         if !uses_counters {
             steps.fill(span(own_start, zeroed_bytes), 0);
         }
-        if let Some(warps) = choice.warps {
+        if let Some(warps) = choice.short_row_launch {
             steps.launch(Job::SelectShort(part), warps.kernel, warps.shape, 0..0);
         }
         steps.launch(Job::Select(part), kernel, shape, workspace);
@@ -150,10 +152,10 @@ impl Planned {
 
 /// The steps of a sort whose workspace starts at `start`.
 fn add_sort(steps: &mut Steps, part: Part, sort: SortLaunch, start: u64) {
-    let SortLaunch { kernel, shape, exchange, workspace_bytes, .. } = sort;
-    steps.fill(span(start.saturating_add(exchange), workspace_bytes - exchange), 0);
+    let SortLaunch { kernel, shape, exchange_offset, workspace_bytes, .. } = sort;
+    steps.fill(span(start.saturating_add(exchange_offset), workspace_bytes - exchange_offset), 0);
     steps.launch(Job::Sort(part), kernel, shape, span(start, workspace_bytes));
-    if let Some(SortRest { shape, .. }) = sort.rest {
+    if let Some(SortTailLaunch { shape, .. }) = sort.tail_launch {
         steps.launch(Job::SortRest(part), kernel, shape, span(start, workspace_bytes));
     }
 }

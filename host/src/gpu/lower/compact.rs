@@ -15,14 +15,14 @@ use super::{
 use crate::key::{Direction, KeyType};
 use crate::requirement::{Contract, OutputOrdering};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{Axis, ScalarType, ValueKind};
-use cluster_topk_abi::policy::{CollectMemory, Workspace};
+use cluster_topk_abi::params::{AxisStrides, ScalarType, ValueKind};
+use cluster_topk_abi::policy::{CollectMemory, SortWorkspace};
 
 /// The requirement of the call that sorts places: no two are equal.
 const SORTING: Contract = Contract { ordering: OutputOrdering::Sorted, ..Contract::WEAKEST };
 
 /// Segments of more keys have their eligible ones counted by a launch of its own.
-const COUNTED_FIRST: u64 = 16 * CollectMemory::keys(256) as u64;
+const COUNTED_FIRST: u64 = 16 * CollectMemory::keys_per_tile(256) as u64;
 
 /// Items among which one block looks for the k-th.
 const ITEMS_PER_FIND_BLOCK: u64 = 4096;
@@ -39,7 +39,7 @@ const MAX_BLOCKS: u64 = 1024;
 fn collecting_blocks(shape: &DeviceShape, all_keys: u64) -> u64 {
     /// So many blocks cost little if they find nothing to do.
     const IDLE: u64 = 4096;
-    let keys = u64::from(CollectMemory::keys(CollectMemory::threads(shape.max_size)));
+    let keys = u64::from(CollectMemory::keys_per_tile(CollectMemory::block_threads(shape.max_size)));
     let segments = shape.num_segments.max(1);
     let of_a_mean = (all_keys / segments).div_ceil(keys);
     let of_longest = shape.max_size.div_ceil(keys);
@@ -57,7 +57,7 @@ struct Parts {
 impl Parts {
     /// Adds `count` elements of so many `bytes`, and returns where they start.
     const fn add(&mut self, count: u64, bytes: u64) -> u64 {
-        const BELOW_ALIGN: u64 = Workspace::ALIGN - 1;
+        const BELOW_ALIGN: u64 = SortWorkspace::ALIGN - 1;
         let start = self.end;
         let end = start.saturating_add(count.saturating_mul(bytes));
         self.end = end.saturating_add(BELOW_ALIGN) & !BELOW_ALIGN;
@@ -78,7 +78,7 @@ pub(in crate::gpu) enum KeyCopy {
     /// The eligible ones are collected. Only the device knows their number.
     Collected,
     /// All become plain rows. So the segments lie in the key buffer.
-    Transposed(Axis),
+    Transposed(AxisStrides),
 }
 
 /// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The
@@ -120,7 +120,7 @@ pub(in crate::gpu) struct WorkspaceLayout {
 impl WorkspaceLayout {
     /// The layout for a call of that shape; `None` if a plain selecting kernel writes its items.
     pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
-        let is_along_axis = shape.axis.inner > 1;
+        let is_along_axis = shape.axis.inner_size > 1;
         let collects = call.kth != KthRegions::NONE
             || !call.eligible.keeps_indices()
             || call.eligible.by_magnitude
@@ -147,7 +147,8 @@ impl WorkspaceLayout {
             !call.lengths_vary() && call.indexer.starts.is_none() && call.eligible.keeps_indices();
         let pays = shape.num_segments.saturating_mul(shape.max_size) >= LEAST_COPIED_KEYS
             && shape.output_elements > 0;
-        let axis = Axis { inner_stride: 1, inner: shape.num_segments as u32, ..Axis::NONE };
+        let axis =
+            AxisStrides { inner_stride: 1, inner_size: shape.num_segments as u32, ..AxisStrides::NONE };
         (are_interleaved && are_whole && pays).then(|| Self::with(KeyCopy::Transposed(axis), call, shape))
     }
 
@@ -332,7 +333,7 @@ impl WorkspaceLayout {
 /// Whether the key output has another pitch than the other output. A kernel writes with one pitch.
 pub(in crate::gpu) fn writes_twice(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let has_two = call.keys_out.is_some() && call.payload != PayloadRegions::None;
-    let pitch_matters = shape.num_segments > shape.axis.inner.into() || call.indexer.fills_to_pitch;
+    let pitch_matters = shape.num_segments > shape.axis.inner_size.into() || call.indexer.fills_to_pitch;
     has_two && pitch_matters && shape.keys_pitch != shape.output_pitch
 }
 

@@ -9,12 +9,12 @@ use super::{DeviceCall, DeviceShape, Integers, KthRegions, NumberSource, Payload
 use crate::key::Direction;
 use crate::plan::Obstacle;
 use cluster_topk_abi::key_order::KeyKind;
-use cluster_topk_abi::params::NumberArray;
+use cluster_topk_abi::params::ScalarArray;
 
 const WORDS: &str = "integers of 32 or 64 bits";
 
 impl DeviceCall {
-    /// What keeps it from having [`FastRows`](cluster_topk_abi::params::FastRows).
+    /// What keeps it from having [`FastPathParams`](cluster_topk_abi::params::FastPathParams).
     pub(in crate::gpu) fn obstacle_to_fast_path(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(NumberSource::Immediate(0), |offset| offset.source);
         let is_one_word = matches!(offset, NumberSource::Deferred(one) if are_words(one));
@@ -60,7 +60,7 @@ impl DeviceCall {
         let shares_exactly = shape.num_segments.saturating_mul(self.indexer.sizes.next_n as u64) <= 1 << 31;
 
         Obstacle::first([
-            (shape.axis.inner <= 1, "the axis", "the last one"),
+            (shape.axis.inner_size <= 1, "the axis", "the last one"),
             (!writes_twice(self, shape), "the pitch of the keys' output", "one pitch for all outputs"),
             (self.key_type.kind() == KeyKind::Float, "the type of the keys", "floats of 16 or 32 bits"),
             (size.is_some(), "the offsets of the rows", "evenly spaced rows, which may have lengths"),
@@ -108,7 +108,7 @@ impl DeviceCall {
 
 /// Whether they have 32 or 64 bits.
 const fn are_words(integers: Integers) -> bool {
-    NumberArray::takes(integers.scalar)
+    ScalarArray::supports(integers.scalar)
 }
 
 /// Whether the host knows the number, or each row has its own, of 32 or 64 bits.

@@ -12,7 +12,7 @@ use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{
     self as abi, Eligibility, Flags, IndexMap, KernelParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
 };
-use cluster_topk_abi::policy::Workspace;
+use cluster_topk_abi::policy::SortWorkspace;
 
 /// A call as its kernels get it.
 #[derive(Clone, Copy, Debug)]
@@ -37,20 +37,20 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
     params.keys_in = buffers.read(BufferName::Keys, call.keys, key_bytes, key_bytes)?;
     params.set_order(call.eligible.nans, call.eligible.skipped);
     if call.eligible.by_magnitude {
-        params.set_magnitudes();
+        params.set_by_magnitude();
     }
     params.keys_len = shape.readable_elements;
     params.key_element_stride = call.element_stride as u64;
     params.num_segments = shape.num_segments as u32;
     // A pitch lies between rows. Those that are interleaved count as one.
-    let is_alone = shape.num_segments <= shape.axis.inner.into();
+    let is_alone = shape.num_segments <= shape.axis.inner_size.into();
     params.output_pitch = if is_alone { shape.max_k } else { shape.output_pitch };
     params.k = scalar(&mut buffers, BufferName::Ks, &call.k)?;
     match &call.segments {
         SegmentsForm::Rows { size, .. } => {
             params.size = scalar(&mut buffers, call.indexer.sizes.buffer(), size)?;
             params.next_n = call.indexer.sizes.next_n as u32;
-            params.flags.set(Flags::ENDS, call.indexer.has_ends());
+            params.flags.set(Flags::LENGTHS_ARE_ENDS, call.indexer.has_ends());
             params.segment_stride = shape.row_pitch;
             if let Some(starts) = &call.indexer.starts {
                 params.offsets = sequence(&mut buffers, BufferName::Starts, starts, i64::MAX)?;
@@ -72,11 +72,11 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
     let k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
     if call.is_known() {
         // `DeviceShape::of` found every row within the key buffer.
-        params.flags.insert(Flags::CHECKED);
+        params.flags.insert(Flags::HOST_CHECKED);
         params.size = ScalarSource::immediate(shape.max_size as i64);
         params.k = k;
     } else if is_padded(call, shape) {
-        params.flags.insert(Flags::PADDED);
+        params.flags.insert(Flags::PADDED_ROWS);
         params.size.max = shape.max_size as i64;
         params.k = k;
     }
@@ -91,7 +91,7 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
             let bytes = if kind == ValueKind::IndexI64 { 8 } else { 4 };
             params.value_kind = kind;
             params.values_out = buffers.written(BufferName::IndicesOut, output, bytes, bytes)?;
-            options.map = index_map(&mut buffers, call, shape)?;
+            options.index_map = index_map(&mut buffers, call, shape)?;
             options.raw_indices =
                 buffers.optional(BufferName::RawIndices, call.indexer.raw_indices, bytes)?;
         }
@@ -104,12 +104,12 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
             params.values_out = buffers.written(BufferName::ValuesOut, output, 1, 1)?;
         }
     }
-    options.eligible = eligibility(&mut buffers, call, shape)?;
+    options.eligibility = eligibility(&mut buffers, call, shape)?;
     options.kth_keys = buffers.optional(BufferName::KthKeys, call.kth.keys, key_bytes)?;
     options.better_counts = buffers.optional(BufferName::BetterCounts, call.kth.better, 4)?;
     options.tie_counts = buffers.optional(BufferName::TieCounts, call.kth.ties, 4)?;
     options.item_counts = buffers.optional(BufferName::ItemCounts, call.indexer.item_counts, 4)?;
-    options.filled_len = if call.indexer.fills_to_pitch { shape.output_pitch } else { 0 };
+    options.fill_len = if call.indexer.fills_to_pitch { shape.output_pitch } else { 0 };
     if let Some(fill) = &call.fill {
         let value = u128::from_le_bytes(fill.value);
         params.flags.insert(Flags::FILL);
@@ -123,7 +123,7 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
         let name = BufferName::Workspace;
         let given = call.workspace.ok_or(Error::WorkspaceMissing { required: workspace_bytes })?;
         long_enough(name, workspace_bytes.into(), given.len)?;
-        workspace = buffers.written(name, given, 1, const { Workspace::ALIGN as usize })?;
+        workspace = buffers.written(name, given, 1, const { SortWorkspace::ALIGN as usize })?;
     }
     no_overlap(&buffers.written, &buffers.read)?;
     Ok(Lowered { params, workspace })
@@ -152,17 +152,17 @@ fn table_rows(
     shape: &DeviceShape,
 ) -> Result<abi::TableRows, Error> {
     let segments = shape.num_segments as usize;
-    let map = match map {
+    let row_map = match map {
         Some(map) => sequence(buffers, name, map, i64::MAX)?,
         None => ScalarSource::immediate(0),
     };
-    Ok(abi::TableRows { map, pitch: rows.pitch() as u64, count: rows.count(elements, segments) as u64 })
+    Ok(abi::TableRows { row_map, pitch: rows.pitch() as u64, count: rows.count(elements, segments) as u64 })
 }
 
 /// Which keys of the call may be selected.
 fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> Result<Eligibility, Error> {
-    let EligibleKeys { mask, first, last, .. } = call.eligible;
-    let ends = Eligibility { first, last, ..Eligibility::ALL };
+    let EligibleKeys { mask, first: forced_first, last: forced_last, .. } = call.eligible;
+    let ends = Eligibility { forced_first, forced_last, ..Eligibility::ALL };
     let Some((words, rows)) = mask else { return Ok(ends) };
     // No segment is so long that it needs more.
     let count = shape.mask_words.min(1 << 26) as u32;
@@ -172,7 +172,7 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
     let count = if rows.count == 0 { 0 } else { count };
     // An empty mask may lie at 0, which stands for none. It is not read.
     let mask = integers(buffers, BufferName::Mask, &words)?.max(4);
-    Ok(Eligibility { mask, words: count, rows, ..ends })
+    Ok(Eligibility { mask, words_per_row: count, rows, ..ends })
 }
 
 /// What becomes of the call's indices.
@@ -184,7 +184,7 @@ fn index_map(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> R
         Some(offset) => scalar(buffers, BufferName::IndexOffsets, offset)?,
         None => ScalarSource::immediate(0),
     };
-    offset.scalar = wrapping(offset.scalar);
+    offset.element_type = wrapping(offset.element_type);
     let pages = match &call.page_table {
         Some(PageTable { entries, page_size, rows }) => abi::PageTable {
             address: integers(buffers, BufferName::PageTable, entries)?,
@@ -197,7 +197,7 @@ fn index_map(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> R
                 shape,
             )?,
             page_size: *page_size as u32,
-            scalar: wrapping(entries.scalar),
+            entry_type: wrapping(entries.scalar),
             ..abi::PageTable::NONE
         },
         None => abi::PageTable::NONE,

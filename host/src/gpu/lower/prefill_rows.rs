@@ -4,7 +4,7 @@ use super::{DeviceCall, DeviceShape};
 use crate::plan::Obstacle;
 
 impl DeviceCall {
-    /// What keeps it from having [`PrefillRows`](cluster_topk_abi::params::PrefillRows), or which of its
+    /// What keeps it from having [`PrefillRowParams`](cluster_topk_abi::params::PrefillRowParams), or which of its
     /// options or outputs the kernel lacks.
     pub(in crate::gpu) fn obstacle_to_prefill(&self, shape: &DeviceShape) -> Option<Obstacle> {
         self.obstacle_to_both_kernels(shape, 0).or(Obstacle::first([

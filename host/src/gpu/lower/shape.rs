@@ -9,7 +9,7 @@ use crate::validate::{
     long_enough, mask_words, output_along, pages_per_segment, row_elements, segment_count, shared_sizes,
     usable_bounds, whole_rows,
 };
-use cluster_topk_abi::params::{Axis, ValueKind};
+use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
 /// The checked shape of a call. What lies in device memory counts as its upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) struct DeviceShape {
     /// Elements between neighbouring rows of keys.
     pub keys_pitch: u64,
     /// How segments and output rows lie, if along an axis.
-    pub(crate) axis: Axis,
+    pub(crate) axis: AxisStrides,
     /// Words of the mask for each segment, or for all that share them; 0 without one.
     pub(in crate::gpu) mask_words: u64,
     /// Elements that the longest output must hold; 0 where nothing is written.
@@ -110,7 +110,7 @@ struct Extent {
     num_segments: u64,
     max_size: u64,
     row_pitch: u64,
-    axis: Axis,
+    axis: AxisStrides,
     /// The elements that the segments are known to reach: none if sizes or offsets lie in device memory.
     reached: u128,
 }
@@ -157,14 +157,20 @@ impl Extent {
             reached = row_elements(num_segments, row_pitch, bound, call.element_stride);
             long_enough(BufferName::Keys, reached, call.keys.len)?;
         }
-        Ok(Self { num_segments, max_size: size.source.at_most(bound), row_pitch, axis: Axis::NONE, reached })
+        Ok(Self {
+            num_segments,
+            max_size: size.source.at_most(bound),
+            row_pitch,
+            axis: AxisStrides::NONE,
+            reached,
+        })
     }
 
     /// Segments whose ends lie in device memory. None is longer than the key buffer.
     fn of_delimited(call: &DeviceCall, num_segments: u64, max_length: Option<i128>) -> Result<Self, Error> {
         let all_keys = call.keys.len.div_ceil(call.element_stride) as u64;
         let max_size = declared_length(max_length)?.min(all_keys);
-        Ok(Self { num_segments, max_size, row_pitch: 0, axis: Axis::NONE, reached: 0 })
+        Ok(Self { num_segments, max_size, row_pitch: 0, axis: AxisStrides::NONE, reached: 0 })
     }
 }
 

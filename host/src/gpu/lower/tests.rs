@@ -8,7 +8,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
-use cluster_topk_abi::plan::{BlockSize, CallFlags, Demand, Family, Planner};
+use cluster_topk_abi::plan::{CallFlags, Family, Planner, Problem, ServingBlockSize};
 use std::assert_matches;
 
 /// Addresses far apart, aligned to 256 bytes.
@@ -70,7 +70,7 @@ fn addresses_and_strides_reach_the_kernel() {
     assert_eq!((params.keys_len, params.segment_stride, params.output_pitch), (15, 5, 2));
     assert_eq!((params.num_segments, params.key_element_stride), (3, 1));
     assert_eq!((params.size, params.k), (ScalarSource::immediate(5), ScalarSource::immediate(2)));
-    assert!(params.flags.contains(Flags::CHECKED | Flags::WRITE_KEYS));
+    assert!(params.flags.contains(Flags::HOST_CHECKED | Flags::WRITE_KEYS));
     assert_eq!((params.value_kind, params.segment_form), (ValueKind::IndexU32, SegmentForm::Strided));
 }
 
@@ -131,11 +131,11 @@ fn numbers_in_device_memory_are_described() {
     let call = DeviceCall { segments, k: each(6, 3, 2), ..CALL };
     let params = lowered(&call).unwrap();
     for (found, address, hi) in [(params.size, 5 << 20, 5), (params.k, 6 << 20, 2)] {
-        assert_eq!((found.form, found.scalar), (ScalarForm::DeferredSequence, ScalarType::U16));
+        assert_eq!((found.form, found.element_type), (ScalarForm::DeferredSequence, ScalarType::U16));
         assert_eq!((found.address, found.len, found.max), (address, 3, hi));
     }
     // The kernel has to cut them to the buffers.
-    assert!(!params.flags.contains(Flags::CHECKED));
+    assert!(!params.flags.contains(Flags::HOST_CHECKED));
     too_short(&DeviceCall { k: each(6, 2, 2), ..call }, BufferName::Ks, 3);
     let segments = SegmentsForm::Rows { count: 3, size: each(5, 2, 5), pitch: None };
     too_short(&DeviceCall { segments, ..call }, BufferName::Sizes, 3);
@@ -150,7 +150,7 @@ fn offsets_are_one_more_than_segments() {
     let params = lowered(&call(None)).unwrap();
     assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Offsets));
     assert_eq!(
-        (params.offsets.address, params.offsets.len, params.offsets.scalar),
+        (params.offsets.address, params.offsets.len, params.offsets.element_type),
         (5 << 20, 4, ScalarType::I64)
     );
     // Nobody has said how long a segment is, but the buffer.
@@ -171,9 +171,9 @@ fn begins_and_ends_are_one_per_segment() {
         [(params.offsets, 5 << 20, ScalarType::I64), (params.size, 6 << 20, ScalarType::U16)]
     {
         assert_eq!((found.form, found.address), (ScalarForm::DeferredSequence, address));
-        assert_eq!((found.len, found.scalar), (3, scalar));
+        assert_eq!((found.len, found.element_type), (3, scalar));
     }
-    assert!(!params.flags.contains(Flags::CHECKED));
+    assert!(!params.flags.contains(Flags::HOST_CHECKED));
     // The bound of the ends is that of the lengths.
     assert_eq!(params.size.max, 15);
     assert_eq!(lowered(&call(4, Some(7))).unwrap().size.max, 7);
@@ -188,8 +188,8 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     let mapped = |call: &DeviceCall| {
         lower(call, &DeviceShape::of(call)?, 0).map(|Lowered { params, .. }| {
             // They are no numbers of which segments or rows are made.
-            assert!(params.flags.contains(Flags::CHECKED) && params.value_kind == ValueKind::IndexU32);
-            Some(params.options.map).filter(|map| *map != IndexMap::NONE)
+            assert!(params.flags.contains(Flags::HOST_CHECKED) && params.value_kind == ValueKind::IndexU32);
+            Some(params.options.index_map).filter(|map| *map != IndexMap::NONE)
         })
     };
     assert_eq!(mapped(&CALL), Ok(None));
@@ -200,13 +200,13 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     let each = |len| Integers { region: region(6, len), scalar: ScalarType::U64 };
     let of_each = |len| DeviceCall { index_offset: offset(NumberSource::Sequence(each(len))), ..CALL };
     let found = mapped(&of_each(3)).unwrap().unwrap().offset;
-    assert_eq!((found.address, found.len, found.scalar), (6 << 20, 3, ScalarType::I64));
+    assert_eq!((found.address, found.len, found.element_type), (6 << 20, 3, ScalarType::I64));
     too_short(&of_each(2), BufferName::IndexOffsets, 3);
 
     let table = |len, page_size| Some(PageTable { entries: each(len), rows: three_rows(len), page_size });
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
     let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
-    let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, scalar: ScalarType::I64, ..pages };
+    let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, entry_type: ScalarType::I64, ..pages };
     assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
     // Five keys a segment take three pages of two, if nothing is added to their indices.
     assert_matches!(mapped(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. }));
@@ -287,7 +287,7 @@ fn a_call_is_checked_only_if_all_is_known() {
         (DeviceCall { k: each(6, 3, 2), ..CALL }, false),
         (DeviceCall { segments: sizes, ..CALL }, false),
     ] {
-        assert_eq!(lowered(&call).unwrap().flags.contains(Flags::CHECKED), checked);
+        assert_eq!(lowered(&call).unwrap().flags.contains(Flags::HOST_CHECKED), checked);
     }
 }
 
@@ -335,7 +335,7 @@ fn what_may_be_selected_reaches_the_kernel() {
         segments: SegmentsForm::Rows { count: 3, size, pitch: None },
         ..CALL
     };
-    for (mask, address, words, pitch) in [
+    for (mask, address, words_per_row, pitch) in [
         (None, 0, 0, 0),
         (Some((words(3), TableRows::Shared)), 4 << 20, 3, 0),
         (Some((words(9), three_rows(9))), 4 << 20, 3, 3),
@@ -344,9 +344,15 @@ fn what_may_be_selected_reaches_the_kernel() {
         let call = DeviceCall { eligible, ..call };
         let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
         let rows = abi::TableRows { pitch, count: pitch.max(1), ..abi::TableRows::SHARED };
-        let expected =
-            abi::Eligibility { mask: address, words, rows, first: 1, last: 2, ..abi::Eligibility::ALL };
-        assert_eq!(lowered.params.options.eligible, expected);
+        let expected = abi::Eligibility {
+            mask: address,
+            words_per_row,
+            rows,
+            forced_first: 1,
+            forced_last: 2,
+            ..abi::Eligibility::ALL
+        };
+        assert_eq!(lowered.params.options.eligibility, expected);
     }
 }
 
@@ -429,10 +435,14 @@ fn each_change_meets_its_obstacle_or_none() {
 fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
         let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::of(&call).unwrap()).is_none();
-        let flags = if has_fast_rows { CallFlags::FAST_ROWS } else { CallFlags::empty() };
-        let demand = Demand::of(KeyWidth::W32, [3, 64, 2], flags);
-        let plan = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap().serving.unwrap();
-        assert_eq!(abi::FastRows::of(&lowered(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
+        let flags = if has_fast_rows { CallFlags::SUPPORTS_FAST_PATH } else { CallFlags::empty() };
+        let demand = Problem::new(KeyWidth::W32, [3, 64, 2], flags);
+        let plan = Family::Serving(ServingBlockSize::T256)
+            .launch_if_forced(&Planner::H200, &demand)
+            .unwrap()
+            .serving_plan
+            .unwrap();
+        assert_eq!(abi::FastPathParams::new(&lowered(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The calls that share an entry of a table.
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
-use cluster_topk_abi::plan::{Around, Demand, Loads};
+use cluster_topk_abi::plan::{AuxiliaryLaunches, LoadMethod, Problem};
 use core::fmt;
 use core::ops::RangeInclusive;
 
@@ -32,17 +32,17 @@ pub(super) struct Size {
 }
 
 impl Size {
-    pub(super) fn of(demand: &Demand) -> Self {
+    pub(super) fn of(demand: &Problem) -> Self {
         Self {
             rows: demand.num_segments,
             length: demand.mean_length.unwrap_or(demand.max_segment_size),
-            k: if has_at_most_k_keys(demand) { demand.max_k } else { demand.items().into() },
+            k: if has_at_most_k_keys(demand) { demand.max_k } else { demand.max_items().into() },
         }
     }
 }
 
 impl Class {
-    pub(super) fn of(demand: &Demand) -> Self {
+    pub(super) fn of(demand: &Problem) -> Self {
         let size = Size::of(demand);
         let k = between_powers_of_two(size.k);
         Self {
@@ -62,7 +62,7 @@ impl Class {
     }
 
     /// It allocates nothing, since calls ask it.
-    pub(super) fn contains(&self, demand: &Demand) -> bool {
+    pub(super) fn contains(&self, demand: &Problem) -> bool {
         let size = Size::of(demand);
         self.rows.contains(&size.rows)
             && self.length.contains(&size.length)
@@ -76,7 +76,7 @@ impl Class {
 
     /// The ends of a call's class, except the call's own size: the fewest and the most rows, each with the
     /// least and the greatest length. The smallest call also has the least `k`, and the largest the greatest.
-    pub(super) fn other_ends(demand: &Demand) -> Vec<Size> {
+    pub(super) fn other_ends(demand: &Problem) -> Vec<Size> {
         let own = Size::of(demand);
         let Self { rows, length, k, .. } = Self::of(demand);
         let corners = [
@@ -110,30 +110,30 @@ fn between_powers_of_two(number: u64) -> RangeInclusive<u64> {
 
 /// Such rows give all their keys. A server has them with every bound from 1 to `k`, while its sequences are
 /// young, and a class for each power of two would more than double those that it needs.
-const fn has_at_most_k_keys(demand: &Demand) -> bool {
-    demand.lengths_vary
+const fn has_at_most_k_keys(demand: &Problem) -> bool {
+    demand.has_device_lengths
         && demand.mean_length.is_none()
         && demand.max_segment_size > 0
         && demand.max_segment_size <= demand.max_k
         && demand.max_k <= LARGEST_K_OF_SHORT_ROWS
 }
 
-const fn order(demand: &Demand) -> &'static str {
-    if demand.sorts {
+const fn order(demand: &Problem) -> &'static str {
+    if demand.is_sorted {
         "sorted"
-    } else if demand.by_index {
+    } else if demand.is_sorted_by_index {
         "by_index"
     } else {
         "unsorted"
     }
 }
 
-const fn lengths(demand: &Demand) -> &'static str {
+const fn lengths(demand: &Problem) -> &'static str {
     if demand.mean_length.is_some() {
         "ragged"
     } else if has_at_most_k_keys(demand) {
         "at_most_k"
-    } else if demand.lengths_vary {
+    } else if demand.has_device_lengths {
         "on_device"
     } else {
         "known"
@@ -144,20 +144,20 @@ const fn lengths(demand: &Demand) -> &'static str {
 pub(super) const FAST_PATH: &str = "usual";
 
 /// The fast path takes only floats with one `k` and no mask, among other things.
-const fn path(demand: &Demand) -> &'static str {
-    if demand.has_fast_rows { FAST_PATH } else { "general" }
+const fn path(demand: &Problem) -> &'static str {
+    if demand.supports_fast_path { FAST_PATH } else { "general" }
 }
 
 /// What makes a difference to the launches.
-fn options(demand: &Demand) -> impl Iterator<Item = &'static str> {
-    let has_others = matches!(demand.around, Around::Compaction { .. });
+fn options(demand: &Problem) -> impl Iterator<Item = &'static str> {
+    let has_others = matches!(demand.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
     [
-        ("mapped_indices", demand.around == Around::MapIndices),
+        ("mapped_indices", demand.auxiliary_launches == AuxiliaryLaunches::MapIndices),
         ("in_kernel", has_others && demand.has_options),
         ("in_further_launches", has_others && !demand.has_options),
         ("absent_keys", demand.has_absent_keys),
-        ("by_magnitude", demand.by_magnitude),
-        ("strided", demand.loads == Loads::Plain),
+        ("by_magnitude", demand.is_by_magnitude),
+        ("strided", demand.load_method == LoadMethod::Strided),
     ]
     .into_iter()
     .filter_map(|(name, has)| has.then_some(name))
@@ -188,18 +188,22 @@ mod tests {
     use cluster_topk_abi::key_order::KeyWidth;
     use cluster_topk_abi::plan::CallFlags;
 
-    fn indexer(rows: u64, bound: u64, k: u64) -> Demand {
-        Demand::of(KeyWidth::W32, [rows, bound, k], CallFlags::LENGTHS | CallFlags::FAST_ROWS)
+    fn indexer(rows: u64, bound: u64, k: u64) -> Problem {
+        Problem::new(
+            KeyWidth::W32,
+            [rows, bound, k],
+            CallFlags::LENGTHS_ON_DEVICE | CallFlags::SUPPORTS_FAST_PATH,
+        )
     }
 
-    fn ends(demand: &Demand) -> Vec<[u64; 3]> {
+    fn ends(demand: &Problem) -> Vec<[u64; 3]> {
         Class::other_ends(demand).iter().map(|end| [end.rows, end.length, end.k]).collect()
     }
 
     #[test]
     fn calls_on_different_paths_share_no_class() {
         let fast = indexer(64, 131_072, 2048);
-        let general = Demand::of(KeyWidth::W32, [64, 131_072, 2048], CallFlags::LENGTHS);
+        let general = Problem::new(KeyWidth::W32, [64, 131_072, 2048], CallFlags::LENGTHS_ON_DEVICE);
         assert!(Class::of(&fast).contains(&fast) && Class::of(&general).contains(&general));
         assert!(!Class::of(&fast).contains(&general) && !Class::of(&general).contains(&fast));
     }
@@ -219,6 +223,6 @@ mod tests {
             [[33, 131_073, 1025], [33, 262_144, 2048], [64, 131_073, 2048]]
         );
         assert_eq!(ends(&indexer(1, 30, 50)), [[1, 1, 33], [1, 50, 50], [1, 1, 50], [1, 64, 64]]);
-        assert!(ends(&Demand::rows(KeyWidth::W32, 2, 2, 1)).is_empty());
+        assert!(ends(&Problem::for_plain_rows(KeyWidth::W32, 2, 2, 1)).is_empty());
     }
 }

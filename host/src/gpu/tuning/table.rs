@@ -85,11 +85,11 @@ mod tests {
     use super::*;
     use crate::gpu::tuning::{Outcome, Trial};
     use cluster_topk_abi::key_order::KeyWidth;
-    use cluster_topk_abi::plan::Demand;
+    use cluster_topk_abi::plan::Problem;
 
     /// The planner's choice takes 10 µs, and its one rival has this outcome.
     fn report(of_rival: Outcome) -> Report {
-        let class = Class::of(&Demand::rows(KeyWidth::W32, 8, 4096, 64));
+        let class = Class::of(&Problem::for_plain_rows(KeyWidth::W32, 8, 4096, 64));
         let scope = Scope { gpu: "H200".into(), multiprocessors: 132, modules: "0".into(), class };
         let untried = if of_rival == Outcome::NotReached { vec!["rival".into()] } else { Vec::new() };
         let trial =

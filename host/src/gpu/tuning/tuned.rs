@@ -3,7 +3,7 @@
 use super::table::Entry;
 use super::{Class, Table};
 use crate::gpu::driver::embedded::MODULES_HASH;
-use cluster_topk_abi::plan::{Demand, Family, Planner, Variant};
+use cluster_topk_abi::plan::{Family, Planner, Problem, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -71,7 +71,7 @@ impl Tuned {
     /// None if the call's class has no entry, or the caller forces a launch.
     pub(in crate::gpu) fn advice(
         &self,
-        demand: &Demand,
+        demand: &Problem,
         planner: &Planner,
         backend: BackendOverride,
     ) -> Option<Advice> {
@@ -79,8 +79,8 @@ impl Tuned {
     }
 
     /// The first entry of the call's class that counts, or else the first that does not.
-    fn find(&self, demand: &Demand, planner: &Planner, backend: BackendOverride) -> Option<&ResolvedEntry> {
-        if backend != BackendOverride::Automatic || planner.forced.is_some() {
+    fn find(&self, demand: &Problem, planner: &Planner, backend: BackendOverride) -> Option<&ResolvedEntry> {
+        if backend != BackendOverride::Automatic || planner.forced_family.is_some() {
             return None;
         }
         let of_class = self.entries.iter().filter(|entry| entry.class.contains(demand));
@@ -94,7 +94,7 @@ impl ResolvedEntry {
             _ if entry.scope.gpu != gpu => OTHER_GPU,
             _ if entry.scope.modules != MODULES_HASH => OTHER_BUILD,
             None => Advice::LeftToPlanner,
-            Some(name) => Variant::named(name).map_or(OTHER_BUILD, Advice::Take),
+            Some(name) => Variant::from_name(name).map_or(OTHER_BUILD, Advice::Take),
         };
         Self {
             class: entry.scope.class.clone(),
@@ -106,10 +106,10 @@ impl ResolvedEntry {
 
     fn advice_for(&self, planner: &Planner) -> Advice {
         match self.advice {
-            _ if self.multiprocessors != u64::from(planner.limits.multiprocessors) => OTHER_GPU,
+            _ if self.multiprocessors != u64::from(planner.limits.sm_count) => OTHER_GPU,
             // Its time says nothing about a launch with fewer blocks.
             Advice::Take(Variant { family: Family::SampledCooperative, .. })
-                if planner.limits.max_cooperative_blocks.is_some() =>
+                if planner.limits.max_grid_kernel_blocks.is_some() =>
             {
                 Advice::PassedOver("its launch is subject to the limit on cooperative kernels")
             }
@@ -148,7 +148,7 @@ impl Status {
     /// `applied` is what has become of the table's advice when the call was planned.
     pub(super) fn of(
         table: Option<&Tuned>,
-        demand: &Demand,
+        demand: &Problem,
         planner: &Planner,
         backend: BackendOverride,
         applied: Option<Advice>,

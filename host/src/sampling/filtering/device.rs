@@ -11,7 +11,7 @@ use crate::logit::Logit;
 use crate::plan::Plan;
 use crate::sampling::device::{masked, plan_of_search, vocabulary};
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{FilterParams, ScalarSource, TableRows, Vocabulary};
+use cluster_topk_abi::params::{FilterParams, LogitRows, ScalarSource, TableRows};
 
 job!(['o, K: Logit, R, A, D, B] Filtering<'_, 'o, K, DeviceMemory>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>, prepare, capture);
 
@@ -74,35 +74,35 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         let mut launch = gpu.beside(search.kernel, lifetimes)?;
         search.load(gpu)?;
         let out = launch.write(BufferName::Filtered, &mut self.out, written)?.address;
-        let of_output = Vocabulary {
-            logits: out,
-            elements: written as u64,
+        let of_output = LogitRows {
+            address: out,
+            buffer_len: written as u64,
             pitch: pitch as u64,
             stride: 1,
-            starts: ScalarSource::immediate(0),
+            row_starts: ScalarSource::immediate(0),
             mask: 0,
             mask_rows: TableRows::SHARED,
-            length: length as u64,
+            row_length: length as u64,
         };
         let given = match &apart {
             Some(logits) => vocabulary(logits, [rows, length], &mut launch)?,
             None => of_output,
         };
         let eligible = launch.mask(&self.mask, [rows, length])?;
-        let (k, floats) = self.rule.lower(&mut launch, rows)?;
+        let (k, float_parameters) = self.rule.lower(&mut launch, rows)?;
         let mut impossible = [0; 4];
         impossible[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&K::IMPOSSIBLE));
         let params = FilterParams {
-            vocabulary: masked(given, eligible),
+            logit_rows: masked(given, eligible),
             out,
             out_pitch: pitch as u64,
             k,
-            floats,
+            float_parameters,
             max_k: max_k as u32,
             keeps_ties: self.keeps_ties.into(),
             is_bf16: (K::TYPE == KeyType::BF16).into(),
-            impossible: u32::from_le_bytes(impossible),
-            is_top_p_of_vocabulary: self.rule.needs_vocabulary().into(),
+            neg_infinity_bits: u32::from_le_bytes(impossible),
+            is_top_p_over_vocabulary: self.rule.needs_vocabulary().into(),
         };
         launch.begin(&Scratch::NONE)?;
         // SAFETY: `checked` has found all buffers long enough, and each

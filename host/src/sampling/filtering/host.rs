@@ -13,8 +13,8 @@ use crate::sampling::Candidates;
 use crate::sampling::best::Best;
 use crate::sampling::rule::RowRule;
 use crate::segments::Segments;
-use cluster_topk_abi::logits::{descending, is_possible};
-use cluster_topk_abi::sampling::{DrawRule, FilterRule, Mass};
+use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
+use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 use std::sync::OnceLock;
 
 /// The rule of a row, and the place of its last survivor.
@@ -117,8 +117,8 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let best = Best::new(&rules, length, false)?.selected(engine, all, length)?;
         let needs_vocabulary = self.rule.needs_vocabulary();
         let begun = |(row, &RowRule { draw, k }): (usize, &RowRule)| {
-            let draw = DrawRule { best: best.logit(row), ..draw };
-            (FilterRule::of(draw, k.into(), max_k as u32, self.keeps_ties), FilterRule::NO_TOKEN)
+            let draw = SamplingRule { best_logit: best.logit(row), ..draw };
+            (FilterRule::new(draw, k.into(), max_k as u32, self.keeps_ties), FilterRule::REJECT_ALL_CUTOFF)
         };
         let (mut ends, cpu, refused) =
             (collected(rules.iter().enumerate().map(begun))?, engine.cpu(), OnceLock::new());
@@ -126,14 +126,15 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
             let mut kept = None;
             let mut search = |row: usize, rule: FilterRule| {
                 let whole = all.row(row, length);
-                let vocabulary = (needs_vocabulary && rule.draw.top_p < 1.0).then(|| whole.units(rule.draw));
+                let vocabulary =
+                    (needs_vocabulary && rule.sampling.top_p < 1.0).then(|| whole.units(rule.sampling));
                 match best.sorted(row, rule.k) {
                     Some(candidates) => Ok(among_sorted((rule, vocabulary), candidates, whole)),
                     None => Search::kept_in(&mut kept, length)?.last_place(whole, rule, vocabulary),
                 }
             };
             for (row, (rule, last)) in (first..).zip(ends) {
-                match rule.evident(length as u32).map_or_else(|| search(row, *rule), Ok) {
+                match rule.trivial_cutoff(length as u32).map_or_else(|| search(row, *rule), Ok) {
                     Ok(place) => *last = place,
                     Err(error) => return drop(refused.set(error)),
                 }
@@ -146,27 +147,27 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
 /// The last place of a row whose `k` best logits and tokens are known. The best is possible. Top-p is a
 /// share of the units of the `vocabulary`, if they are given.
 fn among_sorted<K: Logit>(
-    (rule, vocabulary): (FilterRule, Option<Mass>),
+    (rule, vocabulary): (FilterRule, Option<WideSum>),
     Sorted { logits, tokens }: Sorted<'_, K>,
     row: Vocabulary<'_, K>,
 ) -> u64 {
-    let possible = logits.partition_point(|&logit| is_possible(logit.into()));
+    let possible = logits.partition_point(|&logit| is_above_neg_infinity(logit.into()));
     let candidates = logits[..possible].iter().zip(tokens);
-    let candidates = candidates.map(|(&logit, &token)| DrawRule::place(logit.into(), token as u32));
-    let kth = candidates.clone().next_back().unwrap_or(FilterRule::NO_TOKEN);
-    let last_candidate = if rule.keeps_ties { FilterRule::behind_ties(kth) } else { kth };
-    if rule.draw.top_p >= 1.0 {
+    let candidates = candidates.map(|(&logit, &token)| SamplingRule::sort_key(logit.into(), token as u32));
+    let kth = candidates.clone().next_back().unwrap_or(FilterRule::REJECT_ALL_CUTOFF);
+    let last_candidate = if rule.keeps_ties { FilterRule::cutoff_including_ties(kth) } else { kth };
+    if rule.sampling.top_p >= 1.0 {
         return last_candidate;
     }
     let behind = kth as u32 as usize + 1..if rule.keeps_ties { row.length } else { 0 };
-    let ties = behind.filter(|&token| u64::from(descending(row.logit(token))) == kth >> 32);
-    let units = |place: u64| Mass::of(rule.units_at(place));
+    let ties = behind.filter(|&token| u64::from(to_descending_key(row.logit(token))) == kth >> 32);
+    let units = |place: u64| WideSum::from_u64(rule.fixed_weight_at(place));
     let total = vocabulary.unwrap_or_else(|| {
-        candidates.clone().map(units).fold(units(kth).times(ties.clone().count() as u32), Mass::and)
+        candidates.clone().map(units).fold(units(kth).times(ties.clone().count() as u32), WideSum::plus)
     });
-    let (limit, mut through) = (rule.draw.nucleus(total), Mass::default());
+    let (limit, mut through) = (rule.sampling.top_p_limit(total), WideSum::default());
     let completes = |place: &u64| {
-        through = through.and(units(*place));
+        through = through.plus(units(*place));
         through.exceeds(limit)
     };
     let of_tie = |token: usize| kth >> 32 << 32 | token as u64;

@@ -13,7 +13,7 @@ use crate::requirement::Contract;
 use crate::sampling::SPEC;
 use crate::sampling::device::{masked, vocabulary};
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{HandedOver, LogSoftmaxParams};
+use cluster_topk_abi::params::{LogSoftmaxParams, PassedLogit};
 
 /// The launch that adds up `[rows, length]` logits and writes log-probabilities.
 pub(in crate::sampling) fn summation<K: Logit>(gpu: &Gpu, dimensions: [usize; 2]) -> Search {
@@ -64,7 +64,7 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         let selection = scratch.serve(gpu, self.candidates.tokens(self.k, indices.view_mut()), &SPEC)?;
         let unmasked = vocabulary(&whole_rows, dimensions, &mut launch)?;
         let params = LogSoftmaxParams {
-            vocabulary: masked(unmasked, launch.mask(&self.candidates.mask, dimensions)?),
+            logit_rows: masked(unmasked, launch.mask(&self.candidates.mask, dimensions)?),
             ids: 0,
             id_pitch: 0,
             temperature: self.temperature.lower_float(&mut launch, BufferName::Temperatures, rows)?,
@@ -77,9 +77,9 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
                 None => 0,
             },
             k: self.k as u32,
-            token_words: size_of::<I>() as u32 / 4,
+            words_per_token: size_of::<I>() as u32 / 4,
             first_id: 0,
-            handed_over: HandedOver::Nothing,
+            passed_logit: PassedLogit::None,
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             reserved: 0,
         };

@@ -12,7 +12,7 @@ use crate::payload::Index;
 use crate::plan::Plan;
 use crate::sampling::SPEC;
 use crate::validate::filters::TEMPERATURES;
-use cluster_topk_abi::logits::is_possible;
+use cluster_topk_abi::logits::is_above_neg_infinity;
 
 job!(
     ['o, K: Logit, I: Index, E: Engine<HostMemory>, R, A, D, B]
@@ -73,7 +73,7 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
                     let row = candidates.row(number, length);
                     for (logit, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
                         *logit = row.possible_logit(token.widen() as usize);
-                        if !is_possible(*logit) {
+                        if !is_above_neg_infinity(*logit) {
                             bytemuck::bytes_of_mut(token).fill(u8::MAX);
                         }
                     }

@@ -9,7 +9,7 @@ use super::OutputRows;
 use crate::args::{IntView, Lowered};
 use crate::call::Form;
 use crate::memory::{HostMemory, Memory};
-use cluster_topk_abi::params::Axis;
+use cluster_topk_abi::params::AxisStrides;
 use grid::Grid;
 
 /// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
@@ -25,7 +25,7 @@ pub(crate) struct HostShape<'a> {
     /// The rows of keys, which may have a pitch of their own.
     pub(crate) keys_output: OutputRows,
     /// How segments and output rows lie, if along an axis.
-    pub(crate) axis: Axis,
+    pub(crate) axis: AxisStrides,
     layout: Layout<'a>,
     k: Values<'a>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct HostSegment {
 
 #[derive(Clone, Copy)]
 enum Layout<'a> {
-    Axis { axis: Axis, length: usize },
+    Axis { axis: AxisStrides, length: usize },
     Rows { pitch: usize, size: Values<'a> },
     Grid { grid: Grid<'a>, length: usize },
     StartedRows { pitch: usize, size: Values<'a>, starts: IntView<'a, HostMemory>, stride: usize },
@@ -179,9 +179,9 @@ impl HostShape<'_> {
                 (count <= in_run).then_some(start)
             }
             Layout::Axis { axis, .. } if self.is_uniform() => {
-                let place = first % axis.inner as usize;
-                if place == 0 || place + count <= axis.inner as usize {
-                    Some(axis.first(first as u64) as usize)
+                let place = first % axis.inner_size as usize;
+                if place == 0 || place + count <= axis.inner_size as usize {
+                    Some(axis.first_key_offset(first as u64) as usize)
                 } else {
                     None
                 }
@@ -236,7 +236,7 @@ impl HostShape<'_> {
         let k = self.k.get(i);
         match self.layout {
             Layout::Axis { axis, length } => {
-                HostSegment { start: axis.first(i as u64) as usize, len: length, k }
+                HostSegment { start: axis.first_key_offset(i as u64) as usize, len: length, k }
             }
             Layout::Rows { pitch, size } => {
                 // An empty row may lie anywhere, even where the product overflows.

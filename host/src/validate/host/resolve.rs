@@ -12,7 +12,7 @@ use crate::validate::{
     mask_words, output_along, pages_per_segment, row_elements, segment_count, shared_sizes, usable_bounds,
     whole_rows,
 };
-use cluster_topk_abi::params::Axis;
+use cluster_topk_abi::params::AxisStrides;
 
 /// Checks one argument's values with `check` and says where they are.
 fn resolve<'a>(
@@ -74,7 +74,7 @@ impl<'a> HostShape<'a> {
         let strided_keys = keys.div_ceil(stride) as u64;
 
         let max_k = usable_bounds(ArgumentName::K, k.lo, k.hi)?;
-        let (mut axis, mut longest) = (Axis::NONE, None);
+        let (mut axis, mut longest) = (AxisStrides::NONE, None);
         let (num_segments, bound, layout) = match form {
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 let lines;

@@ -2,16 +2,15 @@
 
 use super::{AMPERE, PLAIN, built, call, choice, competes, ragged};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::Start;
-use cluster_topk_abi::plan::{Around, CallFlags, Choice, Demand, DeviceLimits, Planner};
+use cluster_topk_abi::params::StartMode;
+use cluster_topk_abi::plan::{AuxiliaryLaunches, CallFlags, Choice, DeviceLimits, Planner, Problem};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
 fn calls() -> impl Iterator<Item = (Planner, KeyWidth, [u64; 3], CallFlags)> {
     const SORTED: CallFlags = CallFlags::SORTED;
-    let small =
-        DeviceLimits { smem_per_block_optin_bytes: 99 << 10, multiprocessors: 84, ..DeviceLimits::H200 };
+    let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, sm_count: 84, ..DeviceLimits::H200 };
     let mut all = Vec::new();
     for planner in [
         Planner::H200,
@@ -34,7 +33,7 @@ fn calls() -> impl Iterator<Item = (Planner, KeyWidth, [u64; 3], CallFlags)> {
 }
 
 /// The grid competes for these, and may leave the options to other launches.
-fn has_very_long_rows(demand: &Demand) -> bool {
+fn has_very_long_rows(demand: &Problem) -> bool {
     demand.mean_length.map_or(demand.max_segment_size, |mean| 4 * mean) >= 1 << 21
 }
 
@@ -46,15 +45,18 @@ fn steps(Choice { launch, sort, .. }: &Choice) -> usize {
 fn the_selecting_kernel_serves_options() {
     for (planner, width, shape, order) in calls() {
         let options = [CallFlags::MAPS_INDICES, CallFlags::MASK];
-        let demands = options.into_iter().flat_map(|option| [option, option | CallFlags::LENGTHS]);
+        let demands = options.into_iter().flat_map(|option| [option, option | CallFlags::LENGTHS_ON_DEVICE]);
         let demands = demands.map(|flags| call(width, shape, order | flags));
         for demand in demands.filter(|demand| !has_very_long_rows(demand)) {
             for workspace in [u64::MAX, 0] {
                 let with = planner.choose(&demand, BackendOverride::Automatic, workspace).unwrap();
                 // A workspace is taken only where it is faster, and a launch that needs none is one.
-                let most = if with.workspace_bytes() == 0 { 1 } else { 2 };
-                assert!(with.demand.has_options && steps(&with) <= most, "{with:?}");
-                assert!(with.workspace_bytes() <= workspace && with.sort.is_none(), "{with:?}");
+                let most = if with.select_and_sort_workspace_bytes() == 0 { 1 } else { 2 };
+                assert!(with.problem.has_options && steps(&with) <= most, "{with:?}");
+                assert!(
+                    with.select_and_sort_workspace_bytes() <= workspace && with.sort.is_none(),
+                    "{with:?}"
+                );
                 assert!(
                     with.launch.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes,
                     "{with:?}"
@@ -68,13 +70,17 @@ fn the_selecting_kernel_serves_options() {
 fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
     for (planner, width, shape @ [segments, len, k], order) in calls() {
         for flags in [order, order | CallFlags::MAPS_INDICES] {
-            let rows = call(width, shape, flags | CallFlags::LENGTHS | CallFlags::FAST_ROWS);
+            let rows =
+                call(width, shape, flags | CallFlags::LENGTHS_ON_DEVICE | CallFlags::SUPPORTS_FAST_PATH);
             let demands = [rows, ragged(width, [segments, 1 << 30, k], len, flags)];
             for demand in demands.into_iter().filter(|demand| !has_very_long_rows(demand)) {
-                let Choice { launch, warps, .. } = choice(&planner, &demand);
-                for launch in warps.into_iter().chain([launch]) {
+                let Choice { launch, short_row_launch, .. } = choice(&planner, &demand);
+                for launch in short_row_launch.into_iter().chain([launch]) {
                     // A zeroed workspace spares the serving kernel its fill.
-                    assert!(launch.zeroed_bytes == 0 || launch.serving.is_some(), "{demand:?} {launch:?}");
+                    assert!(
+                        launch.zeroed_bytes == 0 || launch.serving_plan.is_some(),
+                        "{demand:?} {launch:?}"
+                    );
                     let kernel = built(launch.kernel);
                     assert_eq!(kernel.max_threads, launch.shape.threads, "{demand:?} {launch:?}");
                     assert!(
@@ -93,12 +99,19 @@ fn without_clusters_a_long_row_with_options_needs_no_workspace_but_names_the_fas
         [(KeyWidth::W16, 2048, PLAIN), (KeyWidth::W32, 2048, PLAIN), (KeyWidth::W32, 3000, CallFlags::SORTED)]
     {
         for option in [CallFlags::MAPS_INDICES, CallFlags::FORCED_KEYS, CallFlags::MASK] {
-            let demand = call(width, [1, 1 << 20, k], order | option | CallFlags::LENGTHS);
+            let demand = call(width, [1, 1 << 20, k], order | option | CallFlags::LENGTHS_ON_DEVICE);
             let of = |bytes| AMPERE.choose(&demand, BackendOverride::Automatic, bytes).unwrap();
             let (with, without) = (of(u64::MAX), of(0));
-            assert!(without.demand.has_options && without.workspace_bytes() == 0, "{without:?}");
-            assert_eq!(without.wanted_workspace.unwrap_or(0), with.whole_workspace(), "{without:?}");
-            if let Some(wanted) = without.wanted_workspace {
+            assert!(
+                without.problem.has_options && without.select_and_sort_workspace_bytes() == 0,
+                "{without:?}"
+            );
+            assert_eq!(
+                without.preferred_workspace_bytes.unwrap_or(0),
+                with.total_workspace_bytes(),
+                "{without:?}"
+            );
+            if let Some(wanted) = without.preferred_workspace_bytes {
                 assert_eq!((of(wanted), of(wanted - 1).launch == with.launch), (with, false));
             }
         }
@@ -109,11 +122,11 @@ fn without_clusters_a_long_row_with_options_needs_no_workspace_but_names_the_fas
 #[test]
 fn a_long_sorted_list_needs_no_workspace_on_a_small_gpu() {
     let limits = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
-    let flags = CallFlags::SORTED | CallFlags::LENGTHS | CallFlags::FLOAT_ROWS;
+    let flags = CallFlags::SORTED | CallFlags::LENGTHS_ON_DEVICE | CallFlags::PLAIN_FLOAT_ROWS;
     let demand = call(KeyWidth::W32, [256, 32_768, 4096], flags);
     for planner in [Planner { limits, ..Planner::H200 }, Planner { limits, ..AMPERE }] {
         let choice = planner.choose(&demand, BackendOverride::Automatic, 0).unwrap();
-        assert_eq!(choice.workspace_bytes(), 0, "{choice:?}");
+        assert_eq!(choice.select_and_sort_workspace_bytes(), 0, "{choice:?}");
     }
 }
 
@@ -124,14 +137,18 @@ fn caps_and_a_forced_grid_need_no_workspace() {
         ..Planner::H200
     };
     let masked = call(KeyWidth::W32, [512, 1 << 17, 64], CallFlags::MASK);
-    let four = Planner { limits: DeviceLimits { multiprocessors: 4, ..DeviceLimits::H200 }, ..AMPERE };
+    let four = Planner { limits: DeviceLimits { sm_count: 4, ..DeviceLimits::H200 }, ..AMPERE };
     for (planner, demand, backend) in [
         (portable, masked, BackendOverride::Automatic),
         (Planner::H200, masked, BackendOverride::ForceGrid),
-        (four, Demand::rows(KeyWidth::W32, 1, 9000, 8), BackendOverride::ForceGrid),
+        (four, Problem::for_plain_rows(KeyWidth::W32, 1, 9000, 8), BackendOverride::ForceGrid),
     ] {
         let choice = planner.choose(&demand, backend, 0).unwrap();
-        assert!(choice.demand.around == Around::Nothing && choice.workspace_bytes() == 0, "{choice:?}");
+        assert!(
+            choice.problem.auxiliary_launches == AuxiliaryLaunches::None
+                && choice.select_and_sort_workspace_bytes() == 0,
+            "{choice:?}"
+        );
     }
 }
 
@@ -154,10 +171,15 @@ fn the_fast_path_competes_for_sorted_rows_and_skipped_keys() {
         [(Planner::H200, KeyWidth::W32), (Planner::H200, KeyWidth::W16), (AMPERE, KeyWidth::W32)]
     {
         for (rows, len, k) in shapes {
-            for flags in [CallFlags::SORTED, CallFlags::SORTED | CallFlags::LENGTHS, CallFlags::SKIPS] {
-                let demand = call(key_width, [rows, len, k], flags | CallFlags::FLOAT_ROWS);
-                let is_fast =
-                    |rival: &Choice| rival.launch.serving.is_some_and(|plan| plan.start != Start::General);
+            for flags in [
+                CallFlags::SORTED,
+                CallFlags::SORTED | CallFlags::LENGTHS_ON_DEVICE,
+                CallFlags::SKIPS_NEG_INFINITY,
+            ] {
+                let demand = call(key_width, [rows, len, k], flags | CallFlags::PLAIN_FLOAT_ROWS);
+                let is_fast = |rival: &Choice| {
+                    rival.launch.serving_plan.is_some_and(|plan| plan.start_mode != StartMode::GeneralPath)
+                };
                 assert!(competes(&planner, &demand, is_fast), "{demand:?}");
             }
         }

@@ -2,18 +2,18 @@
 
 use super::{AMPERE, INDEXER, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, Demand, Family, Planner};
+use cluster_topk_abi::plan::{CallFlags, Family, Planner, Problem};
 
 /// The adapters' call.
-fn indexer(key_width: KeyWidth, shape: [u64; 3]) -> Demand {
+fn indexer(key_width: KeyWidth, shape: [u64; 3]) -> Problem {
     call(key_width, shape, INDEXER | CallFlags::BY_INDEX)
 }
 
-fn family(planner: &Planner, demand: &Demand) -> Family {
+fn family(planner: &Planner, demand: &Problem) -> Family {
     choice(planner, demand).variant.family
 }
 
-fn competes(planner: &Planner, demand: &Demand) -> bool {
+fn competes(planner: &Planner, demand: &Problem) -> bool {
     super::competes(planner, demand, |rival| rival.variant.family.is_prefill())
 }
 
@@ -36,7 +36,7 @@ fn it_competes_for_prefills() {
             }
         }
     }
-    assert!(competes(&Planner::H200, &call(KeyWidth::W32, [28_000, 800, 170], CallFlags::FLOAT_ROWS)));
+    assert!(competes(&Planner::H200, &call(KeyWidth::W32, [28_000, 800, 170], CallFlags::PLAIN_FLOAT_ROWS)));
 }
 
 #[test]
@@ -49,12 +49,12 @@ fn decoding_and_small_shares_stay_on_the_serving_kernel() {
 
 #[test]
 fn calls_that_it_cannot_serve_get_another_kernel_even_if_it_is_forced() {
-    let (shape, floats) = ([4096, 8192, 2048], CallFlags::FLOAT_ROWS);
+    let (shape, floats) = ([4096, 8192, 2048], CallFlags::PLAIN_FLOAT_ROWS);
     for &forced in Family::ALL.iter().filter(|family| family.is_prefill()) {
-        let planner = Planner { forced: Some(forced), ..Planner::H200 };
+        let planner = Planner { forced_family: Some(forced), ..Planner::H200 };
         assert_eq!(family(&planner, &call(KeyWidth::W32, shape, floats)), forced);
         for demand in [
-            call(KeyWidth::W32, shape, CallFlags::FAST_ROWS),
+            call(KeyWidth::W32, shape, CallFlags::SUPPORTS_FAST_PATH),
             call(KeyWidth::W32, shape, floats | CallFlags::SORTED),
             call(KeyWidth::W32, [4096, 8192, 4097], floats),
             call(KeyWidth::W64, shape, floats),

@@ -2,27 +2,29 @@
 
 use super::{AMPERE, PLAIN, call, choice};
 use cluster_topk_abi::key_order::KeyWidth::{self, W8, W16, W32, W64};
-use cluster_topk_abi::plan::{CallFlags, Demand, DeviceLimits, Family, Launch, LaunchShape, Loads, Planner};
+use cluster_topk_abi::plan::{
+    CallFlags, DeviceLimits, Family, LaunchShape, LoadMethod, Planner, Problem, SelectionLaunch,
+};
 use cluster_topk_abi::policy::WarpMemory;
 use cluster_topk_abi::selector::BackendOverride;
 
-fn demand(key_width: KeyWidth, segments: u64, size: u64, k: u64) -> Demand {
+fn demand(key_width: KeyWidth, segments: u64, size: u64, k: u64) -> Problem {
     call(key_width, [segments, size, k], if k.is_multiple_of(2) { CallFlags::SORTED } else { PLAIN })
 }
 
 /// The same call for keys that are not adjacent.
-const fn strided(mut demand: Demand) -> Demand {
-    demand.loads = Loads::Plain;
+const fn strided(mut demand: Problem) -> Problem {
+    demand.load_method = LoadMethod::Strided;
     demand
 }
 
-fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+fn launch(planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
 }
 
 /// The kernel of a forced family. None if another one must serve the call.
-fn kernel_of(family: Family, demand: &Demand) -> Option<&'static str> {
-    let launch = launch(&Planner { forced: Some(family), ..Planner::H200 }, demand)?;
+fn kernel_of(family: Family, demand: &Problem) -> Option<&'static str> {
+    let launch = launch(&Planner { forced_family: Some(family), ..Planner::H200 }, demand)?;
     (launch.family == family).then_some(launch.kernel.entry)
 }
 
@@ -37,7 +39,7 @@ fn the_network_serves_short_rows_in_any_order() {
         (call(W32, many, sorted | CallFlags::BY_MAGNITUDE), Some("network_32")),
         (call(W32, many, CallFlags::BY_INDEX), Some("network_32")),
         (call(W64, many, sorted), None),
-        (call(W32, many, sorted | CallFlags::DEFERRED), None),
+        (call(W32, many, sorted | CallFlags::SIZES_ON_DEVICE), None),
     ] {
         assert_eq!(kernel_of(Family::Network, &demand), entry, "{demand:?}");
     }
@@ -45,7 +47,7 @@ fn the_network_serves_short_rows_in_any_order() {
 
 #[test]
 fn short_segments_with_small_k_can_share_warps() {
-    let sorted = CallFlags::DEFERRED | CallFlags::SORTED;
+    let sorted = CallFlags::SIZES_ON_DEVICE | CallFlags::SORTED;
     let many = |key_width, size, k| call(key_width, [8448, size, k], sorted);
     for (demand, entry) in [
         (many(W32, 256, 8), Some("subwarp_32x256")),
@@ -62,7 +64,10 @@ fn short_segments_with_small_k_can_share_warps() {
         assert_eq!(kernel_of(Family::Subwarp, &demand), entry, "{demand:?}");
     }
     let shape = LaunchShape { blocks: 529, threads: 128, shared_bytes: 1792, cluster_width: 1 };
-    assert_eq!(Family::Subwarp.launch(&AMPERE, &call(W32, [8449, 256, 8], sorted)).unwrap().shape, shape);
+    assert_eq!(
+        Family::Subwarp.launch_if_forced(&AMPERE, &call(W32, [8449, 256, 8], sorted)).unwrap().shape,
+        shape
+    );
 }
 
 #[test]
@@ -72,7 +77,7 @@ fn a_warp_has_the_smallest_tile_that_holds_its_segment() {
     {
         assert_eq!(kernel_of(Family::Warp, &demand(key_width, 64, size, 8)), Some(entry));
     }
-    let launch = Family::Warp.launch(&AMPERE, &demand(W32, 65_536, 1024, 16)).unwrap();
+    let launch = Family::Warp.launch_if_forced(&AMPERE, &demand(W32, 65_536, 1024, 16)).unwrap();
     assert_eq!(launch.shape.blocks, 65_536 / WarpMemory::WARPS_PER_BLOCK);
 }
 
@@ -80,9 +85,9 @@ fn a_warp_has_the_smallest_tile_that_holds_its_segment() {
 #[test]
 fn blocks_have_the_memory_and_the_threads_that_they_need() {
     let of = |family: Family, segments, size, k| {
-        family.launch(&AMPERE, &demand(W32, segments, size, k)).unwrap().shape
+        family.launch_if_forced(&AMPERE, &demand(W32, segments, size, k)).unwrap().shape
     };
-    let memory = WarpMemory::of(4, 2);
+    let memory = WarpMemory::new(4, 2);
     let warps = WarpMemory::WARPS_PER_BLOCK;
     assert_eq!(of(Family::Warp, 9, 64, 5).shared_bytes, warps * memory.bytes(5, false));
     assert_eq!(of(Family::Warp, 9, 64, 6).shared_bytes, warps * memory.bytes(6, true));

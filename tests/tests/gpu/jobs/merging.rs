@@ -6,7 +6,7 @@ use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::{Direction, Error, Gpu, Key, Mask, MaskBits};
-use cluster_topk_abi::policy::Workspace;
+use cluster_topk_abi::policy::SortWorkspace;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::merging;
 use rand::RngExt;
@@ -238,7 +238,7 @@ fn without_room_for_spans(gpu: &Gpu) {
     const K: usize = 1100;
     let env = env(gpu);
     let room_of = |parts: &[usize], asked: Result<usize, Error>| {
-        let bytes = parts.iter().map(|bytes| bytes.next_multiple_of(Workspace::ALIGN as usize)).sum();
+        let bytes = parts.iter().map(|bytes| bytes.next_multiple_of(SortWorkspace::ALIGN as usize)).sum();
         assert!(asked.unwrap() > bytes, "the query is not divided");
         workspace(gpu, Ok(bytes))
     };

@@ -7,14 +7,14 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::{BufferName, Error, Gpu, Logit};
-use cluster_topk_abi::policy::RouterBlock;
+use cluster_topk_abi::policy::RouterBlockPolicy;
 use cluster_topk_tests::logit_routing;
 use cluster_topk_tests::runner::gpu::of_gpu;
 use half::{bf16, f16};
 use std::assert_matches;
 
 /// With so many experts a token gets a warp, however few tokens there are.
-const BEYOND_BLOCKS: usize = RouterBlock::MAX_K as usize + 1;
+const BEYOND_BLOCKS: usize = RouterBlockPolicy::MAX_K as usize + 1;
 
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));

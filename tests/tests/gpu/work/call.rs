@@ -37,7 +37,7 @@ impl Call<'_> {
             options: &[],
             forced: None,
             variant: None,
-            mode: ServingMode::Usual,
+            mode: ServingMode::Default,
         }
     }
 

@@ -10,15 +10,15 @@ use cluster_topk::env::Env;
 use cluster_topk::requirement::OutputOrdering::{SortedByIndex, StableSorted, Unsorted};
 use cluster_topk::requirement::{Contract, Determinism, TieBreak};
 use cluster_topk::{Gpu, NanOrder, Segments, max_keys_and_indices};
-use cluster_topk_abi::plan::BlockSize::{T512, T1024};
+use cluster_topk_abi::plan::ServingBlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
 use half::{bf16, f16};
 
 /// A block for each row, a cluster of two, and a divided launch.
 fn launches() -> [Option<Variant>; 3] {
     [
-        Variant::of(Family::Serving(T512)).next(),
-        Variant::of(Family::ServingCluster(T512)).next(),
+        Variant::for_family(Family::Serving(T512)).next(),
+        Variant::for_family(Family::ServingCluster(T512)).next(),
         Some(divided(Family::Serving(T1024))),
     ]
 }

@@ -1,6 +1,6 @@
 //! The keys that mislead a sample or a histogram, for all tests that count work.
 
-use cluster_topk_abi::scrambled;
+use cluster_topk_abi::hash_u32;
 use cluster_topk_tests::generators::{normal, of_score};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
@@ -44,7 +44,7 @@ const HARD_KEYS: &[(&str, Key)] = &[
     ("one +∞", |at| if at.index == at.len / 3 { f32::INFINITY } else { at.z }),
     ("one NaN", |at| if at.index == at.len / 3 { f32::NAN } else { at.z }),
     ("NaNs", |at| if at.index % 4099 == 1000 { f32::NAN } else { at.z }),
-    ("any bits but the sign", |at| f32::from_bits(scrambled(at.z.to_bits() ^ at.index as u32) >> 1)),
+    ("any bits but the sign", |at| f32::from_bits(hash_u32(at.z.to_bits() ^ at.index as u32) >> 1)),
     ("peaked logits", |at| at.z * at.z),
     ("close keys", |at| 1.0 + at.z / 1024.0),
     ("very close keys", |at| 1000.0 + at.z / 1000.0),

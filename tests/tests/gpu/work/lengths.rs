@@ -5,7 +5,7 @@ use super::counts::{counted, counting, stream};
 use crate::kernels::{divided, named};
 use cluster_topk::Gpu;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::plan::BlockSize::{T512, T1024};
+use cluster_topk_abi::plan::ServingBlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -43,7 +43,9 @@ pub(super) fn multiprocessors_read_alike() {
 pub(super) fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
     let gpu = counting(stream).with_variant(divided(Family::Serving(T1024)));
-    for (nth, mode) in [ServingMode::Usual, ServingMode::Misled, ServingMode::Usual].into_iter().enumerate() {
+    for (nth, mode) in
+        [ServingMode::Default, ServingMode::UnreliableSample, ServingMode::Default].into_iter().enumerate()
+    {
         let mut on_host = stream.clone_dtoh(&logits(stream, 2 * len)).unwrap();
         on_host.rotate_left(1001 * nth);
         let (keys, mut expected) = (stream.clone_htod(&on_host).unwrap(), vec![0u32; 2 * 512]);
@@ -80,8 +82,8 @@ pub(super) fn short_rows_in_wide_buffers() {
                 // others the row.
                 let read = |mode| Call { mode, ..call }.of_normal_keys(stream).read;
                 assert!(work.read <= 4 * pitch.min(1 << 18), "{call:?}: {work:?}");
-                assert!(read(ServingMode::AfterLength) <= 4 * length, "{call:?}");
-                assert_eq!(read(ServingMode::General), 0, "{call:?}");
+                assert!(read(ServingMode::LoadAfterLength) <= 4 * length, "{call:?}");
+                assert_eq!(read(ServingMode::GeneralPath), 0, "{call:?}");
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred

@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::counts::stream;
 use crate::kernels::named;
-use cluster_topk_abi::plan::BlockSize::{T512, T1024};
+use cluster_topk_abi::plan::ServingBlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, Variant};
 use std::assert_matches;
 
@@ -44,7 +44,7 @@ pub(super) fn options_cost_no_launch() {
 }
 
 pub(super) fn options_cost_no_launch_of_a_group() {
-    let variant = Variant::of(Family::ServingCluster(T512)).find(|variant| variant.width == 4);
+    let variant = Variant::for_family(Family::ServingCluster(T512)).find(|variant| variant.width == 4);
     Call { variant, ..Call::plain(1, 40_000, 50) }.options_cost_nothing("serving_cluster", &OPTIONS);
     Call { variant: Some(named("serving-cluster-t512-w16")), ..Call::plain(1, 300_000, 512) }
         .options_cost_nothing("serving_cluster", &[]);

@@ -5,8 +5,8 @@ use super::counts::{counted, counting, stream};
 use crate::kernels::named;
 use cluster_topk::NanOrder;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
-use cluster_topk_abi::plan::{Family, ServingMode, Style, Variant};
+use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, LaunchStyle, ServingMode, Variant};
 use std::assert_matches;
 
 /// The calls of an indexer for one row.
@@ -98,8 +98,10 @@ pub(super) fn the_longest_path() {
         let call = Call {
             length: Some(pitch - 1),
             options: &["pages", "fill"],
-            variant: Variant::of(family).filter(|variant| variant.style == Style::Usual).last(),
-            mode: ServingMode::General,
+            variant: Variant::for_family(family)
+                .filter(|variant| variant.style == LaunchStyle::Default)
+                .last(),
+            mode: ServingMode::GeneralPath,
             ..Call::plain(1, pitch, k)
         };
         let work = call.of_normal_keys(stream);
@@ -122,9 +124,9 @@ pub(super) fn a_stream_is_under_way_and_has_few_barriers() {
             length: Some(pitch),
             options: &["pages", "fill"],
             forced: Some((family, multiprocessors)),
-            variant: Variant::of(family)
+            variant: Variant::for_family(family)
                 .take_while(|one| one.width <= multiprocessors)
-                .filter(|one| one.style == Style::Usual)
+                .filter(|one| one.style == LaunchStyle::Default)
                 .last(),
             ..plain
         };

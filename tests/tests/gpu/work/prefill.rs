@@ -5,14 +5,14 @@ use super::counts::Work;
 use super::hard_keys::Keys;
 use super::indexer::Indexer;
 use cluster_topk::requirement::OutputOrdering::SortedByIndex;
-use cluster_topk_abi::plan::{Family, PrefillSize, Variant};
+use cluster_topk_abi::plan::{Family, PrefillBlockSize, Variant};
 use cluster_topk_tests::generators::misleading_key;
 
 const LEN: usize = 8192;
 const K: usize = 2048;
 
 fn work(key: &dyn Fn(usize, f32) -> f32) -> Work {
-    let forced = Variant::of(Family::Prefill(PrefillSize::T128)).next();
+    let forced = Variant::for_family(Family::Prefill(PrefillBlockSize::T128)).next();
     Indexer { forced, ordering: SortedByIndex, ..Indexer::of(&[LEN], LEN, K) }.work(key)
 }
 
@@ -59,7 +59,7 @@ pub(super) fn a_prefill_takes_no_wide_bucket_for_ties() {
 /// The second pass finds the k-th key near the first one's splitter, although that has only a few keys.
 pub(super) fn a_nan_costs_a_prefill_one_more_pass() {
     const LEN: usize = 1024;
-    let forced = Variant::of(Family::Prefill(PrefillSize::T32)).next();
+    let forced = Variant::for_family(Family::Prefill(PrefillBlockSize::T32)).next();
     let call = Indexer { forced, ..Indexer::of(&[LEN; 20], LEN, 256) };
     let work = call.work(|i, z| if i == 77 { f32::NAN } else { z });
     // The samples and the splitter's keys add about a sixth of a pass.

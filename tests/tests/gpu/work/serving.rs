@@ -8,11 +8,11 @@ use super::indexer::Indexer;
 use crate::kernels::divided;
 use crate::split_rows::{SHAPE, TROUBLES};
 use cluster_topk::requirement::OutputOrdering::{self, SortedByIndex, StableSorted, Unsorted};
-use cluster_topk_abi::plan::BlockSize::{T512, T1024};
+use cluster_topk_abi::plan::ServingBlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 
 fn of_width(family: Family, width: u32) -> Variant {
-    Variant::of(family).find(|variant| variant.width == width).expect("the family has that width")
+    Variant::for_family(family).find(|variant| variant.width == width).expect("the family has that width")
 }
 
 /// One row sets the time of a call, so it stands for a batch.
@@ -51,7 +51,7 @@ pub(super) fn no_keys_are_a_cliff_for_a_cluster() {
     for len in [1 << 14, 1 << 17] {
         of_indexer(&mut cliffs, of_width(family, 2), [len, 1024], &[StableSorted, SortedByIndex]);
     }
-    for mode in [ServingMode::Usual, ServingMode::General] {
+    for mode in [ServingMode::Default, ServingMode::GeneralPath] {
         of_plain_call(&mut cliffs, of_width(family, 16), mode);
     }
     cliffs.judge();
@@ -66,7 +66,7 @@ pub(super) fn no_keys_are_a_cliff_for_a_divided_launch() {
 
 pub(super) fn no_keys_are_a_cliff_for_a_sampled_cluster() {
     let mut cliffs = Cliffs::of("sampled cluster", 2.0);
-    of_plain_call(&mut cliffs, of_width(Family::SampledCluster, 2), ServingMode::Usual);
+    of_plain_call(&mut cliffs, of_width(Family::SampledCluster, 2), ServingMode::Default);
     cliffs.judge();
 }
 

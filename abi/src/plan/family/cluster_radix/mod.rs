@@ -1,7 +1,7 @@
 //! Cluster radix: how wide the clusters are, and how much shared memory their blocks take.
 //!
 //! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and
-//! fewer blocks wait for one another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes
+//! fewer blocks wait for one another. [`plan_cluster_radix`] tries each width of [`CLUSTER_WIDTHS`] with two sizes
 //! of shared memory, looks up how many such clusters the driver runs at once, hence in how many *waves* all
 //! segments are served, and takes the least time by estimate. Among equals the widest
 //! wins, and of two sizes the larger.
@@ -29,18 +29,18 @@
 mod search;
 mod work;
 
-pub(super) use work::{outline, work};
+pub(super) use work::{cost_bound, work};
 
 use crate::layout::TileGeometry;
 use crate::params::LaunchParams;
-use crate::plan::demand::Demand;
 use crate::plan::device::DeviceLimits;
-use crate::plan::launch::{ClusterPlan, Launch, LaunchShape};
+use crate::plan::launch::{LaunchShape, RadixPlan, SelectionLaunch};
 use crate::plan::planner::Planner;
-use crate::plan::report::NoPlan;
+use crate::plan::problem::Problem;
+use crate::plan::report::PlanError;
 use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing};
-use search::Search;
+use search::RadixPlanSearch;
 
 /// Plans a launch under a valid policy.
 ///
@@ -53,45 +53,45 @@ use search::Search;
 ///
 /// # Errors
 ///
-/// [`NoPlan`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1
+/// [`PlanError`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1
 /// segments.
-pub fn plan_cluster(
+pub fn plan_cluster_radix(
     policy: &ClusterPolicy,
-    demand: &Demand,
+    demand: &Problem,
     limits: &DeviceLimits,
     max_active_clusters: impl FnMut(ClusterShape) -> u32,
-) -> Result<ClusterPlan, NoPlan> {
-    search(policy, demand, limits, None, max_active_clusters)
+) -> Result<RadixPlan, PlanError> {
+    search_plan(policy, demand, limits, None, max_active_clusters)
 }
 
 /// Among all launches, or for `only` one.
-fn search(
+fn search_plan(
     policy: &ClusterPolicy,
-    demand: &Demand,
+    demand: &Problem,
     limits: &DeviceLimits,
     only: Option<Variant>,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
-) -> Result<ClusterPlan, NoPlan> {
+) -> Result<RadixPlan, PlanError> {
     if policy.sizing == ClusterSizing::Portable {
-        let search = Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
-        return search.portable();
+        let search = RadixPlanSearch::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
+        return search.portable_plan();
     }
-    let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
-    match search.single_block(limits, &mut max_active_clusters) {
+    let search = RadixPlanSearch::new(policy, demand, limits.smem_per_block_optin_bytes)?;
+    match search.single_block_plan(limits, &mut max_active_clusters) {
         Some(single_block) => Ok(single_block),
-        None => search.fastest(limits, only, &mut max_active_clusters),
+        None => search.fastest_plan(limits, only, &mut max_active_clusters),
     }
 }
 
 /// No search takes more blocks than the longest segment has chunks, rounded up to a power of two.
-pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, demand: &Demand) -> bool {
+pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, demand: &Problem) -> bool {
     // A segment may begin within a chunk.
     let most_chunks =
-        u64::from(demand.len()) * u64::from(demand.key_width.bytes()) / u64::from(policy.chunk_bytes) + 2;
+        u64::from(demand.max_len()) * u64::from(demand.key_width.bytes()) / u64::from(policy.chunk_bytes) + 2;
     policy.sizing == ClusterSizing::Portable || u64::from(width) <= most_chunks.next_power_of_two()
 }
 
-pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
     if !planner.capability.cluster_capable() {
         return None;
     }
@@ -108,24 +108,25 @@ impl Planner {
     ///
     /// # Errors
     ///
-    /// As for [`plan_cluster`].
-    pub fn cluster_radix(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+    /// As for [`plan_cluster_radix`].
+    pub fn fastest_radix_launch(&self, demand: &Problem) -> Result<SelectionLaunch, PlanError> {
         self.radix_launch(demand, None)
     }
 
-    fn radix_launch(&self, demand: &Demand, only: Option<Variant>) -> Result<Launch, NoPlan> {
+    fn radix_launch(&self, demand: &Problem, only: Option<Variant>) -> Result<SelectionLaunch, PlanError> {
         let Self { policy, limits, .. } = self;
-        let plan = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
+        let plan =
+            search_plan(policy, demand, limits, only, |shape| limits.concurrent_radix_clusters(shape))?;
         let width = plan.shape.cluster_width;
         let is_portable = policy.sizing == ClusterSizing::Portable;
         // A MIG slice may be too small for the portable width.
-        if limits.clusters_at_once(plan.shape) == 0 {
-            return Err(NoPlan::NothingLaunchable);
+        if limits.concurrent_radix_clusters(plan.shape) == 0 {
+            return Err(PlanError::NothingLaunchable);
         }
         let kernel = match plan {
             _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
-            ClusterPlan { large_k: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),
-            ClusterPlan { streams: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
+            RadixPlan { uses_large_k_kernel: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),
+            RadixPlan { is_streaming: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
             _ => kernel_for!(demand.key_width, "radix_resident"),
         };
         let shape = LaunchShape {
@@ -138,14 +139,14 @@ impl Planner {
         };
         let params = LaunchParams {
             members: width,
-            listed: demand.sorted(),
+            list_capacity: demand.max_sorted_items(),
             stages: plan.stages,
             single_block_max_seg_size: policy.single_block_max_seg_size,
             min_chunks_per_block: policy.min_chunks_per_block,
             ..LaunchParams::NONE
         };
         let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
-        let launch = Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32);
-        Ok(Launch { radix: Some(plan), ..launch })
+        let launch = SelectionLaunch::new(Family::ClusterRadix, kernel, shape, params, block_keys as u32);
+        Ok(SelectionLaunch { radix_plan: Some(plan), ..launch })
     }
 }

@@ -1,69 +1,74 @@
 //! The shared memory of a block that routes a token. No region has a second use while other warps run.
 
-use crate::apps::route::token::Selected;
+use crate::apps::route::token::ScoredExpert;
 use crate::arch::shared::Shared;
-use crate::arch::thread::WARP;
-use cluster_topk_abi::policy::RouterBlock;
+use crate::arch::thread::WARP_SIZE;
+use cluster_topk_abi::policy::RouterBlockPolicy;
 
-const WARPS: u32 = RouterBlock::MAX_WARPS;
-const LISTED: u32 = WARPS * RouterBlock::MAX_K;
+const MAX_WARPS: u32 = RouterBlockPolicy::MAX_WARPS;
+const TOTAL_LIST_SLOTS: u32 = MAX_WARPS * RouterBlockPolicy::MAX_K;
 
 #[derive(Clone, Copy)]
-pub(super) struct Memory {
+pub(super) struct RouterBlockMemory {
     /// The key of each thread. At the end, the scratch of the first warp.
     pub(super) keys: Shared<u32>,
     /// The term of each expert in a softmax.
-    pub(super) terms: Shared<u32>,
+    pub(super) softmax_terms: Shared<u32>,
     /// The key of the largest logit of each warp.
-    pub(super) largest_of_warps: Shared<u32>,
+    pub(super) warp_max_keys: Shared<u32>,
     /// The key of each group.
-    pub(super) keys_of_groups: Shared<u32>,
+    pub(super) group_keys: Shared<u32>,
     /// The keys in the lists of all warps.
-    pub(super) listed_keys: Shared<u32>,
+    pub(super) list_keys: Shared<u32>,
     /// Their experts.
-    pub(super) listed: Experts,
+    pub(super) list_experts: ScoredExpertArray,
     /// The best experts of the token, in order.
-    pub(super) ranked: Experts,
+    pub(super) ranked_experts: ScoredExpertArray,
 }
 
-impl Memory {
+impl RouterBlockMemory {
     /// # Safety
     ///
-    /// The launch provides [`RouterBlock::BYTES`].
+    /// The launch provides [`RouterBlockPolicy::SHARED_BYTES`].
     #[inline(always)]
     pub(super) unsafe fn carve() -> Self {
-        const TERMS: u32 = 4 * WARP * WARPS;
-        const LARGEST_OF_WARPS: u32 = TERMS + 4 * WARP * WARPS;
-        const KEYS_OF_GROUPS: u32 = LARGEST_OF_WARPS + 4 * WARPS;
-        const LISTED_KEYS: u32 = KEYS_OF_GROUPS + 4 * WARPS;
-        const LISTED_EXPERTS: u32 = LISTED_KEYS + 4 * LISTED;
-        const RANKED: u32 = LISTED_EXPERTS + 8 * LISTED;
-        const { assert!(RANKED + 8 * RouterBlock::MAX_K == RouterBlock::BYTES && WARPS.is_multiple_of(4)) };
+        const TERMS_OFFSET: u32 = 4 * WARP_SIZE * MAX_WARPS;
+        const WARP_MAX_KEYS_OFFSET: u32 = TERMS_OFFSET + 4 * WARP_SIZE * MAX_WARPS;
+        const GROUP_KEYS_OFFSET: u32 = WARP_MAX_KEYS_OFFSET + 4 * MAX_WARPS;
+        const LIST_KEYS_OFFSET: u32 = GROUP_KEYS_OFFSET + 4 * MAX_WARPS;
+        const LIST_EXPERTS_OFFSET: u32 = LIST_KEYS_OFFSET + 4 * TOTAL_LIST_SLOTS;
+        const RANKED_EXPERTS_OFFSET: u32 = LIST_EXPERTS_OFFSET + 8 * TOTAL_LIST_SLOTS;
+        const {
+            assert!(
+                RANKED_EXPERTS_OFFSET + 8 * RouterBlockPolicy::MAX_K == RouterBlockPolicy::SHARED_BYTES
+                    && MAX_WARPS.is_multiple_of(4)
+            )
+        };
         Self {
-            keys: Shared::carve(0, WARP * WARPS),
-            terms: Shared::carve(TERMS, WARP * WARPS),
-            largest_of_warps: Shared::carve(LARGEST_OF_WARPS, WARPS),
-            keys_of_groups: Shared::carve(KEYS_OF_GROUPS, WARPS),
-            listed_keys: Shared::carve(LISTED_KEYS, LISTED),
-            listed: Experts(Shared::carve(LISTED_EXPERTS, LISTED)),
-            ranked: Experts(Shared::carve(RANKED, RouterBlock::MAX_K)),
+            keys: Shared::carve(0, WARP_SIZE * MAX_WARPS),
+            softmax_terms: Shared::carve(TERMS_OFFSET, WARP_SIZE * MAX_WARPS),
+            warp_max_keys: Shared::carve(WARP_MAX_KEYS_OFFSET, MAX_WARPS),
+            group_keys: Shared::carve(GROUP_KEYS_OFFSET, MAX_WARPS),
+            list_keys: Shared::carve(LIST_KEYS_OFFSET, TOTAL_LIST_SLOTS),
+            list_experts: ScoredExpertArray(Shared::carve(LIST_EXPERTS_OFFSET, TOTAL_LIST_SLOTS)),
+            ranked_experts: ScoredExpertArray(Shared::carve(RANKED_EXPERTS_OFFSET, RouterBlockPolicy::MAX_K)),
         }
     }
 }
 
 /// Experts, each above the bits of its score.
 #[derive(Clone, Copy)]
-pub(super) struct Experts(Shared<u64>);
+pub(super) struct ScoredExpertArray(Shared<u64>);
 
-impl Experts {
+impl ScoredExpertArray {
     #[inline(always)]
-    pub(super) fn load(self, at: u32) -> Selected {
+    pub(super) fn load(self, at: u32) -> ScoredExpert {
         let both = self.0.load(at);
-        Selected { expert: (both >> 32) as u32, score: f32::from_bits(both as u32) }
+        ScoredExpert { expert: (both >> 32) as u32, score: f32::from_bits(both as u32) }
     }
 
     #[inline(always)]
-    pub(super) fn store(self, at: u32, Selected { expert, score }: Selected) {
+    pub(super) fn store(self, at: u32, ScoredExpert { expert, score }: ScoredExpert) {
         self.0.store(at, u64::from(expert) << 32 | u64::from(score.to_bits()));
     }
 }

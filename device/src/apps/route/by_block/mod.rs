@@ -15,27 +15,27 @@ mod memory;
 mod rank;
 mod scores;
 
-use super::token::{Selected, Token};
+use super::token::{RouterToken, ScoredExpert};
 use crate::arch::block;
 use crate::arch::global::Global;
-use crate::arch::thread::{self, WARP};
-use cluster_topk_abi::logits::descending;
+use crate::arch::thread::{self, WARP_SIZE};
+use cluster_topk_abi::logits::to_descending_key;
 use cluster_topk_abi::params::{RouteParams, RouterShape};
-use memory::Memory;
+use memory::RouterBlockMemory;
 
-/// The key of no expert and of no group. It is worse than [`descending`] of any number, and 1 can be added.
-const ABSENT: u32 = u32::MAX - 1;
+/// The key of no expert and of no group. It is worse than [`to_descending_key`] of any number, and 1 can be added.
+const ABSENT_KEY: u32 = u32::MAX - 1;
 
 /// Routes a token by each block.
 ///
 /// # Safety
 ///
 /// Launched with a block for each token, which has the warps and the dynamic shared memory that
-/// [`RouterBlock`](cluster_topk_abi::policy::RouterBlock) gives the router; `params` describes live device
+/// [`RouterBlockPolicy`](cluster_topk_abi::policy::RouterBlockPolicy) gives the router; `params` describes live device
 /// memory.
 #[inline(always)]
 pub unsafe fn run(params: &RouteParams) {
-    let (token, shape) = (Token::of(params, thread::block_index()), params.shape);
+    let (token, shape) = (RouterToken::new(params, thread::block_index()), params.shape);
     let is_first_warp = thread::warp_index() == 0;
     // The vote keeps the block together, and all later branches around barriers are uniform.
     if token.may_be_padding() && block::sync_all(token.is_padding()) {
@@ -44,34 +44,35 @@ pub unsafe fn run(params: &RouteParams) {
         }
         return;
     }
-    let own = expert_of_thread(params);
+    let own = thread_expert(params);
     // A thread without an expert loads the first, which changes no maximum and no vote.
     let expert = own.unwrap_or(0);
     let bias = match params.bias {
         0 => 0.0,
         biases => f32::from_bits(Global::new(biases, shape.experts.into()).load(expert.into())),
     };
-    let (logit, memory) = (token.logit(expert), Memory::carve());
+    let (logit, memory) = (token.logit(expert), RouterBlockMemory::carve());
 
-    let (score, takes_all) = if params.rule.is_by_logits {
+    let (score, takes_all) = if params.rule.selects_by_logits {
         (logit, false)
     } else {
-        scores::activated(params, memory, own, logit, bias)
+        scores::compute_score(params, memory, own, logit, bias)
     };
-    let key = if own.is_some() { descending(RouterShape::sum(score, bias)) } else { ABSENT };
-    rank::list_best_of_warp(params, memory, key, Selected { expert, score });
+    let key =
+        if own.is_some() { to_descending_key(RouterShape::add_scores(score, bias)) } else { ABSENT_KEY };
+    rank::fill_warp_list(params, memory, key, ScoredExpert { expert, score });
     block::sync();
     rank::merge_lists(shape, memory);
     block::sync();
     if is_first_warp {
-        token.write(memory.ranked.load(thread::lane().min(shape.k - 1)), takes_all, memory.keys);
+        token.write(memory.ranked_experts.load(thread::lane().min(shape.k - 1)), takes_all, memory.keys);
     }
 }
 
 /// The expert of this thread, if it has one. Threads ascend as experts do.
 #[inline(always)]
-fn expert_of_thread(params: &RouteParams) -> Option<u32> {
-    let of_warp = params.group_size.min(WARP);
+fn thread_expert(params: &RouteParams) -> Option<u32> {
+    let of_warp = params.group_size.min(WARP_SIZE);
     let expert = thread::warp_index() * of_warp + thread::lane();
     (thread::lane() < of_warp && expert < params.shape.experts).then_some(expert)
 }

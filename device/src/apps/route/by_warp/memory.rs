@@ -2,25 +2,25 @@
 
 use crate::arch::Vec16;
 use crate::arch::shared::Shared;
-use crate::arch::thread::{self, WARP};
-use crate::arch::warp::{self, ALL};
-use crate::primitives::set::Set;
+use crate::arch::thread::{self, WARP_SIZE};
+use crate::arch::warp::{self, FULL_MASK};
+use crate::primitives::item_set::ItemSet;
 use cluster_topk_abi::params::RouteParams;
 use core::array::from_fn;
 
 /// That of a warp whose lanes hold `ITEMS` experts each. Item `i` of lane `l` has *slot* `l × ITEMS + i`.
 #[derive(Clone, Copy)]
-pub(super) struct Memory<const ITEMS: usize> {
+pub(super) struct RouterWarpMemory<const ITEMS: usize> {
     /// The keys of all slots, then their scores.
-    slots: Shared<u32>,
+    keys_and_scores: Shared<u32>,
     /// The key of each above its slot.
     candidates: Shared<u64>,
     /// The slot of each rank, then the number of candidates.
-    ranked: Shared<u32>,
+    ranked_slots: Shared<u32>,
 }
 
-impl<const ITEMS: usize> Memory<ITEMS> {
-    const SLOTS: u32 = WARP * ITEMS as u32;
+impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
+    const SLOTS: u32 = WARP_SIZE * ITEMS as u32;
 
     /// That of this warp, without candidates.
     ///
@@ -28,22 +28,22 @@ impl<const ITEMS: usize> Memory<ITEMS> {
     ///
     /// The launch provides [`RouteParams::warp_bytes`] for each warp. All 32 lanes call it, once.
     #[inline(always)]
-    pub(super) unsafe fn empty() -> Self {
+    pub(super) unsafe fn new() -> Self {
         let front = thread::warp_index() * RouteParams::warp_bytes(ITEMS as u32);
-        let slots = Shared::<u32>::carve(front, 2 * Self::SLOTS);
-        let candidates = Shared::<u64>::carve(front + 8 * Self::SLOTS, WARP);
-        let ranked = Shared::<u32>::carve(front + 8 * (Self::SLOTS + WARP), WARP + 1);
+        let keys_and_scores = Shared::<u32>::carve(front, 2 * Self::SLOTS);
+        let candidates = Shared::<u64>::carve(front + 8 * Self::SLOTS, WARP_SIZE);
+        let ranked_slots = Shared::<u32>::carve(front + 8 * (Self::SLOTS + WARP_SIZE), WARP_SIZE + 1);
         candidates.store(thread::lane(), u64::MAX);
         if thread::lane() == 0 {
-            ranked.store(WARP, 0);
+            ranked_slots.store(WARP_SIZE, 0);
         }
-        Self { slots, candidates, ranked }
+        Self { keys_and_scores, candidates, ranked_slots }
     }
 
-    /// The words that are free before [`fill`](Self::fill). After [`rank`](Self::rank) the first half is.
+    /// The words that are free before [`store_keys_and_scores`](Self::store_keys_and_scores). After [`rank`](Self::rank) the first half is.
     #[inline(always)]
     pub(super) const fn scratch(self) -> Shared<u32> {
-        self.slots
+        self.keys_and_scores
     }
 
     /// Fills the slots.
@@ -52,13 +52,14 @@ impl<const ITEMS: usize> Memory<ITEMS> {
     ///
     /// All 32 lanes call it together.
     #[inline(always)]
-    pub(super) unsafe fn fill(self, keys: &[u32; ITEMS], scores: &[f32; ITEMS]) {
+    pub(super) unsafe fn store_keys_and_scores(self, keys: &[u32; ITEMS], scores: &[f32; ITEMS]) {
         for item in (0..ITEMS).step_by(4) {
             let slot = thread::lane() * ITEMS as u32 + item as u32;
-            self.slots.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
-            self.slots.store16(Self::SLOTS + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
+            self.keys_and_scores.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
+            self.keys_and_scores
+                .store16(Self::SLOTS + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
         }
-        warp::sync(ALL);
+        warp::sync(FULL_MASK);
     }
 
     /// Lists the candidates: of each lane, its `own`.
@@ -67,16 +68,16 @@ impl<const ITEMS: usize> Memory<ITEMS> {
     ///
     /// All 32 lanes call it together, with at most 32 candidates, once the slots are filled.
     #[inline(always)]
-    pub(super) unsafe fn list(self, own: Set) {
-        let mut at = self.ranked.fetch_add(WARP, own.count());
-        own.each(|item| {
+    pub(super) unsafe fn append_candidates(self, own: ItemSet) {
+        let mut at = self.ranked_slots.fetch_add(WARP_SIZE, own.count());
+        own.for_each(|item| {
             let slot = thread::lane() * ITEMS as u32 + item;
             let halves = self.candidates.cast::<u32>();
             halves.store(2 * at, slot);
-            halves.store(2 * at + 1, self.slots.load(slot));
+            halves.store(2 * at + 1, self.keys_and_scores.load(slot));
             at += 1;
         });
-        warp::sync(ALL);
+        warp::sync(FULL_MASK);
     }
 
     /// Puts the candidates in order: each lane takes one, and counts the better ones.
@@ -85,8 +86,8 @@ impl<const ITEMS: usize> Memory<ITEMS> {
     ///
     /// All 32 lanes call it together, once the candidates are listed.
     #[inline(always)]
-    pub(super) unsafe fn rank(self) {
-        let listed = self.ranked.load(WARP);
+    pub(super) unsafe fn rank_candidates(self) {
+        let listed = self.ranked_slots.load(WARP_SIZE);
         let (own, mut others, mut rank) = (self.candidates.load(thread::lane()), 0, 0);
         loop {
             for nth in 0..4 {
@@ -98,20 +99,20 @@ impl<const ITEMS: usize> Memory<ITEMS> {
             }
         }
         if thread::lane() < listed {
-            self.ranked.store(rank, own as u32);
+            self.ranked_slots.store(rank, own as u32);
         }
-        warp::sync(ALL);
+        warp::sync(FULL_MASK);
     }
 
     /// The slot of the candidate that has this rank.
     #[inline(always)]
-    pub(super) fn slot_of(self, rank: u32) -> u32 {
-        self.ranked.load(rank)
+    pub(super) fn slot_at_rank(self, rank: u32) -> u32 {
+        self.ranked_slots.load(rank)
     }
 
     /// The score in a slot.
     #[inline(always)]
     pub(super) fn score(self, slot: u32) -> f32 {
-        f32::from_bits(self.slots.load(Self::SLOTS + slot))
+        f32::from_bits(self.keys_and_scores.load(Self::SLOTS + slot))
     }
 }

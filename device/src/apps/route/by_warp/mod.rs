@@ -9,18 +9,18 @@ mod load;
 mod memory;
 mod select;
 
-use super::scores::{Span, activated};
-use super::token::{Selected, Token};
+use super::scores::{LaneExpertRange, compute_scores};
+use super::token::{RouterToken, ScoredExpert};
 use crate::arch::opaque;
-use crate::arch::thread::{self, WARP};
-use crate::arch::warp::{self, ALL};
-use cluster_topk_abi::logits::descending;
+use crate::arch::thread::{self, WARP_SIZE};
+use crate::arch::warp::{self, FULL_MASK};
+use cluster_topk_abi::logits::to_descending_key;
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 use core::array::from_fn;
-use memory::Memory;
+use memory::RouterWarpMemory;
 
-/// The key of no expert. Any other is [`descending`] of a biased score.
-const NONE: u32 = u32::MAX;
+/// The key of no expert. Any other is [`to_descending_key`] of a biased score.
+const ABSENT_KEY: u32 = u32::MAX;
 
 /// Routes a token by each warp.
 ///
@@ -32,46 +32,51 @@ const NONE: u32 = u32::MAX;
 #[inline(always)]
 pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let (shape, rule) = (params.shape, params.rule);
-    let number = thread::block_index() * (RouteParams::THREADS / WARP) + thread::warp_index();
+    let number = thread::block_index() * (RouteParams::THREADS / WARP_SIZE) + thread::warp_index();
     if number >= params.tokens {
         return;
     }
-    let token = Token::of(params, number);
+    let token = RouterToken::new(params, number);
     // The vote keeps the warp together, and all later branches around collectives are uniform.
-    if warp::all(ALL, token.is_padding()) {
+    if warp::all(FULL_MASK, token.is_padding()) {
         return token.write_padding();
     }
-    let (group, span) = load::experts_of_lane::<ITEMS>(params);
+    let (group, span) = load::lane_experts::<ITEMS>(params);
     let biases = load::biases::<ITEMS>(params, span);
     let logits = load::logits::<ITEMS>(token, span);
-    let memory = Memory::<ITEMS>::empty();
+    let memory = RouterWarpMemory::<ITEMS>::new();
 
-    let (scores, takes_all) = if rule.is_by_logits {
+    let (scores, takes_all) = if rule.selects_by_logits {
         (logits, false)
     } else {
-        let has_no_bias = || warp::all(ALL, biases.iter().fold(0, |all, bits| all | bits) << 1 == 0);
-        activated(rule.scoring, logits, span, memory.scratch(), has_no_bias)
+        let has_no_bias = || warp::all(FULL_MASK, biases.iter().fold(0, |all, bits| all | bits) << 1 == 0);
+        compute_scores(rule.scoring, logits, span, memory.scratch(), has_no_bias)
     };
-    let keys = keys_of(&scores, &biases, span.count);
-    memory.fill(&keys, &scores);
+    let keys = compute_keys(&scores, &biases, span.count);
+    memory.store_keys_and_scores(&keys, &scores);
 
-    let is_eligible = shape.groups == 1 || select::is_of_best_groups(params, group, &keys);
-    memory.list(select::candidates(&keys, is_eligible, shape.k));
-    memory.rank();
-    token.write(selected(memory, span, shape.k), takes_all, memory.scratch());
+    let is_eligible = shape.groups == 1 || select::is_in_selected_group(params, group, &keys);
+    memory.append_candidates(select::lane_candidates(&keys, is_eligible, shape.k));
+    memory.rank_candidates();
+    token.write(lane_selected_expert(memory, span, shape.k), takes_all, memory.scratch());
 }
 
 /// The keys of a lane that has `count` experts.
 #[inline(always)]
-fn keys_of<const ITEMS: usize>(scores: &[f32; ITEMS], biases: &[u32; ITEMS], count: u32) -> [u32; ITEMS] {
-    let keys: [u32; ITEMS] =
-        from_fn(|item| descending(RouterShape::sum(scores[item], f32::from_bits(biases[item]))));
+fn compute_keys<const ITEMS: usize>(
+    scores: &[f32; ITEMS],
+    biases: &[u32; ITEMS],
+    count: u32,
+) -> [u32; ITEMS] {
+    let keys: [u32; ITEMS] = from_fn(|item| {
+        to_descending_key(RouterShape::add_scores(scores[item], f32::from_bits(biases[item])))
+    });
     // The routers of most models fill all lanes.
     if count >= ITEMS as u32 {
         return keys;
     }
     let count = opaque(count);
-    from_fn(|item| if (item as u32) < count { keys[item] } else { NONE })
+    from_fn(|item| if (item as u32) < count { keys[item] } else { ABSENT_KEY })
 }
 
 /// The expert whose rank is this lane's number, or the `k`-th.
@@ -80,10 +85,14 @@ fn keys_of<const ITEMS: usize>(scores: &[f32; ITEMS], biases: &[u32; ITEMS], cou
 ///
 /// All 32 lanes call it together, each with its own `span`, once the candidates are ranked.
 #[inline(always)]
-unsafe fn selected<const ITEMS: usize>(memory: Memory<ITEMS>, span: Span, k: u32) -> Selected {
-    let (slot, items) = (memory.slot_of(thread::lane().min(k - 1)), ITEMS as u32);
-    Selected {
-        expert: warp::shuffle(ALL, span.first, slot / items) + slot % items,
+unsafe fn lane_selected_expert<const ITEMS: usize>(
+    memory: RouterWarpMemory<ITEMS>,
+    span: LaneExpertRange,
+    k: u32,
+) -> ScoredExpert {
+    let (slot, items) = (memory.slot_at_rank(thread::lane().min(k - 1)), ITEMS as u32);
+    ScoredExpert {
+        expert: warp::shuffle(FULL_MASK, span.first, slot / items) + slot % items,
         score: memory.score(slot),
     }
 }

@@ -1,4 +1,4 @@
-//! The fast path, for the rows of floats that are typical of inference servers ([`FastRows`]). A [`short`]
+//! The fast path, for the rows of floats that are typical of inference servers ([`FastPathParams`]). A [`short`]
 //! row fits in the registers of its group, and a [`long`] row is streamed.
 //!
 //! Both versions count the keys in [`buckets`] of equal width. The bucket that contains the k-th key is the
@@ -18,21 +18,21 @@ mod sample_sort;
 mod short;
 mod sorted;
 
-use super::Outcome;
-use super::extent::Extent;
-use super::group::Group;
-use super::lanes::in_each_lane;
-use super::memory::{BlockMemory, Job};
+use super::JobOutcome;
+use super::extent::RowExtent;
+use super::group::ServingGroup;
+use super::memory::{RowJob, ServingBlockMemory};
+use super::non_uniform::as_non_uniform;
 use crate::arch::begin_stage;
 use crate::arch::parameter::Parameter;
 use crate::primitives::ordered_key::Key;
-use cluster_topk_abi::params::{FastFlags, FastRows, ServingParams};
-pub(super) use long::note_trouble;
-use row::Row;
-pub(super) use row::ordered_of_signed;
+use cluster_topk_abi::params::{FastPathFlags, FastPathParams, ServingParams};
+pub(super) use long::store_recovery_state;
+use row::FastRow;
+pub(super) use row::normalized_to_ordered;
 pub(super) use sorted::write_sorted;
 
-/// The call with the fewest instructions: a short row of a [direct](FastFlags::DIRECT) launch. A kernel has
+/// The call with the fewest instructions: a short row of a [direct](FastPathFlags::DIRECT) launch. A kernel has
 /// the path for short rows twice more for it, without what starts and jobs add: for rows with a head, and
 /// for those without. Also returns the row's extent if that has been loaded.
 ///
@@ -43,41 +43,46 @@ pub(super) use sorted::write_sorted;
 #[inline(always)]
 pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
-    memory: &mut BlockMemory,
-) -> (Outcome, Extent) {
+    memory: &mut ServingBlockMemory,
+) -> (JobOutcome, RowExtent) {
     begin_stage!("load");
-    let rows = parameter.get().fast;
-    if !rows.has.contains(FastFlags::DIRECT) {
-        return (Outcome::OPEN, Extent::UNKNOWN);
+    let rows = parameter.get().fast_path;
+    if !rows.flags.contains(FastPathFlags::DIRECT_ADDRESSING) {
+        return (JobOutcome::TRY_FAST_PATH, RowExtent::UNKNOWN);
     }
     // The compiler then knows that they are clear.
-    let rows = &FastRows { has: rows.has.difference(FastFlags::ROW_MAP), ..rows }.without_starts();
-    let number = Group::<THREADS, IN_CLUSTER>::number();
-    let mut row = Row::<K, THREADS, IN_CLUSTER>::up_to_early_len(rows, parameter, number);
+    let rows =
+        &FastPathParams { flags: rows.flags.difference(FastPathFlags::ROW_MAP), ..rows }.without_starts();
+    let number = ServingGroup::<THREADS, IN_CLUSTER>::cluster_index();
+    let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(rows, parameter, number);
     // A branch, so that early loads do not wait for the length.
-    if rows.early_len == 0 {
-        let extent = Extent::of_fast_row(rows, number);
+    if rows.early_load_len == 0 {
+        let extent = RowExtent::for_fast_row(rows, number);
         row.len = extent.len;
-        if !short::holds(&row) {
-            return (Outcome::OPEN, extent);
+        if !short::fits_in_registers(&row) {
+            return (JobOutcome::TRY_FAST_PATH, extent);
         }
     }
-    if rows.has.contains(FastFlags::UNALIGNED) {
+    if rows.flags.contains(FastPathFlags::UNALIGNED) {
         row.align();
-        if !short::holds(&row) {
+        if !short::fits_in_registers(&row) {
             // The registers have no room for the head, so all keys are loaded one by one.
-            row.head = 0;
+            row.head_len = 0;
         }
         // Such a launch has no table, which leaves registers for the head.
-        let has = rows.has.difference(FastFlags::PAGES | FastFlags::SMALL_PAGES | FastFlags::WIDE_ENTRIES);
-        let unmapped = &FastRows { has, table: 0, page_shift: 31, ..*rows };
-        return (short::select(row.with(unmapped), 2, memory), Extent::UNKNOWN);
+        let flags = rows
+            .flags
+            .difference(FastPathFlags::PAGE_TABLE | FastPathFlags::SMALL_PAGES | FastPathFlags::WIDE_ENTRIES);
+        let unmapped = &FastPathParams { flags, table: 0, page_shift: 31, ..*rows };
+        return (short::select(row.with_fast_params(unmapped), 2, memory), RowExtent::UNKNOWN);
     }
-    let aligned =
-        &FastRows { has: rows.has.difference(FastFlags::UNALIGNED | FastFlags::CUT_VECTORS), ..*rows };
+    let aligned = &FastPathParams {
+        flags: rows.flags.difference(FastPathFlags::UNALIGNED | FastPathFlags::PARTIAL_VECTORS),
+        ..*rows
+    };
     // With more spare vectors, ptxas 12.9 spills on sm_90.
     let spare_vectors = if IN_CLUSTER { 2 * K::BYTES } else { 4 };
-    (short::select(row.with(aligned), spare_vectors, memory), Extent::UNKNOWN)
+    (short::select(row.with_fast_params(aligned), spare_vectors, memory), RowExtent::UNKNOWN)
 }
 
 /// Selects from the row of a job.
@@ -89,27 +94,35 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     parameter: Parameter<ServingParams>,
-    job: Job,
-    memory: &mut BlockMemory,
-) -> Outcome {
-    let rows = parameter.get().fast;
-    let rows = &FastRows { early_len: 0, has: rows.has.difference(FastFlags::DIRECT), ..rows };
+    job: RowJob,
+    memory: &mut ServingBlockMemory,
+) -> JobOutcome {
+    let rows = parameter.get().fast_path;
+    let rows = &FastPathParams {
+        early_load_len: 0,
+        flags: rows.flags.difference(FastPathFlags::DIRECT_ADDRESSING),
+        ..rows
+    };
     if rows.k == 0 {
-        return Outcome::LEFT;
+        return JobOutcome::USE_GENERAL_PATH;
     }
-    let number = in_each_lane(job.row);
-    let mut row = Row::<K, THREADS, IN_CLUSTER>::up_to_early_len(rows, parameter, number);
-    row.load_mapped();
-    let extent = if job.extent.is_known() { job.extent } else { Extent::of_fast_row(rows, number) };
-    if !row.set_extent(extent) {
-        Outcome::LEFT
-    } else if !short::holds(&row) {
+    let number = as_non_uniform(job.row);
+    let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(rows, parameter, number);
+    row.load_row_map_entry();
+    let extent = if job.extent.is_known() { job.extent } else { RowExtent::for_fast_row(rows, number) };
+    if !row.try_set_extent(extent) {
+        JobOutcome::USE_GENERAL_PATH
+    } else if !short::fits_in_registers(&row) {
         long::select::<K, THREADS, IN_CLUSTER, IS_DIVIDED>(row, job.reader, memory)
     } else if IS_DIVIDED && job.reader.rank > 0 {
         // Of the blocks of a split row, the first takes one that it can hold.
-        Outcome::DONE
+        JobOutcome::DONE
     } else {
         let outcome = short::select(row, 4, memory);
-        if IS_DIVIDED && outcome == Outcome::LEFT { Outcome::LEFT_TO_THIS_BLOCK } else { outcome }
+        if IS_DIVIDED && outcome == JobOutcome::USE_GENERAL_PATH {
+            JobOutcome::READ_ROW_ALONE
+        } else {
+            outcome
+        }
     }
 }

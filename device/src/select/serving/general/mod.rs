@@ -19,44 +19,44 @@
 //! A *slot* holds one ordered key in shared memory. The *splitter* is the bucket that contains the k-th key.
 
 mod ascending;
-mod best;
 mod bound;
 mod buckets;
 mod candidates;
 mod edges;
 mod fill;
+mod header;
+mod key_test;
 mod list;
-mod marks;
 mod memory;
-mod place;
-mod rescue;
+mod recovery;
+mod running_top_k;
 mod sample;
 mod search;
 mod split;
 mod stream;
 mod write;
 
-use super::group::Group;
-use super::memory::{BlockMemory, Exchange, Job, Place, Reader, SplitNotes};
+use super::group::ServingGroup;
+use super::memory::{GeneralRowHeader, GroupExchange, RowJob, RowReader, ServingBlockMemory, SplitRowState};
 use super::split::CandidateCounts;
-use super::{IS_ASCENDING, Outcome, lane, thread_index};
+use super::{IS_ASCENDING, JobOutcome, lane, thread_index};
 use crate::arch::parameter::Parameter;
 use crate::arch::{begin_stage, block, copy, opaque, thread};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::ties::Preference;
-use bound::Trust;
-use candidates::Verdict;
+use crate::primitives::ties::TiePreference;
+use bound::SampleQuality;
+use candidates::FirstPassOutcome;
 use cluster_topk_abi::params::ServingParams;
 use core::marker::PhantomData;
 use core::ops::ControlFlow;
-use fill::Slots;
-use list::Listed;
-use memory::Memory;
-use place::Method;
-use search::Splitter;
+use fill::GeneralSlots;
+use header::GeneralMethod;
+use list::GeneralItemList;
+use memory::GeneralMemory;
+use search::GeneralSplitter;
 
 /// Selects from the row of a job that has this `outcome` so far, and returns the next. That is
-/// [`DONE`](Outcome::DONE) unless the row is split.
+/// [`DONE`](JobOutcome::DONE) unless the row is split.
 ///
 /// # Safety
 ///
@@ -65,47 +65,47 @@ use search::Splitter;
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     parameter: Parameter<ServingParams>,
-    job: Job,
-    outcome: Outcome,
-    BlockMemory { exchange, split, place, .. }: &mut BlockMemory,
-) -> Outcome {
+    job: RowJob,
+    outcome: JobOutcome,
+    ServingBlockMemory { exchange, split, general_header, .. }: &mut ServingBlockMemory,
+) -> JobOutcome {
     begin_stage!("general");
     if thread_index() == 0 {
-        place.remember::<K, THREADS, IN_CLUSTER>(&parameter.get(), job);
+        general_header.store_for_job::<K, THREADS, IN_CLUSTER>(&parameter.get(), job);
     }
     block::sync();
-    let (method, reader) = place.method_and_reader();
-    if method == Method::NOTHING {
-        return Outcome::DONE;
+    let (method, reader) = general_header.method_and_reader();
+    if method == GeneralMethod::SKIP_ROW {
+        return JobOutcome::DONE;
     }
     // The compiler then knows that the row is not split.
-    let reader = if IN_CLUSTER || IS_DIVIDED { reader } else { Reader::ALONE };
-    let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, reader, place);
-    let memory = &mut Memory::new::<THREADS>(&row.params.plan);
+    let reader = if IN_CLUSTER || IS_DIVIDED { reader } else { RowReader::SINGLE_BLOCK };
+    let row = GeneralRow::<K, THREADS, IN_CLUSTER>::new(parameter, reader, general_header);
+    let memory = &mut GeneralMemory::new::<THREADS>(&row.params.plan);
     // One warp does, while the others begin to load keys.
-    if thread_index() >= THREADS - thread::WARP {
-        row.afresh().prepare_write(&mut memory.destination);
+    if thread_index() >= THREADS - thread::WARP_SIZE {
+        row.rematerialize().prepare_write(&mut memory.destination);
     }
     let listed = match method {
-        Method::FIRST_KEYS => row.afresh().list_first(&mut memory.list),
-        Method::HOLD => row.afresh().select_held(memory, exchange),
-        _ if row.is_split() & outcome.is_trouble() => row.afresh().rescue(outcome, split, memory),
+        GeneralMethod::TAKE_FIRST_KEYS => row.rematerialize().list_first_keys(&mut memory.list),
+        GeneralMethod::RESIDENT => row.rematerialize().select_resident(memory, exchange),
+        _ if row.is_split() & outcome.needs_recovery() => row.rematerialize().recover(outcome, split, memory),
         _ => row.select_streamed(memory, exchange, split),
     };
     if !listed.has_work() {
         if !IS_DIVIDED {
-            return Outcome::DONE;
+            return JobOutcome::DONE;
         }
         // The next call overwrites the row's place.
         block::sync();
         return listed.outcome();
     }
     if IS_ASCENDING {
-        row.afresh().write_ascending(listed, memory, exchange);
+        row.rematerialize().write_ascending(listed, memory, exchange);
     } else {
-        row.afresh().write(listed, memory, exchange);
+        row.rematerialize().write(listed, memory, exchange);
     }
-    Outcome::DONE
+    JobOutcome::DONE
 }
 
 /// A row, as a block of its group sees it.
@@ -113,29 +113,33 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
 /// All threads of the group call its methods together, and branch only on values that they share. The
 /// barriers in the methods rest on that.
 #[derive(Clone, Copy)]
-struct Row<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
+struct GeneralRow<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
-    group: Group<THREADS, IN_CLUSTER>,
+    group: ServingGroup<THREADS, IN_CLUSTER>,
     /// Its place among the blocks of a split row. Each of those is a group of its own.
-    split: Reader,
-    place: &'m Place,
+    split_reader: RowReader,
+    header: &'m GeneralRowHeader,
     key: PhantomData<K>,
 }
 
 /// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
 /// keys, one in some 10,000 does.
-const ATTEMPTS: u32 = 2;
+const MAX_SAMPLE_ATTEMPTS: u32 = 2;
 /// The attempt of a split row that replaces the first, if that sample is [in doubt](super::split::trust).
-const RESAMPLED: u32 = ATTEMPTS + 1;
+const RESAMPLE_ATTEMPT: u32 = MAX_SAMPLE_ATTEMPTS + 1;
 
-impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS, IN_CLUSTER> {
+impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, THREADS, IN_CLUSTER> {
     /// The row of a block with this place among all that read it.
     #[inline(always)]
-    fn read_by(parameter: Parameter<ServingParams>, reader: Reader, place: &'m Place) -> Self {
-        let group = if IN_CLUSTER { Group { rank: reader.rank, size: reader.size } } else { Group::ALONE };
-        let split = if IN_CLUSTER { Reader::ALONE } else { reader };
-        Self { parameter, params: parameter.get(), group, split, place, key: PhantomData }
+    fn new(parameter: Parameter<ServingParams>, reader: RowReader, header: &'m GeneralRowHeader) -> Self {
+        let group = if IN_CLUSTER {
+            ServingGroup { rank: reader.rank, size: reader.size }
+        } else {
+            ServingGroup::SINGLE_BLOCK
+        };
+        let split_reader = if IN_CLUSTER { RowReader::SINGLE_BLOCK } else { reader };
+        Self { parameter, params: parameter.get(), group, split_reader, header, key: PhantomData }
     }
 
     /// Lists this block's part of the selected items, from keys that the slots hold.
@@ -144,16 +148,25 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_held(&self, memory: &mut Memory, exchange: &mut Exchange) -> Listed {
+    unsafe fn select_resident(
+        &self,
+        memory: &mut GeneralMemory,
+        exchange: &mut GroupExchange,
+    ) -> GeneralItemList {
         memory.counts.clear::<THREADS>();
-        let (slots, extremes) = self.hold(&mut memory.slots);
-        let extremes = self.group.exchange(extremes, exchange);
+        let (slots, extremes) = self.fill_slots(&mut memory.slots);
+        let extremes = self.group.reduce_min_max(extremes, exchange);
         // The worst infinity often stands for a masked key, and would stretch the range.
-        let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
-        let k = self.window().selected();
-        let splitter =
-            self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0, memory, exchange);
-        self.afresh().list(slots, splitter, k, memory)
+        let greatest = extremes.biased_max.wrapping_sub(self.params.order.infinity_wrap_bias);
+        let k = self.window().selected_count();
+        let splitter = self.rematerialize().find_splitter(
+            slots,
+            GeneralSplitter::from_range(extremes.min, greatest, k),
+            0,
+            memory,
+            exchange,
+        );
+        self.rematerialize().list_selected(slots, splitter, k, memory)
     }
 
     /// The same from keys that the slots do not hold. A block of a split row may end otherwise.
@@ -164,70 +177,93 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
     #[inline(always)]
     unsafe fn select_streamed(
         mut self,
-        memory: &mut Memory,
-        exchange: &mut Exchange,
-        split: &mut SplitNotes,
-    ) -> Listed {
+        memory: &mut GeneralMemory,
+        exchange: &mut GroupExchange,
+        split: &mut SplitRowState,
+    ) -> GeneralItemList {
         let mut attempt = 0;
         let first_pass = loop {
-            let is_last_attempt = attempt == ATTEMPTS;
-            if self.afresh().find_bound(attempt, memory, exchange) == Trust::InDoubt {
+            let is_last_attempt = attempt == MAX_SAMPLE_ATTEMPTS;
+            if self.rematerialize().find_bound(attempt, memory, exchange) == SampleQuality::Correlated {
                 copy::wait::<0>();
                 block::sync();
-                attempt = opaque(RESAMPLED);
+                attempt = opaque(RESAMPLE_ATTEMPT);
                 continue;
             }
-            self.afresh().filter(&memory.bound, &memory.edges, &mut memory.slots, &mut memory.counts);
+            self.rematerialize().collect_candidates(
+                &memory.bound,
+                &memory.edge_keys,
+                &mut memory.slots,
+                &mut memory.counts,
+            );
             let is_split = self.is_split();
             if is_split {
-                let next =
-                    self.afresh().hand_over(split, &memory.bound, &mut memory.slots, &mut memory.counts);
+                let next = self.rematerialize().publish_candidates(
+                    split,
+                    &memory.bound,
+                    &mut memory.slots,
+                    &mut memory.counts,
+                );
                 if let ControlFlow::Break(outcome) = next {
-                    return Listed::nothing(outcome);
+                    return GeneralItemList::without_work(outcome);
                 }
             }
             // The other blocks may have left, so a further attempt is this one's alone.
-            self.split = Reader::ALONE;
-            let first_pass = self.afresh().first_pass(is_split, is_last_attempt, memory, exchange);
-            if first_pass.verdict != Verdict::MISLED {
+            self.split_reader = RowReader::SINGLE_BLOCK;
+            let first_pass = self.rematerialize().run_first_pass(is_split, is_last_attempt, memory, exchange);
+            if first_pass.outcome != FirstPassOutcome::RETRY_WITH_NEW_BOUND {
                 break first_pass;
             }
             // The next attempt clears what peers may still be reading.
             self.group.sync();
             // Opaque, so that the loop is not unrolled.
-            attempt = opaque(if attempt == RESAMPLED { 1 } else { attempt + 1 });
+            attempt = opaque(if attempt == RESAMPLE_ATTEMPT { 1 } else { attempt + 1 });
         };
-        let mut slots = Slots::of_candidates(first_pass.kept);
+        let mut slots = GeneralSlots::for_candidates(first_pass.candidate_count);
         let mut splitter = first_pass.splitter;
-        if first_pass.verdict != Verdict::DECIDED {
-            let reads_again = first_pass.verdict == Verdict::READ_AGAIN;
+        if first_pass.outcome != FirstPassOutcome::READY_TO_RANK {
+            let reads_again = first_pass.outcome == FirstPassOutcome::REREAD_IN_EACH_PASS;
             if reads_again {
                 self.group.sync();
                 memory.counts.clear::<THREADS>();
                 block::sync();
             }
-            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots, &mut memory.slots) };
-            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again), memory, exchange);
+            slots = if reads_again {
+                GeneralSlots::IN_GLOBAL_MEMORY
+            } else {
+                self.rematerialize().pad_slots(slots, &mut memory.slots)
+            };
+            splitter = self.rematerialize().find_splitter(
+                slots,
+                splitter,
+                u32::from(!reads_again),
+                memory,
+                exchange,
+            );
         }
-        self.afresh().list(slots, splitter, first_pass.selected, memory)
+        self.rematerialize().list_selected(slots, splitter, first_pass.selected_count, memory)
     }
 
     #[inline(always)]
     fn is_split(&self) -> bool {
-        !IN_CLUSTER && self.split.size > 1
+        !IN_CLUSTER && self.split_reader.size > 1
     }
 
     /// The block's place among all that read the row.
     #[inline(always)]
-    fn reader(&self) -> Reader {
-        if IN_CLUSTER { Reader { rank: self.group.rank, size: self.group.size } } else { self.split }
+    fn reader(&self) -> RowReader {
+        if IN_CLUSTER {
+            RowReader { rank: self.group.rank, size: self.group.size }
+        } else {
+            self.split_reader
+        }
     }
 
     /// The same row for the next step, which shares no value with earlier ones.
     #[inline(always)]
-    fn afresh(&self) -> Self {
+    fn rematerialize(&self) -> Self {
         let group = if IN_CLUSTER {
-            Group { rank: opaque(self.group.rank), size: opaque(self.group.size) }
+            ServingGroup { rank: opaque(self.group.rank), size: opaque(self.group.size) }
         } else {
             self.group
         };
@@ -235,7 +271,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'m, K, THREADS,
     }
 
     #[inline(always)]
-    fn preference(&self) -> Preference {
-        Preference::of(self.params.call.flags, self.window().len())
+    fn preference(&self) -> TiePreference {
+        TiePreference::from_flags(self.params.call.flags, self.window().len())
     }
 }

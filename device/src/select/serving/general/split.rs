@@ -1,23 +1,25 @@
 //! The candidates of a [split row](super::super::split). Its slab has their ordered keys and preferences.
 
-use super::super::Outcome;
-use super::super::memory::{Note, SplitNotes};
-use super::super::split::{NOT_LAST, halves_of, hand_over, has_room, ordered_entry, slab};
-use super::buckets::Buckets;
-use super::candidates::Counter;
-use super::memory::{Bound, Counts};
-use super::{Row, thread_index};
+use super::super::JobOutcome;
+use super::super::memory::{SharedCell, SplitRowState};
+use super::super::split::{
+    NOT_LAST_BLOCK, candidates_fit, pack_ordered_entry, publish_to_slab, row_slab, unpack_entry,
+};
+use super::buckets::GeneralBuckets;
+use super::candidates::CandidateHistogram;
+use super::memory::{GeneralBoundMemory, GeneralCounts};
+use super::{GeneralRow, thread_index};
 use crate::arch::block;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::SharedRegion;
 use crate::primitives::strided;
 use core::array::from_fn;
 use core::ops::ControlFlow;
 
 /// The entries that a thread loads at a time.
-const AT_ONCE: usize = 8;
+const ENTRIES_PER_THREAD: usize = 8;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Hands over this block's candidates. Only the last block continues, and only if it has then kept and
     /// counted those of all, as if it had filtered alone.
     ///
@@ -25,32 +27,38 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     ///
     /// All threads of the block call it together, after the filter of a split row.
     #[inline(always)]
-    pub(super) unsafe fn hand_over(
+    pub(super) unsafe fn publish_candidates(
         &self,
-        notes: &mut SplitNotes,
-        bound: &Bound,
-        region: &mut Region<u32>,
-        counts: &mut Counts,
-    ) -> ControlFlow<Outcome> {
-        let (plan, parts) = (&self.params.plan, self.split.size);
+        notes: &mut SplitRowState,
+        bound: &GeneralBoundMemory,
+        region: &mut SharedRegion<u32>,
+        counts: &mut GeneralCounts,
+    ) -> ControlFlow<JobOutcome> {
+        let (plan, parts) = (&self.params.plan, self.split_reader.size);
         block::sync();
-        let kept = counts.kept.get().load(0);
-        let mut trouble = Outcome::PART_IN_TROUBLE;
-        if has_room(plan, parts, kept) {
+        let kept = counts.candidate_count.get().load(0);
+        let mut trouble = JobOutcome::RECOVER_PART;
+        if candidates_fit(plan, parts, kept) {
             let slots = region.get();
-            let entry = |at| ordered_entry(slots.load(at), slots.load(plan.capacity + at));
-            let all = hand_over::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
-            if all == NOT_LAST {
-                return ControlFlow::Break(Outcome::DONE);
+            let entry = |at| pack_ordered_entry(slots.load(at), slots.load(plan.slot_capacity + at));
+            let all = publish_to_slab::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
+            if all == NOT_LAST_BLOCK {
+                return ControlFlow::Break(JobOutcome::DONE);
             }
-            if all <= plan.slab {
-                self.afresh().take_over(all, notes, &bound.buckets, region, &mut counts.histogram);
+            if all <= plan.slab_capacity {
+                self.rematerialize().load_slab_candidates(
+                    all,
+                    notes,
+                    &bound.candidate_buckets,
+                    region,
+                    &mut counts.histogram,
+                );
                 return ControlFlow::Continue(());
             }
-            trouble = Outcome::SLAB_IN_TROUBLE;
+            trouble = JobOutcome::RECOVER_SLAB;
         }
         if thread_index() == 0 {
-            notes.trouble.store(self.afresh().trouble(bound));
+            notes.recovery.store(self.rematerialize().recovery_state(bound));
         }
         ControlFlow::Break(trouble)
     }
@@ -61,26 +69,26 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<'_, K, THREADS, IN_
     ///
     /// All threads of the last block of a split row call it.
     #[inline(always)]
-    unsafe fn take_over(
+    unsafe fn load_slab_candidates(
         &self,
         all: u32,
-        notes: &SplitNotes,
-        buckets: &Note<Buckets>,
-        slots: &mut Region<u32>,
-        histogram: &mut Region<u32>,
+        notes: &SplitRowState,
+        buckets: &SharedCell<GeneralBuckets>,
+        slots: &mut SharedRegion<u32>,
+        histogram: &mut SharedRegion<u32>,
     ) {
         let slots = slots.get_mut();
-        let slab = slab(&self.params, self.split.size, notes);
-        let counter = Counter::new(buckets, histogram);
-        for first in strided(thread_index(), all, AT_ONCE as u32 * THREADS) {
-            let places: [u32; AT_ONCE] = from_fn(|nth| first + nth as u32 * THREADS);
-            let entries = places.map(|at| slab.load_once_below(at.into(), at, all, 0));
-            for nth in 0..AT_ONCE {
+        let slab = row_slab(&self.params, self.split_reader.size, notes);
+        let counter = CandidateHistogram::new(buckets, histogram);
+        for first in strided(thread_index(), all, ENTRIES_PER_THREAD as u32 * THREADS) {
+            let places: [u32; ENTRIES_PER_THREAD] = from_fn(|nth| first + nth as u32 * THREADS);
+            let entries = places.map(|at| slab.load_once_if_below(at.into(), at, all, 0));
+            for nth in 0..ENTRIES_PER_THREAD {
                 if places[nth] < all {
-                    let (ordered, preference, _) = halves_of(entries[nth]);
+                    let (ordered, preference, _) = unpack_entry(entries[nth]);
                     slots.store(places[nth], ordered);
-                    slots.store(self.params.plan.capacity + places[nth], preference);
-                    counter.count(ordered);
+                    slots.store(self.params.plan.slot_capacity + places[nth], preference);
+                    counter.add(ordered);
                 }
             }
         }

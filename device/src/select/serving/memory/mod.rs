@@ -1,4 +1,4 @@
-//! The shared memory of a block. Only this file and the `memory` of each path make [regions](Region). A step
+//! The shared memory of a block. Only this file and the `memory` of each path make [regions](SharedRegion). A step
 //! gets those that it uses as arguments, and by `&mut` those that it writes.
 //!
 //! ```text
@@ -13,36 +13,40 @@
 //! **Overlays.** The survey of the lengths and each path lay out the overlaid parts in their own way, since a
 //! block is on one of them at a time. So each must pass a barrier before it writes there: one of the block
 //! if it follows another, and one of the group before it leaves a row to another. A region that is written
-//! earlier, or that another path reads, belongs to [`BlockMemory`].
+//! earlier, or that another path reads, belongs to [`ServingBlockMemory`].
 //!
-//! An [`Area`] hands out regions that lie apart. Each layout is also evaluated as a constant, so one that
-//! does not fit its area does not compile. The regions that depend on the call are made of [`Span`]s,
+//! An [`SharedArena`] hands out regions that lie apart. Each layout is also evaluated as a constant, so one that
+//! does not fit its area does not compile. The regions that depend on the call are made of [`SmemSpan`]s,
 //! which the test `map_of_plans` checks.
 
-mod notes;
+mod state;
 
-pub(super) use notes::{Gathering, Job, NotedRow, Pieces, Place, Reader, SortNotes, Trouble};
+pub(super) use state::{
+    FastRowHeader, FastSortArguments, GatheredCounts, GeneralRowHeader, PieceLayout, RecoveryState, RowJob,
+    RowReader,
+};
 
 use crate::arch::shared::Shared;
-use crate::arch::thread::WARP;
+use crate::arch::thread::WARP_SIZE;
 use crate::arch::{Scalar, Vec16};
-use crate::output::team::Team;
-use crate::primitives::region::{ReadOnly, Region};
+use crate::output::team::OutputTeam;
+use crate::primitives::region::{ReadOnlyShared, SharedRegion};
 use crate::primitives::strided;
-use cluster_topk_abi::params::Span;
+use cluster_topk_abi::params::SmemSpan;
 use cluster_topk_abi::policy::ServingMemory;
 use core::marker::PhantomData;
 
 /// Bytes that are still free.
-pub(super) struct Area {
+pub(super) struct SharedArena {
     start: u32,
     end: u32,
 }
 
-impl Area {
-    const SCRATCH: Self = Self { start: 0, end: Team::<1024, false>::SCRATCH };
-    const LASTING: Self = Self { start: Self::SCRATCH.end, end: 1792 };
-    pub(super) const OF_PATH: Self = Self { start: Self::LASTING.end, end: ServingMemory::HISTOGRAM };
+impl SharedArena {
+    const SCRATCH: Self = Self { start: 0, end: OutputTeam::<1024, false>::SCRATCH_BYTES };
+    const PERSISTENT: Self = Self { start: Self::SCRATCH.end, end: 1792 };
+    pub(super) const PER_PATH: Self =
+        Self { start: Self::PERSISTENT.end, end: ServingMemory::HISTOGRAM_OFFSET };
 
     /// Its first `len` elements. They are aligned for vectors, if they fill one.
     ///
@@ -50,43 +54,43 @@ impl Area {
     ///
     /// In a launch of the serving kernel, and while no other layout uses the area.
     #[inline(always)]
-    pub(super) const unsafe fn take<T: Scalar>(&mut self, len: u32) -> Region<T> {
+    pub(super) const unsafe fn alloc<T: Scalar>(&mut self, len: u32) -> SharedRegion<T> {
         let offset = self.start.next_multiple_of(if len * T::BYTES < 16 { T::BYTES } else { 16 });
         self.start = offset + len * T::BYTES;
         assert!(self.start <= self.end, "the regions do not fit their area");
-        Region::new(offset, len)
+        SharedRegion::new(offset, len)
     }
 
     /// Its last `len` words.
     ///
     /// # Safety
     ///
-    /// As for [`take`](Self::take).
+    /// As for [`alloc`](Self::alloc).
     #[inline(always)]
-    pub(super) const unsafe fn take_last(&mut self, len: u32) -> Region<u32> {
+    pub(super) const unsafe fn alloc_from_end(&mut self, len: u32) -> SharedRegion<u32> {
         self.end -= 4 * len;
         assert!(self.start <= self.end, "the regions do not fit their area");
-        Region::new(self.end, len)
+        SharedRegion::new(self.end, len)
     }
 
-    /// The words that have been [taken last](Self::take_last) from [`OF_PATH`](Self::OF_PATH), and so many
+    /// The words that have been [taken last](Self::alloc_from_end) from [`PER_PATH`](Self::PER_PATH), and so many
     /// `buckets` of the histogram behind them. One loop of vectors clears all of these.
     ///
     /// # Safety
     ///
-    /// As for [`take`](Self::take).
+    /// As for [`alloc`](Self::alloc).
     #[inline(always)]
-    pub(super) const unsafe fn with_histogram(&mut self, buckets: u32) -> Region<u32> {
-        self.take_last(self.end % 16 / 4);
-        Region::new(self.end, (ServingMemory::HISTOGRAM - self.end) / 4 + buckets)
+    pub(super) const unsafe fn tail_and_histogram(&mut self, buckets: u32) -> SharedRegion<u32> {
+        self.alloc_from_end(self.end % 16 / 4);
+        SharedRegion::new(self.end, (ServingMemory::HISTOGRAM_OFFSET - self.end) / 4 + buckets)
     }
 
     /// # Safety
     ///
-    /// As for [`take`](Self::take).
+    /// As for [`alloc`](Self::alloc).
     #[inline(always)]
-    pub(super) const unsafe fn note<T: Noted>(&mut self) -> Note<T> {
-        Note { words: self.take(T::WORDS), of: PhantomData }
+    pub(super) const unsafe fn alloc_cell<T: SharedCellValue>(&mut self) -> SharedCell<T> {
+        SharedCell { words: self.alloc(T::WORDS), value_type: PhantomData }
     }
 }
 
@@ -96,24 +100,24 @@ impl Area {
 ///
 /// In a launch of the serving kernel that the span is of, and while no region that overlays it is used.
 #[inline(always)]
-pub(super) const unsafe fn region<T: Scalar>(span: Span<T>) -> Region<T> {
-    Region::new(span.offset, span.len)
+pub(super) const unsafe fn region<T: Scalar>(span: SmemSpan<T>) -> SharedRegion<T> {
+    SharedRegion::new(span.offset, span.len)
 }
 
 /// A value that one thread leaves in shared memory for the others, or for a later step.
-pub(super) trait Noted {
+pub(super) trait SharedCellValue {
     const WORDS: u32;
     fn store(self, words: Shared<u32>);
-    fn load(words: ReadOnly<u32>) -> Self;
+    fn load(words: ReadOnlyShared<u32>) -> Self;
 }
 
 /// The region of such a value. A barrier lies between a store and the loads of other threads.
-pub(super) struct Note<T> {
-    words: Region<u32>,
-    of: PhantomData<T>,
+pub(super) struct SharedCell<T> {
+    words: SharedRegion<u32>,
+    value_type: PhantomData<T>,
 }
 
-impl<T: Noted> Note<T> {
+impl<T: SharedCellValue> SharedCell<T> {
     #[inline(always)]
     pub(super) fn load(&self) -> T {
         T::load(self.words.get())
@@ -126,143 +130,147 @@ impl<T: Noted> Note<T> {
 
     /// Its words, for a peer to read.
     #[inline(always)]
-    pub(super) fn words(&self) -> ReadOnly<u32> {
+    pub(super) fn words(&self) -> ReadOnlyShared<u32> {
         self.words.get()
     }
 }
 
 /// The regions that no path overlays.
-pub(super) struct BlockMemory {
-    pub(super) exchange: Exchange,
-    pub(super) jobs: Jobs,
-    pub(super) split: SplitNotes,
+pub(super) struct ServingBlockMemory {
+    pub(super) exchange: GroupExchange,
+    pub(super) jobs: JobQueue,
+    pub(super) split: SplitRowState,
     /// The general path writes it before its first barrier.
-    pub(super) place: Place,
+    pub(super) general_header: GeneralRowHeader,
     /// The fast path leaves them for the sort.
-    pub(super) for_sort: SortNotes,
+    pub(super) sort_arguments: FastSortArguments,
 }
 
 // SAFETY: no region is used.
-const _: BlockMemory = unsafe { BlockMemory::new() };
+const _: ServingBlockMemory = unsafe { ServingBlockMemory::new() };
 
-impl BlockMemory {
+impl ServingBlockMemory {
     /// # Safety
     ///
     /// A thread of the serving kernel calls it once.
     #[inline(always)]
     pub(super) const unsafe fn new() -> Self {
-        let mut scratch = Area::SCRATCH;
-        let mut area = Area::LASTING;
+        let mut scratch = SharedArena::SCRATCH;
+        let mut area = SharedArena::PERSISTENT;
         Self {
-            exchange: Exchange {
-                of_warps: scratch.take(WARP),
-                of_group: scratch.take(1),
-                record: area.take(4),
+            exchange: GroupExchange {
+                warp_min_max: scratch.alloc(WARP_SIZE),
+                group_min_max: scratch.alloc(1),
+                published_words: area.alloc(4),
             },
-            jobs: Jobs {
-                rows: area.take(ServingMemory::MAX_ROWS),
-                present: area.note(),
-                done: area.take(1),
-                claims: area.take(1),
+            jobs: JobQueue {
+                rows: area.alloc(ServingMemory::MAX_ROWS),
+                current: area.alloc_cell(),
+                completed_count: area.alloc(1),
+                first_job_claims: area.alloc(1),
             },
-            split: SplitNotes {
-                slab: area.take(1),
-                first_entry: area.take(1),
-                tally: area.take(1),
-                trouble: area.note(),
+            split: SplitRowState {
+                slab_index: area.alloc(1),
+                slab_offset: area.alloc(1),
+                counter_set: area.alloc(1),
+                recovery: area.alloc_cell(),
             },
-            place: Place::new(&mut area),
-            for_sort: SortNotes::new(&mut area),
+            general_header: GeneralRowHeader::new(&mut area),
+            sort_arguments: FastSortArguments::new(&mut area),
         }
     }
 }
 
 /// Where the threads of a [group](super::group) combine their values.
-pub(super) struct Exchange {
+pub(super) struct GroupExchange {
     /// The extremes of each warp, and of a wide cluster.
-    pub(super) of_warps: Region<u64>,
-    pub(super) of_group: Region<u64>,
+    pub(super) warp_min_max: SharedRegion<u64>,
+    pub(super) group_min_max: SharedRegion<u64>,
     /// The four words that the block tells its cluster about its keys.
-    pub(super) record: Region<u32>,
+    pub(super) published_words: SharedRegion<u32>,
 }
 
-impl Exchange {
+impl GroupExchange {
     /// The block as a team, whose operations overwrite the extremes.
     ///
     /// # Safety
     ///
     /// All threads of the block call every operation together.
     #[inline(always)]
-    pub(super) unsafe fn team<const THREADS: u32>(&mut self) -> Team<THREADS, false> {
-        Team::new()
+    pub(super) unsafe fn team<const THREADS: u32>(&mut self) -> OutputTeam<THREADS, false> {
+        OutputTeam::new()
     }
 }
 
 /// The jobs of a block whose rows are [assigned](super::assign) by their lengths.
-pub(super) struct Jobs {
+pub(super) struct JobQueue {
     /// The row of each job but the first.
-    pub(super) rows: Region<u32>,
-    pub(super) present: Note<Job>,
+    pub(super) rows: SharedRegion<u32>,
+    pub(super) current: SharedCell<RowJob>,
     /// How many the block has had before. No register is free for that.
-    pub(super) done: Region<u32>,
+    pub(super) completed_count: SharedRegion<u32>,
     /// A count of the threads that have found the first.
-    pub(super) claims: Region<u32>,
+    pub(super) first_job_claims: SharedRegion<u32>,
 }
 
 /// Where a block hands over its part of a [split](super::split) row.
-pub(super) struct SplitNotes {
+pub(super) struct SplitRowState {
     /// The number of its slab, and where that begins.
-    pub(super) slab: Region<u32>,
-    pub(super) first_entry: Region<u32>,
+    pub(super) slab_index: SharedRegion<u32>,
+    pub(super) slab_offset: SharedRegion<u32>,
     /// Which of the slab's tallies this launch uses.
-    pub(super) tally: Region<u32>,
-    pub(super) trouble: Note<Trouble>,
+    pub(super) counter_set: SharedRegion<u32>,
+    pub(super) recovery: SharedCell<RecoveryState>,
 }
 
 /// Counts that are added up over the blocks of a cluster.
 pub(super) struct ClusterSums {
-    pub(super) all: Region<u32>,
+    pub(super) total: SharedRegion<u32>,
     /// Those of the blocks of a lower rank.
-    pub(super) ahead: Region<u32>,
+    pub(super) prefix: SharedRegion<u32>,
 }
 
 impl ClusterSums {
     /// # Safety
     ///
-    /// As for [`Area::take`].
+    /// As for [`SharedArena::alloc`].
     #[inline(always)]
-    pub(super) const unsafe fn new(area: &mut Area, counts: u32) -> Self {
-        Self { all: area.take(counts), ahead: area.take(counts) }
+    pub(super) const unsafe fn new(area: &mut SharedArena, counts: u32) -> Self {
+        Self { total: area.alloc(counts), prefix: area.alloc(counts) }
     }
 }
 
 /// The layout of the survey of the lengths, which precedes a block's first job.
-pub(super) struct SurveyMemory {
+pub(super) struct LengthSurveyMemory {
     /// For each warp, a vector with the totals of its rows.
-    pub(super) totals: Region<u32>,
+    pub(super) warp_totals: SharedRegion<u32>,
     /// For each warp, its jobs.
-    pub(super) jobs: Region<u32>,
+    pub(super) warp_job_counts: SharedRegion<u32>,
     /// In the slots: the extent of each row that the block looks at, so that it is loaded once.
-    pub(super) extents: Region<u64>,
+    pub(super) extents: SharedRegion<u64>,
 }
 
 // SAFETY: a span may be all zeros, and no region is used.
-const _: SurveyMemory = unsafe { SurveyMemory::new(core::mem::zeroed()) };
+const _: LengthSurveyMemory = unsafe { LengthSurveyMemory::new(core::mem::zeroed()) };
 
-impl SurveyMemory {
+impl LengthSurveyMemory {
     /// # Safety
     ///
     /// No job has begun, and the `extents` are those of this launch.
     #[inline(always)]
-    pub(super) const unsafe fn new(extents: Span<u64>) -> Self {
-        let mut area = Area::OF_PATH;
-        Self { totals: area.take(4 * WARP), jobs: area.take(WARP), extents: region(extents) }
+    pub(super) const unsafe fn new(extents: SmemSpan<u64>) -> Self {
+        let mut area = SharedArena::PER_PATH;
+        Self {
+            warp_totals: area.alloc(4 * WARP_SIZE),
+            warp_job_counts: area.alloc(WARP_SIZE),
+            extents: region(extents),
+        }
     }
 }
 
 /// Clears a region of whole vectors. All threads of the block, and a barrier follows.
 #[inline(always)]
-pub(super) fn clear<const THREADS: u32>(region: &mut Region<u32>, thread_index: u32) {
+pub(super) fn clear<const THREADS: u32>(region: &mut SharedRegion<u32>, thread_index: u32) {
     let words = region.get_mut();
     strided(4 * thread_index, words.len(), 4 * THREADS).for_each(|at| words.store16(at, Vec16([0; 4])));
 }

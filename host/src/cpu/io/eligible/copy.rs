@@ -83,7 +83,8 @@ fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &m
     let (first_word, end, mut count) = (between.start / WORD, between.end.div_ceil(WORD), 0);
     for (word, mut bits) in (first_word..end).zip(mask) {
         if word == first_word || word + 1 == end {
-            bits = abi::Eligibility::within(bits, word as u32, between.start as u32, between.end as u32);
+            bits =
+                abi::Eligibility::clip_mask_word(bits, word as u32, between.start as u32, between.end as u32);
         }
         // A branch on the bits would often be mispredicted.
         out[count] = Word { first_index: (word * WORD) as u32, bits };

@@ -64,14 +64,14 @@ fn objections_at(
     let planned = at_end.chosen.choice;
     let mut runner = Runner::new(gpu, spec, u64::MAX);
     let mut time = |variant| {
-        let replay = runner.record(variant, probe.rehearsal(), planned.time)?;
+        let replay = runner.record(variant, probe.rehearsal(), planned.time_ns)?;
         Ok::<_, Error>(replay.microseconds()?.midpoint(replay.microseconds()?))
     };
     let to_match = time(planned.variant)?;
     let objection = |&variant: &Variant| {
         // Where a variant cannot serve a call, the planner chooses.
         let is_served_by_planner = variant == planned.variant
-            || gpu.planner.variant(variant, &at_end.demand, spec.backend).is_none();
+            || gpu.planner.plan_variant(variant, &at_end.demand, spec.backend).is_none();
         if is_served_by_planner {
             return Ok(None);
         }

@@ -36,9 +36,11 @@ impl Gpu {
     fn ranked(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Vec<Choice>, Error> {
         let planned = self.left_to_planner().plan_kernels(numbers, spec, workspace)?;
         let chosen = planned.chosen.choice;
-        let is_rival = |one: &Choice| one.variant != chosen.variant && one.whole_workspace() <= workspace;
-        let mut all = Vec::from_iter(self.planner.variants(&planned.demand, spec.backend).filter(is_rival));
-        all.sort_by_key(|one| one.time);
+        let is_rival =
+            |one: &Choice| one.variant != chosen.variant && one.total_workspace_bytes() <= workspace;
+        let mut all =
+            Vec::from_iter(self.planner.supported_variants(&planned.demand, spec.backend).filter(is_rival));
+        all.sort_by_key(|one| one.time_ns);
         all.insert(0, chosen);
         Ok(all)
     }
@@ -115,7 +117,7 @@ impl Gpu {
         let mut entrants = self.ranked(planned.numbers, spec, workspace)?;
         if let Some(names) = rivals {
             let others = entrants.split_off(1);
-            let named = names.iter().filter_map(|name| Variant::named(name));
+            let named = names.iter().filter_map(|name| Variant::from_name(name));
             entrants.extend(named.filter_map(|variant| others.iter().find(|one| one.variant == variant)));
         } else {
             drop_needless_launches(&mut entrants);
@@ -132,8 +134,8 @@ impl Gpu {
 /// there are many of them. So they stay only if their estimate is near that of the planner's choice, which is
 /// the first of the `ranked`.
 fn drop_needless_launches(ranked: &mut Vec<Choice>) {
-    if ranked.iter().any(|one| one.variant.family.is_serving() && one.demand.has_options) {
-        let near = ranked[0].time.saturating_add(ranked[0].time / 4);
-        ranked.retain(|one| !one.variant.options_in_other_launches || one.time <= near);
+    if ranked.iter().any(|one| one.variant.family.is_serving() && one.problem.has_options) {
+        let near = ranked[0].time_ns.saturating_add(ranked[0].time_ns / 4);
+        ranked.retain(|one| !one.variant.uses_auxiliary_launches || one.time_ns <= near);
     }
 }

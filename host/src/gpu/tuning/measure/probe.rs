@@ -90,7 +90,7 @@ impl Builder<'_> {
         let own = &self.own.shape;
         let own_end =
             own.row_pitch.saturating_mul(own.num_segments.saturating_sub(1)).saturating_add(own.max_size);
-        let ends_early = !self.own.demand.has_fast_rows && own_end > own.readable_elements;
+        let ends_early = !self.own.demand.supports_fast_path && own_end > own.readable_elements;
         let last_row = if ends_early { span.saturating_sub(1) } else { pitch };
         self.call.keys.len = pitch.saturating_mul(self.rows - 1).saturating_add(last_row);
 
@@ -111,7 +111,7 @@ impl Builder<'_> {
 
     fn replace_axis(&mut self, element_stride: usize) -> u64 {
         // Towards the caller's number of rows, which is a multiple of `inner` within the class.
-        let inner = self.own.shape.axis.inner.max(1) as usize;
+        let inner = self.own.shape.axis.inner_size.max(1) as usize;
         let has_fewer = (self.rows as u64) < self.own.shape.num_segments;
         let outer = if has_fewer { self.rows.div_ceil(inner) } else { self.rows / inner };
         self.rows = outer * inner;

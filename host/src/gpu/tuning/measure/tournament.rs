@@ -78,7 +78,7 @@ impl Tournament<'_> {
             }
             match runner.rehearse(entrant.variant, &rehearsal) {
                 Ok(()) if judge.accepts(&memory)? => {
-                    let replay = runner.record(entrant.variant, &rehearsal, self.entrants[0].time)?;
+                    let replay = runner.record(entrant.variant, &rehearsal, self.entrants[0].time_ns)?;
                     let begin = Instant::now();
                     first_round.push((nth, replay.microseconds()?, replay));
                     second_round += begin.elapsed();
@@ -103,7 +103,7 @@ impl Tournament<'_> {
     fn scope(&self) -> Option<Scope> {
         (self.spec.backend == BackendOverride::Automatic).then(|| Scope {
             gpu: self.gpu.model.to_string(),
-            multiprocessors: self.gpu.planner.limits.multiprocessors.into(),
+            multiprocessors: self.gpu.planner.limits.sm_count.into(),
             modules: MODULES_HASH.into(),
             class: Class::of(&self.planned.demand),
         })
@@ -113,7 +113,7 @@ impl Tournament<'_> {
 fn unreached_trial(entrant: &Choice) -> Trial {
     Trial {
         name: entrant.variant.to_string(),
-        estimate: entrant.time as f64 / 1e3,
+        estimate: entrant.time_ns as f64 / 1e3,
         outcome: Outcome::NotReached,
         objection: None,
     }

@@ -1,17 +1,19 @@
 //! The end of the path for long rows, if the items may come in any order.
 
-use super::super::output::{Item, LOST_KEY};
-use super::super::row::key_of;
+use super::super::output::{FastOutputItem, KEY_TO_RELOAD};
+use super::super::row::item_value_to_key;
 use super::LongRow;
-use super::batch::{AT_ONCE, Decided, Judged, WITH_KEYS, places};
-use super::memory::Memory;
-use super::verdict::Splitter;
+use super::batch::{
+    BATCH_SIZE, BATCH_SIZE_WITH_KEYS, ClassifiedCandidate, LongRowSelection, reserve_better_slots,
+};
+use super::memory::LongRowMemory;
+use super::pass_outcome::LongRowSplitter;
 use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
-use crate::select::serving::rank::{LANES_OF_ITEM, each_winner};
+use crate::primitives::region::SharedRegion;
+use crate::select::serving::rank::{LANES_PER_ITEM, for_each_winner};
 use crate::select::serving::thread_index;
-use cluster_topk_abi::params::FastFlags;
+use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
@@ -24,32 +26,36 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     pub(super) unsafe fn write_in_any_order(
         &self,
-        splitter: Splitter,
-        Memory { bound, counts, undecided, slots, .. }: &mut Memory,
+        splitter: LongRowSplitter,
+        LongRowMemory { bound, counts, splitter_items, slots, .. }: &mut LongRowMemory,
     ) {
         begin_stage!("list");
         let group = self.group();
-        let map = self.row.map();
+        let map = self.row.index_map();
         let output = self.row.output();
-        let decided = Decided { splitter, filter: &bound.filter, candidates: &slots.candidates };
-        self.each_batch(decided, |batch| {
-            self.each_within(decided, batch, &mut counts.sent, |place, item| {
-                group.send(undecided, place, item)
+        let decided = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        self.for_each_batch(decided, |batch| {
+            self.for_each_in_splitter(decided, batch, &mut counts.sent_count, |place, item| {
+                group.send_to_leader(splitter_items, place, item)
             });
         });
         // The stores follow the arrival, or a cluster's barrier would wait until they are in memory.
-        group.sync_around(|| self.write_better(decided, &mut counts.listed));
+        group.sync_overlapping(|| self.write_better_keys(decided, &mut counts.listed_count));
         if group.rank == 0 {
             // The entry of the first item that a thread ranks is on its way meanwhile.
             let index_of = |preference| self.row.preference().index_of(preference);
-            let own = thread_index() / LANES_OF_ITEM;
-            let own_index = index_of(undecided.get().load_below(own, own, splitter.count, 0) as u32);
-            let own_entry = map.entry_if(map.page_of(own_index), own < splitter.count);
-            each_winner::<THREADS>(undecided.get(), splitter.count, splitter.wanted, |item| {
+            let own = thread_index() / LANES_PER_ITEM;
+            let own_index = index_of(splitter_items.get().load_if_below(own, own, splitter.count, 0) as u32);
+            let own_entry = map.load_entry_if(map.page_of(own_index), own < splitter.count);
+            for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.needed, |item| {
                 let index = index_of(item.preference);
-                let entry = if item.place == own { own_entry } else { map.entry_of(index) };
-                let key = if bound.filter.load().has_lost_keys { LOST_KEY } else { key_of(item.value) };
-                output.write(item.rank, index, map.translated(index, entry), key);
+                let entry = if item.slot == own { own_entry } else { map.load_entry_for_index(index) };
+                let key = if bound.filter.load().keys_were_replaced {
+                    KEY_TO_RELOAD
+                } else {
+                    item_value_to_key(item.value)
+                };
+                output.write(item.rank, index, map.translate(index, entry), key);
             });
         }
     }
@@ -60,21 +66,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the block call it together, with the splitter that has decided.
     #[inline(always)]
-    unsafe fn write_better(&self, decided: Decided<'_>, listed: &mut Region<u32>) {
+    unsafe fn write_better_keys(&self, decided: LongRowSelection<'_>, listed: &mut SharedRegion<u32>) {
         // A loop for each case: together they would take more registers than there are.
-        if self.row.has(FastFlags::MORE_OUTPUTS) {
-            return self.each_batch::<WITH_KEYS>(decided, |batch| {
-                let items = items_of(decided.splitter, batch, listed);
-                self.row.with(&self.row.parameter.get().fast).write_any(items);
+        if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
+            return self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(decided, |batch| {
+                let items = better_output_items(decided.splitter, batch, listed);
+                self.row.with_fast_params(&self.row.parameter.get().fast_path).write_generic(items);
             });
         }
-        self.each_batch::<AT_ONCE>(decided, |batch| {
-            let map = self.row.map();
-            let entries = batch.map(|one| map.entry_if(map.page_of(one.index), one.is_better));
-            let items = items_of(decided.splitter, batch, listed);
+        self.for_each_batch::<BATCH_SIZE>(decided, |batch| {
+            let map = self.row.index_map();
+            let entries = batch.map(|one| map.load_entry_if(map.page_of(one.index), one.is_better));
+            let items = better_output_items(decided.splitter, batch, listed);
             self.row
                 .output()
-                .write_narrow(items, from_fn(|nth| map.translated(items[nth].index, entries[nth])));
+                .write_32_bit_indices(items, from_fn(|nth| map.translate(items[nth].index, entries[nth])));
         });
     }
 }
@@ -85,16 +91,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 ///
 /// All lanes of the warp call it together.
 #[inline(always)]
-unsafe fn items_of<const N: usize>(
-    splitter: Splitter,
-    batch: [Judged; N],
-    listed: &mut Region<u32>,
-) -> [Item; N] {
-    let places = places(batch, listed);
-    from_fn(|nth| Item {
-        nth: splitter.wanted + splitter.better_ahead + places[nth],
+unsafe fn better_output_items<const N: usize>(
+    splitter: LongRowSplitter,
+    batch: [ClassifiedCandidate; N],
+    listed: &mut SharedRegion<u32>,
+) -> [FastOutputItem; N] {
+    let places = reserve_better_slots(batch, listed);
+    from_fn(|nth| FastOutputItem {
+        slot: splitter.needed + splitter.better_in_earlier_blocks + places[nth],
         index: batch[nth].index,
         key: batch[nth].key,
-        is_there: batch[nth].is_better,
+        is_valid: batch[nth].is_better,
     })
 }

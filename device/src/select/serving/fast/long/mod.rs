@@ -30,28 +30,28 @@ mod filter;
 mod gather;
 mod memory;
 mod narrow;
+mod pass_outcome;
 mod plateau;
 mod retry;
 mod sample;
 mod split;
 mod stream;
-mod verdict;
 
 use super::super::IS_ASCENDING;
-use super::super::group::Group;
-use super::super::memory::BlockMemory;
+use super::super::group::ServingGroup;
+use super::super::memory::ServingBlockMemory;
 use super::super::split::CandidateCounts;
-use super::Outcome;
-use super::row::Row;
+use super::JobOutcome;
+use super::row::FastRow;
 use crate::arch::parameter::Parameter;
 use crate::arch::{block, copy, opaque};
 use crate::primitives::ordered_key::Key;
-use crate::select::serving::memory::Reader;
-use cluster_topk_abi::params::FastFlags;
+use crate::select::serving::memory::RowReader;
+use cluster_topk_abi::params::FastPathFlags;
 use cluster_topk_abi::params::ServingParams;
-use memory::Memory;
-use split::Candidates;
-use verdict::{Splitter, Verdict};
+use memory::LongRowMemory;
+use pass_outcome::{LongRowSplitter, PassOutcome};
+use split::CandidateLocation;
 
 /// A long row, as one of the blocks that read it sees it.
 ///
@@ -59,9 +59,9 @@ use verdict::{Splitter, Verdict};
 /// barriers in the methods rest on that.
 #[derive(Clone, Copy)]
 struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
-    row: Row<'p, K, THREADS, IN_CLUSTER>,
+    row: FastRow<'p, K, THREADS, IN_CLUSTER>,
     /// The block's place among all that read the row: those of its cluster, or those of a split row.
-    reader: Reader,
+    reader: RowReader,
 }
 
 /// Selects from a row, or does this `reader`'s part of that.
@@ -71,66 +71,81 @@ struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 /// As for [`super::select`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
-    row: Row<'_, K, THREADS, IN_CLUSTER>,
-    reader: Reader,
-    of_block: &mut BlockMemory,
-) -> Outcome {
-    if (row.rows.long.readers == 0) | (row.len <= row.rows.k) {
-        return Outcome::LEFT;
+    row: FastRow<'_, K, THREADS, IN_CLUSTER>,
+    reader: RowReader,
+    of_block: &mut ServingBlockMemory,
+) -> JobOutcome {
+    if (row.fast_params.long_rows.streaming_warps == 0) | (row.len <= row.fast_params.k) {
+        return JobOutcome::USE_GENERAL_PATH;
     }
     let mut long = LongRow { row, reader };
-    let memory = &mut Memory::new(&row.parameter.get());
+    let memory = &mut LongRowMemory::new(&row.parameter.get());
     let sample = long.load_sample();
     memory.clear();
     // The sample's loads are now ahead of the stream, which keeps the memory busy until the bound is known.
     block::sync();
     long.start_stream(&mut memory.slots.rings);
-    long.prefetch_entries();
+    long.prefetch_page_entries();
     long.prefetch_edges();
-    let columns = long.find_bound(sample, &mut memory.bound, &mut memory.counts.obstacles, of_block);
+    let columns = long.find_bound(sample, &mut memory.bound, &mut memory.counts.fallback_flag, of_block);
     let filter = memory.bound.filter.load();
-    if !filter.is_open || long.is_split() && long.is_in_doubt(columns, filter, &mut memory.counts.pairs) {
-        let rows = &row.parameter.get().fast;
+    if !filter.is_usable
+        || long.is_split() && long.is_sample_correlated(columns, filter, &mut memory.counts.correlation_count)
+    {
+        let rows = &row.parameter.get().fast_path;
         // The noted row shares no registers with the steps before and behind.
-        let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter, &of_block.for_sort.row);
-        noted.head = row.head;
+        let mut noted = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
+            rows,
+            row.parameter,
+            &of_block.sort_arguments.row_header,
+        );
+        noted.head_len = row.head_len;
         let long = LongRow { row: noted, reader };
-        long.retry_bound(columns, &mut memory.bound, &mut memory.counts.obstacles, &mut of_block.exchange);
-        if !IN_CLUSTER && !memory.bound.filter.load().is_open {
+        long.retry_bound(
+            columns,
+            &mut memory.bound,
+            &mut memory.counts.fallback_flag,
+            &mut of_block.exchange,
+        );
+        if !IN_CLUSTER && !memory.bound.filter.load().is_usable {
             copy::wait::<0>();
-            return Outcome::LEFT;
+            return JobOutcome::USE_GENERAL_PATH;
         }
     }
     let (mut verdict, mut splitter) = long.find_splitter(memory, of_block);
     let params = &row.parameter.get();
-    let (rows, memory) = (&params.fast, &mut Memory::new(params));
-    let mut noted = Row::<K, THREADS, IN_CLUSTER>::noted(rows, row.parameter, &of_block.for_sort.row);
-    noted.head = row.head;
+    let (rows, memory) = (&params.fast_path, &mut LongRowMemory::new(params));
+    let mut noted = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
+        rows,
+        row.parameter,
+        &of_block.sort_arguments.row_header,
+    );
+    noted.head_len = row.head_len;
     let long = LongRow { row: noted, reader: long.reader };
-    if verdict == Verdict::ON_PLATEAU {
+    if verdict == PassOutcome::ADD_PLATEAU_TIES {
         (verdict, splitter) = long.add_ties(splitter, memory, &mut of_block.exchange);
     }
-    if verdict != Verdict::DECIDED {
+    if verdict != PassOutcome::READY_TO_RANK {
         return match verdict {
-            _ if !IS_DIVIDED => Outcome::LEFT,
-            Verdict::HANDED_OVER => Outcome::DONE,
-            Verdict::IN_TROUBLE => Outcome::PART_IN_TROUBLE,
+            _ if !IS_DIVIDED => JobOutcome::USE_GENERAL_PATH,
+            PassOutcome::LEFT_TO_LAST_BLOCK => JobOutcome::DONE,
+            PassOutcome::RECOVER_PART => JobOutcome::RECOVER_PART,
             // The last block reads as one that is alone, so only the job still tells that the row is split.
-            _ if of_block.jobs.present.load().reader.size > 1 => Outcome::SLAB_IN_TROUBLE,
-            _ => Outcome::LEFT,
+            _ if of_block.jobs.current.load().reader.size > 1 => JobOutcome::RECOVER_SLAB,
+            _ => JobOutcome::USE_GENERAL_PATH,
         };
     }
     if IS_ASCENDING {
         long.write_ascending(splitter, memory);
-    } else if long.row.has(FastFlags::SORTED) {
-        return long.gather(splitter, memory, &mut of_block.for_sort.gathering);
+    } else if long.row.has_flag(FastPathFlags::SORTED) {
+        return long.gather_in_leader(splitter, memory, &mut of_block.sort_arguments.gathered_counts);
     } else {
         long.write_in_any_order(splitter, memory);
     }
     if long.group().rank == 0 {
-        long.row.output().finish(rows.k - splitter.missing());
+        long.row.output().finish_row(rows.k - splitter.missing_items());
     }
-    Outcome::DONE
+    JobOutcome::DONE
 }
 
 /// Notes the trouble with which [`select`] has ended. That is a step of its own, so that its code does not
@@ -140,22 +155,31 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
 ///
 /// One thread calls it, and nothing has been written to shared memory since.
 #[inline(always)]
-pub(in super::super) unsafe fn note_trouble<K: Key, const THREADS: u32>(
+pub(in super::super) unsafe fn store_recovery_state<K: Key, const THREADS: u32>(
     parameter: Parameter<ServingParams>,
-    of_block: &mut BlockMemory,
+    of_block: &mut ServingBlockMemory,
 ) {
     let params = &parameter.get();
-    let mut row = Row::<K, THREADS, false>::noted(&params.fast, parameter, &of_block.for_sort.row);
+    let mut row = FastRow::<K, THREADS, false>::from_header(
+        &params.fast_path,
+        parameter,
+        &of_block.sort_arguments.row_header,
+    );
     row.align();
-    let trouble = LongRow { row, reader: Reader::ALONE }.trouble(&Memory::new(params).bound);
-    of_block.split.trouble.store(trouble);
+    let trouble =
+        LongRow { row, reader: RowReader::SINGLE_BLOCK }.recovery_state(&LongRowMemory::new(params).bound);
+    of_block.split.recovery.store(trouble);
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// The blocks that select together. Each block of a split row is a group of its own.
     #[inline(always)]
-    fn group(&self) -> Group<THREADS, IN_CLUSTER> {
-        if IN_CLUSTER { Group { rank: self.reader.rank, size: self.reader.size } } else { Group::ALONE }
+    fn group(&self) -> ServingGroup<THREADS, IN_CLUSTER> {
+        if IN_CLUSTER {
+            ServingGroup { rank: self.reader.rank, size: self.reader.size }
+        } else {
+            ServingGroup::SINGLE_BLOCK
+        }
     }
 
     #[inline(always)]
@@ -172,48 +196,54 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     unsafe fn find_splitter(
         &mut self,
-        memory: &mut Memory,
-        of_block: &mut BlockMemory,
-    ) -> (Verdict, Splitter) {
+        memory: &mut LongRowMemory,
+        of_block: &mut ServingBlockMemory,
+    ) -> (PassOutcome, LongRowSplitter) {
         let mut pass = 0;
         let mut streams = true;
         loop {
             // Candidates that come from elsewhere have all found room.
             let mut room = u32::MAX;
             if streams {
-                self.keep_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);
+                self.collect_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);
                 if self.is_split() {
-                    match self.hand_over(
+                    match self.publish_candidates(
                         &of_block.split,
                         &memory.bound.filter,
                         &mut memory.slots.candidates,
                         &mut memory.counts,
                     ) {
-                        Candidates::AllHere => self.reader = Reader::ALONE,
-                        Candidates::Elsewhere => return (Verdict::HANDED_OVER, Splitter::NONE),
-                        Candidates::InSlab => return (Verdict::HOPELESS, Splitter::NONE),
-                        Candidates::InTrouble => return (Verdict::IN_TROUBLE, Splitter::NONE),
+                        CandidateLocation::InThisBlock => self.reader = RowReader::SINGLE_BLOCK,
+                        CandidateLocation::LeftToLastBlock => {
+                            return (PassOutcome::LEFT_TO_LAST_BLOCK, LongRowSplitter::NONE);
+                        }
+                        CandidateLocation::InSlab => {
+                            return (PassOutcome::USE_GENERAL_PATH, LongRowSplitter::NONE);
+                        }
+                        CandidateLocation::NotPublished => {
+                            return (PassOutcome::RECOVER_PART, LongRowSplitter::NONE);
+                        }
                     }
                 } else {
-                    room = self.row.rows.long.room;
+                    room = self.row.fast_params.long_rows.candidate_capacity;
                 }
             }
-            let (verdict, splitter) = self.judge(pass, room, memory);
-            if (verdict == Verdict::DECIDED) | (verdict == Verdict::ON_PLATEAU) {
+            let (verdict, splitter) = self.evaluate_pass(pass, room, memory);
+            if (verdict == PassOutcome::READY_TO_RANK) | (verdict == PassOutcome::ADD_PLATEAU_TIES) {
                 return (verdict, splitter);
             }
             // What follows clears what peers may still be reading.
             self.group().sync();
-            if verdict == Verdict::HOPELESS {
+            if verdict == PassOutcome::USE_GENERAL_PATH {
                 return (verdict, splitter);
             }
-            streams = verdict == Verdict::MISLED;
+            streams = verdict == PassOutcome::RETRY_WITH_NEW_BOUND;
             if streams {
                 memory.counts.clear::<THREADS>();
                 block::sync();
                 self.start_stream(&mut memory.slots.rings);
             } else {
-                self.narrow(
+                self.narrow_splitter(
                     splitter,
                     &mut memory.bound.filter,
                     &mut memory.slots.candidates,

@@ -3,21 +3,21 @@
 //! Its keys are counted again, over their own range. The other candidates become +∞ or −∞ for that. If its
 //! keys are all equal, they become their negated preferences.
 
-use super::super::row::ORDER;
+use super::super::row::F32_ORDER;
 use super::LongRow;
-use super::filter::{BUCKETS, Buckets, Candidate, Filter};
-use super::verdict::Splitter;
+use super::filter::{BUCKETS, LongRowBuckets, LongRowCandidate, LongRowFilter};
+use super::pass_outcome::LongRowSplitter;
 use crate::arch::begin_stage;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::SharedRegion;
 use crate::primitives::strided;
-use crate::select::serving::keys::Extremes;
-use crate::select::serving::memory::{Exchange, Note};
+use crate::select::serving::keys::BiasedMinMax;
+use crate::select::serving::memory::{GroupExchange, SharedCell};
 use crate::select::serving::thread_index;
 
 /// The part of the new range that lies on either side of the keys, so that the infinities have buckets of
 /// their own.
-const MARGIN: f32 = 1.0 / 64.0;
+const RANGE_MARGIN: f32 = 1.0 / 64.0;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// Replaces the keys of the candidates, their buckets and their counts.
@@ -26,54 +26,55 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// All threads of the group call it together, behind a barrier of the group. Another one follows.
     #[inline(always)]
-    pub(super) unsafe fn narrow(
+    pub(super) unsafe fn narrow_splitter(
         &self,
-        splitter: Splitter,
-        noted_filter: &mut Note<Filter>,
-        candidates: &mut Region<u64>,
-        histogram: &mut Region<u32>,
-        exchange: &mut Exchange,
+        splitter: LongRowSplitter,
+        noted_filter: &mut SharedCell<LongRowFilter>,
+        candidates: &mut SharedRegion<u64>,
+        histogram: &mut SharedRegion<u32>,
+        exchange: &mut GroupExchange,
     ) {
         begin_stage!("narrow");
         let filter = noted_filter.load();
         let slots = candidates.get_mut();
-        let own_slots = || strided(thread_index(), splitter.kept, THREADS);
-        let mut extremes = Extremes::NONE;
+        let own_slots = || strided(thread_index(), splitter.block_candidate_count, THREADS);
+        let mut extremes = BiasedMinMax::EMPTY;
         for slot in own_slots() {
-            let key = Candidate::of_word(slots.load(slot)).key;
-            if filter.buckets.bucket(key) == splitter.bucket {
-                extremes.add(ORDER.ordered(key.to_bits()), 0);
+            let key = LongRowCandidate::from_word(slots.load(slot)).key;
+            if filter.buckets.bucket_of(key) == splitter.bucket {
+                extremes.include(F32_ORDER.ordered(key.to_bits()), 0);
             }
         }
         if thread_index() < BUCKETS {
             histogram.get_mut().store(thread_index(), 0);
         }
-        let Extremes { least, biased } = self.group().exchange(extremes, exchange);
-        let are_tied = least == biased;
+        let BiasedMinMax { min, biased_max } = self.group().reduce_min_max(extremes, exchange);
+        let are_tied = min == biased_max;
         let [least, top] = if are_tied {
             [-(self.row.len as f32), 0.0]
         } else {
-            [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)))
+            [min, biased_max].map(|ordered| f32::from_bits(F32_ORDER.bits(ordered)))
         };
         let span = top - least;
-        let buckets = Buckets::below(top + span * MARGIN, span, 1.0 - 2.0 * MARGIN);
+        let buckets =
+            LongRowBuckets::from_max_and_span(top + span * RANGE_MARGIN, span, 1.0 - 2.0 * RANGE_MARGIN);
         if thread_index() == 0 {
-            noted_filter.store(Filter { buckets, has_lost_keys: true, ..filter });
+            noted_filter.store(LongRowFilter { buckets, keys_were_replaced: true, ..filter });
         }
         for slot in own_slots() {
-            let Candidate { key, index } = Candidate::of_word(slots.load(slot));
-            let bucket = filter.buckets.bucket(key);
+            let LongRowCandidate { key, index } = LongRowCandidate::from_word(slots.load(slot));
+            let bucket = filter.buckets.bucket_of(key);
             let key = if bucket < splitter.bucket {
                 f32::INFINITY
             } else if bucket > splitter.bucket {
                 f32::NEG_INFINITY
             } else if are_tied {
-                0.0 - self.row.preference().of_index(index) as f32
+                0.0 - self.row.preference().for_index(index) as f32
             } else {
                 key
             };
-            slots.store(slot, Candidate { key, index }.word());
-            histogram.get_mut().add(buckets.bucket(key), 1);
+            slots.store(slot, LongRowCandidate { key, index }.to_word());
+            histogram.get_mut().add(buckets.bucket_of(key), 1);
         }
     }
 }

@@ -1,18 +1,18 @@
 //! The end of the path for a row in registers, if its items may come in any order.
 
-use super::super::output::LOST_KEY;
-use super::super::row::key_of;
-use super::Decided;
-use super::memory::Memory;
-use super::tile::Tile;
+use super::super::output::KEY_TO_RELOAD;
+use super::super::row::item_value_to_key;
+use super::ShortRowSelection;
+use super::memory::ShortRowMemory;
+use super::tile::ShortRowTile;
 use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
-use crate::select::serving::keys::each_bit;
-use crate::select::serving::lanes::take_places;
-use crate::select::serving::rank::each_winner;
+use crate::select::serving::keys::for_each_set_bit;
+use crate::select::serving::non_uniform::reserve_slots;
+use crate::select::serving::rank::for_each_winner;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K, THREADS, IN_CLUSTER> {
     /// Each block writes its keys that are better than the splitter, and the leader the splitter's winners.
     ///
     /// # Safety
@@ -21,49 +21,58 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS,
     #[inline(always)]
     pub(super) unsafe fn write_in_any_order(
         &self,
-        Memory { counts, undecided, translated, list, entries: kept, .. }: &mut Memory,
+        ShortRowMemory { counts, splitter_items, translated_indices, list, page_entries: kept, .. }: &mut ShortRowMemory,
     ) {
         begin_stage!("list");
-        let Self { row, group, entries, splitter, .. } = *self;
+        let Self { row, group, page_entries, splitter, .. } = *self;
         let thread_index = thread::index();
         let index_of = |thread_index, bit| {
-            entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread_index, bit))
+            page_entries
+                .first_index
+                .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread_index, bit))
         };
         let list = list.get_mut();
-        let mut next =
-            if self.better == 0 { 0 } else { counts.listed.get_mut().fetch_add(0, self.better.count_ones()) };
-        each_bit(self.better, |bit| {
+        let mut next = if self.better_mask == 0 {
+            0
+        } else {
+            counts.listed_count.get_mut().fetch_add(0, self.better_mask.count_ones())
+        };
+        for_each_set_bit(self.better_mask, |bit| {
             list.store(next, thread_index << 5 | bit);
             next += 1;
         });
-        each_bit(self.within, |bit| {
+        for_each_set_bit(self.splitter_mask, |bit| {
             let index = index_of(thread_index, bit);
-            let place = splitter.ahead + take_places(&mut counts.sent, 1);
-            group.send(undecided, place, row.item(self.tile.ordered(bit), index));
-            group.send(translated, place, entries.translated(index, kept));
+            let place = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
+            group.send_to_leader(
+                splitter_items,
+                place,
+                row.splitter_item(self.tile.ordered_key_at_bit(bit), index),
+            );
+            group.send_to_leader(translated_indices, place, page_entries.translate(index, kept));
         });
         let output = row.output();
-        group.sync_around(|| {
+        group.sync_overlapping(|| {
             begin_stage!("write");
             // The splitter's items come first. The last threads begin, since the first ones rank.
-            for nth in strided(THREADS - 1 - thread_index, counts.listed.get().load(0), THREADS) {
+            for nth in strided(THREADS - 1 - thread_index, counts.listed_count.get().load(0), THREADS) {
                 let mark = list.load(nth);
                 let index = index_of(mark >> 5, mark & 31);
                 output.write(
-                    splitter.rank + splitter.better_ahead + nth,
+                    splitter.rank + splitter.better_in_earlier_blocks + nth,
                     index,
-                    entries.translated(index, kept),
-                    LOST_KEY,
+                    page_entries.translate(index, kept),
+                    KEY_TO_RELOAD,
                 );
             }
         });
         if group.rank == 0 {
-            each_winner::<THREADS>(undecided.get(), splitter.count, splitter.rank, |item| {
+            for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.rank, |item| {
                 output.write(
                     item.rank,
                     row.preference().index_of(item.preference),
-                    translated.get().load(item.place),
-                    key_of(item.value),
+                    translated_indices.get().load(item.slot),
+                    item_value_to_key(item.value),
                 );
             });
         }

@@ -1,54 +1,61 @@
 //! The end of the path for a row in registers, if its items are [sorted](super::super::sorted).
 
-use super::super::Outcome;
-use super::Decided;
-use super::memory::Counts;
-use super::tile::Tile;
+use super::super::JobOutcome;
+use super::ShortRowSelection;
+use super::memory::ShortRowCounts;
+use super::tile::ShortRowTile;
 use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
-use crate::select::serving::keys::each_bit;
-use crate::select::serving::lanes::take_places;
-use crate::select::serving::memory::{Gathering, SortNotes};
-use crate::select::serving::rank::item_of;
+use crate::primitives::region::SharedRegion;
+use crate::select::serving::keys::for_each_set_bit;
+use crate::select::serving::memory::{FastSortArguments, GatheredCounts};
+use crate::select::serving::non_uniform::reserve_slots;
+use crate::select::serving::rank::pack_item;
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Decided<'_, K, THREADS, IN_CLUSTER> {
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K, THREADS, IN_CLUSTER> {
     /// Sends the leader the keys that are better than the splitter, and those in it.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    pub(super) unsafe fn gather(
+    pub(super) unsafe fn gather_in_leader(
         &self,
-        counts: &mut Counts,
-        list: &mut Region<u64>,
-        notes: &mut SortNotes,
-    ) -> Outcome {
+        counts: &mut ShortRowCounts,
+        list: &mut SharedRegion<u64>,
+        notes: &mut FastSortArguments,
+    ) -> JobOutcome {
         begin_stage!("gather");
-        let Self { row, group, entries, splitter, better, within, .. } = *self;
-        let gathering = Gathering {
-            better: row.rows.k - splitter.missing - splitter.rank,
-            count: splitter.count,
-            wanted: splitter.rank,
+        let Self { row, group, page_entries, splitter, better_mask, splitter_mask, .. } = *self;
+        let gathering = GatheredCounts {
+            better_count: row.fast_params.k - splitter.missing_items - splitter.rank,
+            splitter_count: splitter.count,
+            needed: splitter.rank,
         };
-        let index_of =
-            |bit| entries.first_index.wrapping_add(Tile::<K, THREADS>::place(thread::index(), bit));
-        if better != 0 {
-            let in_block = counts.listed.get_mut().fetch_add(0, better.count_ones());
-            let mut next = splitter.count + splitter.better_ahead + in_block;
-            each_bit(better, |bit| {
-                group.send(list, next, item_of(self.tile.ordered(bit), index_of(bit)));
+        let index_of = |bit| {
+            page_entries
+                .first_index
+                .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread::index(), bit))
+        };
+        if better_mask != 0 {
+            let in_block = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
+            let mut next = splitter.count + splitter.better_in_earlier_blocks + in_block;
+            for_each_set_bit(better_mask, |bit| {
+                group.send_to_leader(list, next, pack_item(self.tile.ordered_key_at_bit(bit), index_of(bit)));
                 next += 1;
             });
         }
-        each_bit(within, |bit| {
-            let place = splitter.ahead + take_places(&mut counts.sent, 1);
-            group.send(list, place, row.item(self.tile.ordered(bit), index_of(bit)));
+        for_each_set_bit(splitter_mask, |bit| {
+            let place = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
+            group.send_to_leader(
+                list,
+                place,
+                row.splitter_item(self.tile.ordered_key_at_bit(bit), index_of(bit)),
+            );
         });
         if thread::index() == THREADS - 1 {
-            row.note(&mut notes.row);
+            row.store_header(&mut notes.row_header);
         }
-        gathering.end(group, list, &mut notes.gathering)
+        gathering.finish_gather(group, list, &mut notes.gathered_counts)
     }
 }

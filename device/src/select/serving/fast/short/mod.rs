@@ -14,59 +14,59 @@
 
 mod any_order;
 mod ascending;
-mod entries;
 mod gather;
 mod memory;
-mod places;
+mod page_entries;
 mod plateau;
+mod prefix_counts;
 mod splitter;
 mod tile;
 
 use super::super::IS_ASCENDING;
-use super::super::extent::{Extent, StoredLength};
-use super::super::group::Group;
-use super::super::keys::Extremes;
-use super::super::memory::{BlockMemory, Exchange};
-use super::Outcome;
-use super::output::LOST_KEY;
-use super::row::Row;
+use super::super::extent::{RowExtent, StoredLength};
+use super::super::group::ServingGroup;
+use super::super::keys::BiasedMinMax;
+use super::super::memory::{GroupExchange, ServingBlockMemory};
+use super::JobOutcome;
+use super::output::KEY_TO_RELOAD;
+use super::row::FastRow;
 use crate::arch::{block, thread};
 use crate::primitives::ordered_key::Key;
-use crate::primitives::region::Region;
+use crate::primitives::region::SharedRegion;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{FastFlags, FastRows};
-use entries::Entries;
-use memory::Memory;
-use splitter::{BUCKETS, Splitter};
-use tile::Tile;
+use cluster_topk_abi::params::{FastPathFlags, FastPathParams};
+use memory::ShortRowMemory;
+use page_entries::BlockPageEntries;
+use splitter::{BUCKETS, ShortRowSplitter};
+use tile::ShortRowTile;
 
 /// The most times that the keys are counted again, in finer buckets.
-const RECOUNTS: u32 = 2;
+const MAX_RECOUNTS: u32 = 2;
 
 /// The keys that the registers of a block hold.
 #[inline(always)]
-const fn keys_of_block(threads: u32) -> u32 {
-    threads * FastRows::KEYS_OF_THREAD
+const fn keys_per_block(threads: u32) -> u32 {
+    threads * FastPathParams::KEYS_PER_THREAD
 }
 
 /// Whether the registers of the block's cluster hold the row.
 #[inline(always)]
-pub(super) fn holds<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    row: &Row<'_, K, THREADS, IN_CLUSTER>,
+pub(super) fn fits_in_registers<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
 ) -> bool {
-    row.end() <= Group::<THREADS, IN_CLUSTER>::whole().size * keys_of_block(THREADS)
+    row.end_position() <= ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster().size * keys_per_block(THREADS)
 }
 
 /// A block's part of a row whose splitter is known.
-struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
-    row: Row<'p, K, THREADS, IN_CLUSTER>,
-    group: Group<THREADS, IN_CLUSTER>,
-    entries: Entries,
-    tile: Tile<K, THREADS>,
-    splitter: Splitter,
-    /// The [marks](Tile::marks) of this thread's keys that are better than the splitter, and of those in it.
-    better: u32,
-    within: u32,
+struct ShortRowSelection<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
+    row: FastRow<'p, K, THREADS, IN_CLUSTER>,
+    group: ServingGroup<THREADS, IN_CLUSTER>,
+    page_entries: BlockPageEntries,
+    tile: ShortRowTile<K, THREADS>,
+    splitter: ShortRowSplitter,
+    /// The [marks](ShortRowTile::marks) of this thread's keys that are better than the splitter, and of those in it.
+    better_mask: u32,
+    splitter_mask: u32,
 }
 
 /// Selects from a row. With early loads the row's length is not yet
@@ -78,76 +78,86 @@ struct Decided<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 /// As for [`super::select`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    mut row: Row<'_, K, THREADS, IN_CLUSTER>,
+    mut row: FastRow<'_, K, THREADS, IN_CLUSTER>,
     spare_vectors: u32,
-    of_block: &mut BlockMemory,
-) -> Outcome {
-    let rows = row.rows;
-    let memory = &mut Memory::new::<THREADS>(rows);
-    let cluster = Group::<THREADS, IN_CLUSTER>::whole();
-    let held = keys_of_block(THREADS);
+    of_block: &mut ServingBlockMemory,
+) -> JobOutcome {
+    let rows = row.fast_params;
+    let memory = &mut ShortRowMemory::new::<THREADS>(rows);
+    let cluster = ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster();
+    let held = keys_per_block(THREADS);
     let first_position = cluster.rank * held;
     // It wraps around if the block begins with the row's head.
-    let first_index = first_position.wrapping_sub(row.head);
-    let is_early = rows.early_len != 0;
+    let first_index = first_position.wrapping_sub(row.head_len);
+    let is_early = rows.early_load_len != 0;
 
-    let stored_length = StoredLength::load(rows, row.number, is_early);
-    let vectors = Tile::<K, THREADS>::load(&row, first_position);
-    let entries = Entries::of(&row, first_index);
-    let own_entry = entries.load_own(row.len.min(first_index.wrapping_add(held)));
+    let stored_length = StoredLength::load(rows, row.row_index, is_early);
+    let vectors = ShortRowTile::<K, THREADS>::load_vectors(&row, first_position);
+    let page_entries = BlockPageEntries::new(&row, first_index);
+    let own_entry = page_entries.load_thread_entry(row.len.min(first_index.wrapping_add(held)));
     if is_early {
-        row.len = if row.has(FastFlags::WIDE_LENGTHS) {
+        row.len = if row.has_flag(FastPathFlags::WIDE_LENGTHS) {
             // Read anew, so that nothing is computed ahead of this branch.
-            let rows = row.parameter.get().fast.without_starts();
-            Extent::of_wide_numbers(&rows, row.afresh().number).len
+            let rows = row.parameter.get().fast_path.without_starts();
+            RowExtent::for_fast_row_64(&rows, row.rematerialize().row_index).len
         } else {
-            stored_length.keys(rows, 0)
+            stored_length.key_count(rows, 0)
         };
     }
-    if !holds(&row) {
-        return Outcome::LEFT;
+    if !fits_in_registers(&row) {
+        return JobOutcome::USE_GENERAL_PATH;
     }
     // Keys that are sorted, or that may be absent, must be looked at even if there is no choice.
-    let looks_at_all = rows.has.intersects(FastFlags::SORTED.union(FastFlags::SKIPS_WORST));
+    let looks_at_all = rows.flags.intersects(FastPathFlags::SORTED.union(FastPathFlags::SKIPS_NEG_INFINITY));
     let is_copied = row.len <= if looks_at_all { 0 } else { rows.k };
-    let group = if row.end() > held && !is_copied { cluster } else { Group::ALONE };
+    let group = if row.end_position() > held && !is_copied { cluster } else { ServingGroup::SINGLE_BLOCK };
     if cluster.rank >= group.size {
-        return Outcome::DONE;
+        return JobOutcome::DONE;
     }
-    entries.keep_own(own_entry, &mut memory.entries);
+    page_entries.cache_thread_entry(own_entry, &mut memory.page_entries);
     if is_copied {
-        write_all(&row, entries, &memory.entries);
-        return Outcome::DONE;
+        write_whole_row(&row, page_entries, &memory.page_entries);
+        return JobOutcome::DONE;
     }
 
     memory.counts.clear::<THREADS>();
-    let tile =
-        Tile::<K, THREADS>::of(rows.has, vectors, first_index, row.end().saturating_sub(first_position));
-    let (splitter, [better, within]) =
-        decide(&row, group, &tile, spare_vectors, memory, &mut of_block.exchange);
+    let tile = ShortRowTile::<K, THREADS>::from_vectors(
+        rows.flags,
+        vectors,
+        first_index,
+        row.end_position().saturating_sub(first_position),
+    );
+    let (splitter, [better_mask, splitter_mask]) =
+        find_splitter_and_masks(&row, group, &tile, spare_vectors, memory, &mut of_block.exchange);
     if !splitter.can_be_ranked() {
         // The general path clears what other blocks may still be reading.
         group.sync();
-        return Outcome::LEFT;
+        return JobOutcome::USE_GENERAL_PATH;
     }
     // The end for any order spares barriers, but its loop goes round once for each key of a warp's busiest
     // lane. Without a cluster that costs more as soon as the threads select a key each. Only the copy of
     // this path for direct, aligned rows has both ends: ptxas spills if the others have them, too.
-    let has_both_ends = !IN_CLUSTER && row.has(FastFlags::DIRECT) && !row.has(FastFlags::UNALIGNED);
-    let rows = &row.parameter.get().fast;
-    let row = row.with(rows).afresh();
-    let decided = Decided { row, group, entries, tile, splitter, better, within };
-    if IS_ASCENDING || (has_both_ends && rows.k >= THREADS && !row.has(FastFlags::SORTED)) {
+    let has_both_ends = !IN_CLUSTER
+        && row.has_flag(FastPathFlags::DIRECT_ADDRESSING)
+        && !row.has_flag(FastPathFlags::UNALIGNED);
+    let rows = &row.parameter.get().fast_path;
+    let row = row.with_fast_params(rows).rematerialize();
+    let decided = ShortRowSelection { row, group, page_entries, tile, splitter, better_mask, splitter_mask };
+    if IS_ASCENDING || (has_both_ends && rows.k >= THREADS && !row.has_flag(FastPathFlags::SORTED)) {
         decided.write_ascending(memory);
-    } else if row.has(FastFlags::SORTED) {
-        return decided.gather(&mut memory.counts, &mut memory.gathered, &mut of_block.for_sort);
+    } else if row.has_flag(FastPathFlags::SORTED) {
+        return decided.gather_in_leader(
+            &mut memory.counts,
+            &mut memory.gathered_items,
+            &mut of_block.sort_arguments,
+        );
     } else {
         decided.write_in_any_order(memory);
     }
     if group.rank == 0 {
-        row.output().finish(rows.k - splitter.missing);
+        row.output().finish_row(rows.k - splitter.missing_items);
     }
-    Outcome::DONE
+    JobOutcome::DONE
 }
 
 /// Writes a row of at most `k` keys.
@@ -156,16 +166,16 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ///
 /// All threads of its first block call it together, once they have kept their entries.
 #[inline(always)]
-unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    row: &Row<'_, K, THREADS, IN_CLUSTER>,
-    entries: Entries,
-    kept: &Region<u32>,
+unsafe fn write_whole_row<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
+    entries: BlockPageEntries,
+    kept: &SharedRegion<u32>,
 ) {
     let output = row.output();
     block::sync();
     strided(thread::index(), row.len, THREADS)
-        .for_each(|index| output.write(index, index, entries.translated(index, kept), LOST_KEY));
-    output.finish(row.len);
+        .for_each(|index| output.write(index, index, entries.translate(index, kept), KEY_TO_RELOAD));
+    output.finish_row(row.len);
 }
 
 /// The splitter, and the marks of the keys that are better and of those in it. It cannot be ranked if the
@@ -175,36 +185,41 @@ unsafe fn write_all<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ///
 /// All threads of the group call it together. The group has another barrier before a block exits.
 #[inline(always)]
-unsafe fn decide<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    row: &Row<'_, K, THREADS, IN_CLUSTER>,
-    group: Group<THREADS, IN_CLUSTER>,
-    tile: &Tile<K, THREADS>,
+unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
+    group: ServingGroup<THREADS, IN_CLUSTER>,
+    tile: &ShortRowTile<K, THREADS>,
     spare_vectors: u32,
-    memory: &mut Memory,
-    exchange: &mut Exchange,
-) -> (Splitter, [u32; 2]) {
-    let (mut buckets, has_nan) = tile.buckets(group, row.huge(), exchange);
+    memory: &mut ShortRowMemory,
+    exchange: &mut GroupExchange,
+) -> (ShortRowSplitter, [u32; 2]) {
+    let (mut buckets, has_nan) = tile.choose_buckets(group, row.outlier_magnitude(), exchange);
     if has_nan {
-        return (Splitter::NONE, [0; 2]);
+        return (ShortRowSplitter::NONE, [0; 2]);
     }
-    let mut named = Extremes::NONE;
+    let mut named = BiasedMinMax::EMPTY;
     #[allow(clippy::while_immutable_condition, reason = "a row without a choice skips the loop")]
-    while row.len > row.rows.k {
-        tile.count(buckets, &mut memory.counts.histogram);
-        let splitter =
-            Splitter::find(group, row.rows.k, spare_vectors, &memory.counts.histogram, &mut memory.search);
-        let marks = tile.marks(buckets, splitter.bucket);
+    while row.len > row.fast_params.k {
+        tile.add_to_histogram(buckets, &mut memory.counts.histogram);
+        let splitter = ShortRowSplitter::find(
+            group,
+            row.fast_params.k,
+            spare_vectors,
+            &memory.counts.histogram,
+            &mut memory.search,
+        );
+        let marks = tile.compare_to_splitter(buckets, splitter.bucket);
         if splitter.can_be_ranked() {
             return (splitter, marks);
         }
         // The peers have read this block's counts once they have named their keys.
-        named = plateau::named_keys(tile, marks[1], group, exchange);
+        named = plateau::vote_on_plateau_key(tile, marks[1], group, exchange);
         let recounts = memory.counts.recounts.get().load(0);
-        if (named.least == named.biased) | (splitter.bucket == BUCKETS - 1) | (recounts == RECOUNTS) {
+        if (named.min == named.biased_max) | (splitter.bucket == BUCKETS - 1) | (recounts == MAX_RECOUNTS) {
             break;
         }
         // A few great keys have stretched the range, as among probabilities.
-        buckets = buckets.around(splitter.bucket);
+        buckets = buckets.zoom_into(splitter.bucket);
         memory.counts.begin_recount::<THREADS>(recounts + 1);
     }
     let (splitter, selected) = plateau::select(row, tile, named, group, exchange, memory);

@@ -5,14 +5,16 @@ use super::mirror::{Mirror, Numbers};
 use crate::error::Error;
 use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region, SegmentsForm, lower};
 use cluster_topk_abi::key_order::{Direction, Magnitude};
-use cluster_topk_abi::params::{Axis, Flags, KernelParams, PageTable, ScalarForm, SegmentForm, TableRows};
+use cluster_topk_abi::params::{
+    AxisStrides, Flags, KernelParams, PageTable, ScalarForm, SegmentForm, TableRows,
+};
 use cluster_topk_abi::sanitize::{self, SegmentRange};
 
 const NO_BUFFER: Region = Region { address: 0, len: 0 };
 
 pub(super) struct Inputs<'m> {
     pub(super) params: KernelParams,
-    axis: Option<Axis>,
+    axis: Option<AxisStrides>,
     magnitude: Magnitude,
     keys: Mirror<'m>,
     values: Mirror<'m>,
@@ -67,21 +69,21 @@ impl<'m> Inputs<'m> {
             offsets: Numbers::new(memory, params.offsets),
             ks: Numbers::new(memory, params.k),
             mask: Mirror::new(memory, mask, 4),
-            mask_rows: Numbers::new(memory, options.eligible.rows.map),
-            index_offsets: Numbers::new(memory, options.map.offset),
-            pages: Mirror::new(memory, pages, options.map.pages.scalar.bytes() as usize),
-            page_rows: Numbers::new(memory, options.map.pages.rows.map),
+            mask_rows: Numbers::new(memory, options.eligibility.rows.row_map),
+            index_offsets: Numbers::new(memory, options.index_map.offset),
+            pages: Mirror::new(memory, pages, options.index_map.pages.entry_type.bytes() as usize),
+            page_rows: Numbers::new(memory, options.index_map.pages.rows.row_map),
         })
     }
 
     pub(super) fn segment(&mut self, number: u64) -> Result<Segment, Error> {
         let options = self.params.options;
-        let mask = table_row(&options.eligible.rows, &mut self.mask_rows, number)?;
-        let pages = table_row(&options.map.pages.rows, &mut self.page_rows, number)?;
+        let mask = table_row(&options.eligibility.rows, &mut self.mask_rows, number)?;
+        let pages = table_row(&options.index_map.pages.rows, &mut self.page_rows, number)?;
         Ok(Segment {
             range: self.range(number)?,
-            slots: sanitize::row_len(&self.params, self.ks.of(number)?),
-            mask: mask.filter(|_| options.eligible.mask != 0),
+            slots: sanitize::output_row_len(&self.params, self.ks.of(number)?),
+            mask: mask.filter(|_| options.eligibility.mask != 0),
             index_offset: self.index_offsets.of(number)?,
             pages: pages.unwrap_or(0),
         })
@@ -90,8 +92,12 @@ impl<'m> Inputs<'m> {
     fn range(&mut self, number: u64) -> Result<SegmentRange, Error> {
         let params = &self.params;
         if let Some(axis) = self.axis {
-            let stride = u64::from(axis.inner) * axis.inner_stride;
-            return Ok(SegmentRange { first: axis.first(number), stride, len: params.size.immediate as u32 });
+            let stride = u64::from(axis.inner_size) * axis.inner_stride;
+            return Ok(SegmentRange {
+                first: axis.first_key_offset(number),
+                stride,
+                len: params.size.immediate as u32,
+            });
         }
         let begin = self.offsets.of(number)?;
         Ok(match params.segment_form {
@@ -101,7 +107,8 @@ impl<'m> Inputs<'m> {
                 let next_n = u64::from(params.next_n.max(1));
                 let later_rows = (next_n - 1 - number % next_n) as i64;
                 let size = (self.sizes.of(number / next_n)?.max(0) - later_rows).max(0);
-                let length = if params.flags.contains(Flags::ENDS) { size - begin.max(0) } else { size };
+                let length =
+                    if params.flags.contains(Flags::LENGTHS_ARE_ENDS) { size - begin.max(0) } else { size };
                 sanitize::strided_segment(params, number, length, begin)
             }
         })
@@ -120,12 +127,12 @@ impl<'m> Inputs<'m> {
     /// Whether a key is neither skipped nor masked.
     #[inline]
     pub(super) fn is_eligible(&mut self, segment: &Segment, index: u32, key: u64) -> Result<bool, Error> {
-        let skipped = self.params.options.rewrite.skipped;
+        let skipped = self.params.options.rewrite.skipped_key;
         if skipped != 0 && key == skipped {
             return Ok(false);
         }
         let Some(first_word) = segment.mask else { return Ok(true) };
-        if index / 32 >= self.params.options.eligible.words {
+        if index / 32 >= self.params.options.eligibility.words_per_row {
             return Ok(false);
         }
         Ok(self.mask.get(first_word + u64::from(index / 32))? >> (index % 32) & 1 == 1)
@@ -149,19 +156,19 @@ impl<'m> Inputs<'m> {
 
     /// An index after the offset and the page table.
     pub(super) fn mapped(&mut self, segment: &Segment, index: u32) -> Result<i64, Error> {
-        let table = self.params.options.map.pages;
+        let table = self.params.options.index_map.pages;
         let sum = segment.index_offset.wrapping_add(index.into());
         if table.page_size == 0 {
             return Ok(sum);
         }
-        let (page, within) = PageTable::place(table.rows.pitch, table.page_size, sum);
-        let entry = table.scalar.value(self.pages.get(segment.pages + page)? as u64);
+        let (page, within) = PageTable::page_and_offset(table.rows.pitch, table.page_size, sum);
+        let entry = table.entry_type.value_from_bits(self.pages.get(segment.pages + page)? as u64);
         Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(within.into()))
     }
 }
 
 /// The first element of a segment's row in a table. None if the row map names a negative row.
 fn table_row(rows: &TableRows, map: &mut Numbers<'_>, segment: u64) -> Result<Option<u64>, Error> {
-    let row = if rows.map.form == ScalarForm::Immediate { segment as i64 } else { map.of(segment)? };
+    let row = if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { map.of(segment)? };
     Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
 }

@@ -55,12 +55,12 @@ pub(super) struct Numbers<'m> {
 impl<'m> Numbers<'m> {
     pub(super) fn new(memory: &'m dyn Readable, source: ScalarSource) -> Self {
         let region = Region { address: source.address, len: source.len as usize };
-        Self { source, buffer: Mirror::new(memory, region, source.scalar.bytes() as usize) }
+        Self { source, buffer: Mirror::new(memory, region, source.element_type.bytes() as usize) }
     }
 
     pub(super) fn of(&mut self, segment: u64) -> Result<i64, Error> {
-        let Some(address) = self.source.address_of(segment) else { return Ok(self.source.unread_value()) };
-        let element = (address - self.source.address) / u64::from(self.source.scalar.bytes());
-        Ok(self.source.scalar.value(self.buffer.get(element)? as u64))
+        let Some(address) = self.source.address_of(segment) else { return Ok(self.source.fallback_value()) };
+        let element = (address - self.source.address) / u64::from(self.source.element_type.bytes());
+        Ok(self.source.element_type.value_from_bits(self.buffer.get(element)? as u64))
     }
 }

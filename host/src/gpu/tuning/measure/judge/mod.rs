@@ -103,7 +103,7 @@ impl Judge {
 
     fn valid_row(&self, inputs: &mut Inputs<'_>, segment: &Segment) -> Result<ValidRow, Error> {
         let len = segment.range.len;
-        let (first, last) = inputs.params.options.eligible.ends(len);
+        let (first, last) = inputs.params.options.eligibility.forced_counts(len);
         // If there are too few slots for the keys that are always selected, the outermost get them.
         let taken_first = first.min(segment.slots);
         let taken_last = last.min(segment.slots - taken_first);
@@ -137,8 +137,8 @@ impl Judge {
         for row in &self.rows {
             let mut marks = vec![0; row.valid.len];
             for (column, output) in self.columns.iter().zip(&mut outputs) {
-                let first = axis.first_item(row.segment, column.pitch);
-                let element = |slot: u64| first + slot * u64::from(axis.inner.max(1));
+                let first = axis.first_item_offset(row.segment, column.pitch);
+                let element = |slot: u64| first + slot * u64::from(axis.inner_size.max(1));
                 for (mark, slot) in marks.iter_mut().zip(0..) {
                     *mark = marked(*mark, output.get(element(slot))?);
                 }
