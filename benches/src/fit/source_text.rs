@@ -16,10 +16,10 @@ pub fn source_text(costs: &Costs) -> String {
 
 use super::{{Costs, Model, Term}};
 
-/// The terms of each model that have an effect, and then [`Costs::mixing`].
+/// The terms of each model that have an effect, and then [`Costs::mixed_length_factors`].
 #[rustfmt::skip]
 #[allow(clippy::approx_constant, reason = \"they are fitted\")]
-pub(super) const COSTS: Costs = Costs::of(&[
+pub(super) const COSTS: Costs = Costs::from_terms(&[
 {models}], [
     // The share, what later waves add to it, and the slowdown.
     /* undivided */ {undivided:?},

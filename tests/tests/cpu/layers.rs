@@ -47,12 +47,12 @@ const DEVICE: &[&[&str]] = &[
 
 /// Those of the planner.
 const PLANNER: &[&[&str]] = &[
-    &["variant", "demand", "device", "report"],
+    &["variant", "problem", "device", "report"],
     &["launch", "cost", "planner"],
-    &["sort", "exclusion", "allowed"],
-    &["family", "choice", "duties"],
-    &["estimate", "limit"],
-    &["offer", "bound"],
+    &["sort", "exclusion", "rules"],
+    &["family", "choice", "fused_stages"],
+    &["estimate"],
+    &["evaluate", "lower_bound"],
     &["shortlist"],
     &["choose"],
     &["mod"],

@@ -2,7 +2,7 @@
 
 use super::{Costs, Model, Term};
 
-/// The terms of each model that have an effect, and then [`Costs::mixing`].
+/// The terms of each model that have an effect, and then [`Costs::mixed_length_factors`].
 #[rustfmt::skip]
 #[allow(clippy::approx_constant, reason = "they are fitted")]
 pub(super) const COSTS: Costs = Costs::from_terms(&[
