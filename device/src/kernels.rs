@@ -9,7 +9,7 @@ use crate::apps::{join_lists, map_indices, pack_mask, route, sampling, scatter_a
 use crate::select::cluster_radix::{self, DefaultTuning, LargeKTuning, RingTuning};
 use crate::select::{gather, network, warp};
 #[cfg(target_arch = "nvptx64")]
-use crate::select::{prefill, serving};
+use crate::select::{columns, prefill, serving};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
@@ -37,6 +37,8 @@ pub struct Kernel {
     pub is_ascending: bool,
     /// Whether it is a prefill kernel. It is then compiled with the feature `prefill`.
     pub is_prefill: bool,
+    /// Whether it is a column kernel. These are compiled with the feature `columns`.
+    pub is_columns: bool,
 }
 
 /// Defines entry points, and [`KERNELS`]. A line reads
@@ -77,6 +79,7 @@ macro_rules! kernels {
             is_serving: kernels!(@is_serving $params),
             is_ascending: kernels!(@is_ascending $form),
             is_prefill: kernels!(@is_prefill $params),
+            is_columns: kernels!(@is_columns $params),
         }
     };
     (@selects_or_sorts KernelParams) => { true };
@@ -93,10 +96,13 @@ macro_rules! kernels {
     (@is_serving $params:ident) => { false };
     (@is_prefill PrefillParams) => { true };
     (@is_prefill $params:ident) => { false };
+    (@is_columns ColumnParams) => { true };
+    (@is_columns $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
     (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::kernel_parameter!($name) }};
     (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
+    (@argument ColumnParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
     (@key 16) => { u16 };
@@ -106,7 +112,8 @@ macro_rules! kernels {
     (@form ascending $($rest:tt)*) => { #[cfg(feature = "ascending")] kernels! { @entry $($rest)* } };
     (@entry ServingParams $($rest:tt)*) => { #[cfg(feature = "serving")] kernels! { @for $($rest)* } };
     (@entry PrefillParams $($rest:tt)*) => { #[cfg(feature = "prefill")] kernels! { @for $($rest)* } };
-    (@entry $params:ident $($rest:tt)*) => { #[cfg(not(any(feature = "serving", feature = "prefill")))] kernels! { @for $($rest)* } };
+    (@entry ColumnParams $($rest:tt)*) => { #[cfg(feature = "columns")] kernels! { @for $($rest)* } };
+    (@entry $params:ident $($rest:tt)*) => { #[cfg(not(any(feature = "serving", feature = "prefill", feature = "columns")))] kernels! { @for $($rest)* } };
     (@for any $($rest:tt)*) => { #[cfg(not(feature = "cluster"))] kernels! { @define $($rest)* } };
     (@for cluster $($rest:tt)*) => { #[cfg(feature = "cluster")] kernels! { @define $($rest)* } };
     (@define $name:expr, $bits:tt, $run:path, $params:ident) => {
@@ -177,6 +184,12 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "prefill" "_t64", 64: prefill::run::<K, 64, 4>[PrefillParams], 16 => 18, 32 => 20;
     any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
     any "prefill" "_t256", 256: prefill::run::<K, 256, 8>[PrefillParams], 16 => 4, 32 => 4;
+
+    any "columns" "_k1", 256: columns::run::<K, 1>[ColumnParams], 8 => 5, 16 => 5, 32 => 5, 64 => 4;
+    any "columns" "_k2", 256: columns::run::<K, 2>[ColumnParams], 8 => 5, 16 => 5, 32 => 5, 64 => 4;
+    any "columns" "_k4", 256: columns::run::<K, 4>[ColumnParams], 8 => 5, 16 => 5, 32 => 4, 64 => 4;
+    any "columns" "_k8", 256: columns::run::<K, 8>[ColumnParams], 8 => 4, 16 => 4, 32 => 4, 64 => 3;
+    any "columns" "_k16", 256: columns::run::<K, 16>[ColumnParams], 8 => 4, 16 => 4, 32 => 3, 64 => 2;
 
     any "sort_block" "", 1024: sort::block::run::<K, { sort::items_per_thread::<K>() }>[SortParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items_per_thread::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

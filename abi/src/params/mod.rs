@@ -22,6 +22,9 @@
 //! segments along an axis.
 
 mod axis;
+mod column_order;
+mod columns;
+mod divisor;
 mod eligible;
 mod fast;
 mod flags;
@@ -47,6 +50,9 @@ mod value;
 mod word_order;
 
 pub use axis::AxisStrides;
+pub use column_order::{AffineMap, ColumnOrder};
+pub use columns::{BooleanMask, ColumnBlock, ColumnParams, ColumnPass, SegmentStarts};
+pub use divisor::Divisor;
 pub use eligible::{CollectParams, CollectedKeys, Eligibility, WriteItemsParams};
 pub use fast::{FastPathFlags, FastPathParams, LongRowParams};
 pub use flags::Flags;

@@ -55,6 +55,7 @@ mod launch;
 
 mod choice;
 mod choose;
+mod columns;
 mod cost;
 mod device;
 mod estimate;
@@ -72,6 +73,7 @@ mod sort;
 mod variant;
 
 pub use choice::{Choice, with_width_penalty};
+pub use columns::{ColumnPlan, Columns};
 pub use cost::{Costs, LaunchWork, Model, Term};
 pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use estimate::Estimate;

@@ -143,6 +143,12 @@ impl<K: Key> Segment<'_, K> {
         self.write_element(to, self.range.element(index), index, || None);
     }
 
+    /// Like [`write_at_element`](Self::write_at_element), but loads the key only if it is not `known`.
+    #[inline(always)]
+    pub fn write_known_at_element(&self, to: u64, index: u32, known: Option<K>) {
+        self.write_element(to, self.range.element(index), index, || known);
+    }
+
     /// Writes the item of key `index`, which is element `element` of the key buffer, to element `to` of the
     /// outputs.
     #[inline(always)]

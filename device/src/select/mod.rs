@@ -30,6 +30,8 @@
 pub mod block;
 #[cfg(feature = "cluster")]
 pub mod cluster_radix;
+#[cfg(target_arch = "nvptx64")]
+pub mod columns;
 pub mod gather;
 pub mod network;
 #[cfg(target_arch = "nvptx64")]

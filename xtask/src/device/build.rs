@@ -227,13 +227,14 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
 fn kernels_by_module(target: &Target) -> BTreeMap<&'static str, Vec<&'static Kernel>> {
     let mut by_module: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for kernel in KERNELS.iter().filter(|kernel| {
-        (target.cluster, target.options, target.serving, target.ascending, target.prefill)
+        (target.cluster, target.options, target.serving, target.ascending, target.prefill, target.columns)
             == (
                 kernel.needs_cluster,
                 kernel.has_options,
                 kernel.is_serving,
                 kernel.is_ascending,
                 kernel.is_prefill,
+                kernel.is_columns,
             )
     }) {
         by_module.entry(kernel.module).or_default().push(kernel);

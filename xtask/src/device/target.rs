@@ -1,7 +1,7 @@
 //! What is compiled for.
 
 /// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their
-/// options forms, the serving kernels, their ascending form, or the prefill kernels.
+/// options forms, the serving kernels, their ascending form, the prefill kernels, or the column kernels.
 #[derive(Debug)]
 pub(crate) struct Target {
     /// The name of its folder.
@@ -20,6 +20,8 @@ pub(crate) struct Target {
     pub(crate) ascending: bool,
     /// Whether they are the prefill kernels.
     pub(crate) prefill: bool,
+    /// Whether they are the column kernels.
+    pub(crate) columns: bool,
     /// The architectures that get cubins of its modules.
     pub(crate) assembled_for: &'static [&'static str],
 }
@@ -33,6 +35,7 @@ impl Target {
             self.serving.then_some("serving"),
             self.ascending.then_some("ascending"),
             self.prefill.then_some("prefill"),
+            self.columns.then_some("columns"),
         ];
         own.iter().flatten().chain(more).map(|feature| (*feature).to_owned()).collect()
     }
@@ -48,6 +51,7 @@ const ANY: Target = Target {
     serving: false,
     ascending: false,
     prefill: false,
+    columns: false,
     assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
 };
 /// PTX 8.0 has bulk copies, and acquire and release on cluster barriers.
@@ -60,6 +64,7 @@ const CLUSTER: Target = Target {
     serving: false,
     ascending: false,
     prefill: false,
+    columns: false,
     assembled_for: &["sm_90", "sm_100", "sm_120"],
 };
 
@@ -72,4 +77,5 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "sm_80-ascending", serving: true, ascending: true, ..ANY },
     Target { name: "sm_90-ascending", serving: true, ascending: true, ..CLUSTER },
     Target { name: "sm_80-prefill", prefill: true, ..ANY },
+    Target { name: "sm_80-columns", columns: true, ..ANY },
 ];

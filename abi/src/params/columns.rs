@@ -1,0 +1,139 @@
+//! Parameters of the column kernel, in which each thread walks down one segment and keeps its best keys in
+//! registers.
+
+use super::{AxisStrides, ColumnOrder, Divisor, KernelParams};
+
+/// Parameters of one launch of the column kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct ColumnParams {
+    /// The call. Of its options, the kernel applies only the mask.
+    pub call: KernelParams,
+    /// The order of the keys.
+    pub order: ColumnOrder,
+    /// Where the segments start, in elements, if the call selects along an axis.
+    pub axis: SegmentStarts,
+    /// A mask of booleans, which takes the place of the call's bitmask.
+    pub booleans: BooleanMask,
+    /// Device address of the keys that [`ColumnPass::Parts`] writes and [`ColumnPass::Merge`] reads. Item `j`
+    /// of part `p` of segment `s` is element `(p * items_per_part + j) * num_segments + s`.
+    pub partial_keys: u64,
+    /// Device address of a `u32` for each of the partial keys: its index plus [`Self::USED_SLOT`], or 0 in an
+    /// unused slot.
+    pub partial_indices: u64,
+    /// How the threads of a block are assigned to segments.
+    pub block: ColumnBlock,
+    /// The number of blocks that it takes to cover all segments once.
+    pub blocks_per_part: Divisor,
+    /// What the launch does.
+    pub pass: ColumnPass,
+    /// The maximum number of keys that a block reads from one segment.
+    pub keys_per_block: u32,
+    /// The number of slots for the items of a part: the maximum of min(k, length).
+    pub items_per_part: u32,
+    /// Padding, always zero.
+    pub reserved: u32,
+}
+
+impl ColumnParams {
+    /// The number of threads per block.
+    pub const THREADS: u32 = 256;
+    /// The maximum number of items per segment.
+    pub const MAX_K: u32 = 16;
+    /// The number of keys that a thread loads at a time.
+    pub const KEYS_PER_BATCH: u32 = 8;
+    /// The maximum of [`keys_per_block`](Self::keys_per_block) for 8-bit and 16-bit keys. The position of such a
+    /// key shares a 32-bit register with the key.
+    pub const MAX_NARROW_KEYS: u32 = u16::MAX as u32;
+    /// The flag of a used slot among the [partial indices](Self::partial_indices). It makes the highest byte of
+    /// each index a boolean, so the second launch reads them as a mask.
+    pub const USED_SLOT: u32 = 1 << 31;
+
+    /// Returns the dynamic shared memory of a block, in bytes, in which every thread can store its list.
+    #[must_use]
+    pub const fn shared_bytes(key_bytes: u32, list_len: u32) -> u32 {
+        let item_bytes = if key_bytes <= 2 { 4 } else { key_bytes + 4 };
+        Self::THREADS * list_len * item_bytes
+    }
+}
+
+/// The role of a launch of the column kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum ColumnPass {
+    /// Selects from whole segments, and writes the call's outputs.
+    Whole,
+    /// Selects from each part of a segment, and writes the items to the workspace in index order.
+    Parts,
+    /// Selects from the items of all parts, and writes the call's outputs.
+    Merge,
+}
+
+/// The arrangement of a block's threads as an array of shape `[strips, slices, width]`. Any remaining threads
+/// are idle.
+///
+/// A *strip* is `width` consecutive segments. The threads that share a segment are its *slices*, and slice `s`
+/// takes the keys `s`, `s + slices`, and so on. If a strip consists of all adjacent columns of an array,
+/// consecutive threads therefore read consecutive elements, however few columns there are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct ColumnBlock {
+    /// The number of strips, at least 1.
+    pub strips: u32,
+    /// The number of threads per segment.
+    pub slices: Divisor,
+    /// The number of segments per strip.
+    pub width: Divisor,
+}
+
+impl ColumnBlock {
+    /// Returns the number of segments that a block works on.
+    #[must_use]
+    pub const fn segments(self) -> u32 {
+        self.strips * self.width.get()
+    }
+}
+
+/// [`AxisStrides`] with a prepared division, which matters when a thread has only a few keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct SegmentStarts {
+    outer_stride: u64,
+    inner_stride: u64,
+    /// The number of segments that share an index in the dimensions before the axis.
+    pub inner_size: Divisor,
+    reserved: u32,
+}
+
+impl SegmentStarts {
+    /// Prepares the strides of an axis.
+    #[must_use]
+    pub const fn new(AxisStrides { outer_stride, inner_stride, inner_size, .. }: AxisStrides) -> Self {
+        Self { outer_stride, inner_stride, inner_size: Divisor::new(inner_size), reserved: 0 }
+    }
+
+    /// Returns the offset of the first element of `segment`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn offset(self, segment: u32) -> u64 {
+        let (outer, inner) = self.inner_size.div_rem(segment);
+        (outer as u64).wrapping_mul(self.outer_stride).wrapping_add((inner as u64).wrapping_mul(self.inner_stride))
+    }
+}
+
+/// A mask with one byte per key, which allows the key unless it is 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct BooleanMask {
+    /// Device address of the bytes, or 0 if there is no such mask.
+    pub address: u64,
+    /// Where the bytes of each segment start.
+    pub starts: SegmentStarts,
+    /// The distance between the bytes of two consecutive keys, below 2^31.
+    pub stride: u64,
+}
+
+impl BooleanMask {
+    /// No mask.
+    pub const NONE: Self = Self { address: 0, starts: SegmentStarts::new(AxisStrides::NONE), stride: 0 };
+}
