@@ -9,8 +9,7 @@ const THREADS: u32 = ColumnParams::THREADS;
 const WARP_SIZE: u32 = 32;
 /// The unit in which memory is read.
 const SECTOR_BYTES: u32 = 32;
-/// The number of threads per SM that a launch aims for.
-const TARGET_THREADS_PER_SM: u64 = 1024;
+const MAX_SMALL_K: u32 = 4;
 /// A second launch takes about as long as a thread needs for this many keys.
 const MAX_KEYS_WITHOUT_SPLIT: u32 = 64;
 
@@ -48,14 +47,15 @@ impl Columns {
     /// Plans the launches for a GPU with `sm_count` SMs. Returns `None` if the segments are too long for the
     /// kernel.
     pub fn plan(self, sm_count: u32) -> Option<ColumnPlan> {
-        let target_threads = TARGET_THREADS_PER_SM * u64::from(sm_count);
-        let block = self.arrange(target_threads);
+        let threads_per_sm = if self.items <= MAX_SMALL_K { 1024 } else { 512 };
+        let target_threads = threads_per_sm * u64::from(sm_count);
+        let block = self.arrange(target_threads, self.adjacent.min(self.keys_per_sector()));
         let blocks = self.count.div_ceil(block.segments());
         let keys_per_thread = self.len.div_ceil(block.slices.get());
         let mut parts = 1;
         if keys_per_thread > MAX_KEYS_WITHOUT_SPLIT {
             let to_fill_gpu = (target_threads / (u64::from(blocks) * u64::from(THREADS))) as u32;
-            parts = to_fill_gpu.clamp(1, keys_per_thread / self.min_keys_per_thread());
+            parts = to_fill_gpu.min(keys_per_thread / (2 * self.min_keys_per_thread())).max(1);
         }
         self.split(block, parts.max(self.len.div_ceil(self.max_keys_per_block())), target_threads)
     }
@@ -65,7 +65,7 @@ impl Columns {
         let keys_per_part = self.len.div_ceil(parts).max(1);
         let parts = self.len.div_ceil(keys_per_part).max(1);
         let partial_items = Self { adjacent: self.count, len: parts * self.items, ..self };
-        let merge_block = partial_items.arrange(target_threads);
+        let merge_block = partial_items.arrange(target_threads, 1);
         let blocks = u64::from(self.count.div_ceil(block.segments())) * u64::from(parts);
         let fits = partial_items.len <= self.max_keys_per_block() && blocks <= crate::MAX_GRID_BLOCKS;
         fits.then_some(ColumnPlan { columns: self, parts, keys_per_part, block, merge_block })
@@ -81,18 +81,22 @@ impl Columns {
         ColumnParams::KEYS_PER_BATCH.max(self.list_len())
     }
 
+    const fn keys_per_sector(self) -> u32 {
+        SECTOR_BYTES / self.key_width.bytes()
+    }
+
     const fn max_keys_per_block(self) -> u32 {
         if self.key_width.bytes() <= 2 { ColumnParams::MAX_NARROW_KEYS } else { u32::MAX }
     }
 
     /// Chooses how many threads of a block share a segment.
-    fn arrange(self, target_threads: u64) -> ColumnBlock {
-        let keys_per_sector = SECTOR_BYTES / self.key_width.bytes();
+    fn arrange(self, target_threads: u64, min_width: u32) -> ColumnBlock {
+        let keys_per_sector = self.keys_per_sector();
         let max_useful = self.len.div_ceil(self.min_keys_per_thread());
         let to_fill_gpu = (target_threads / u64::from(self.count)).min(THREADS.into()) as u32;
         // If there are few adjacent segments, it takes several slices to read whole sectors.
         let to_fill_sectors = (keys_per_sector / self.adjacent).min(self.len.div_ceil(self.min_keys_per_thread().max(4 * self.list_len())));
-        let max_slices = THREADS / self.adjacent.min(keys_per_sector);
+        let max_slices = THREADS / min_width;
         self.block_with(to_fill_gpu.max(to_fill_sectors).min(max_useful).min(max_slices).max(1))
     }
 
