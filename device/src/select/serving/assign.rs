@@ -1,9 +1,13 @@
-//! Which rows a block selects from, if that depends on their lengths.
+//! Assigns rows to blocks, for launches in which the assignment depends on the row lengths.
 //!
-//! In a *divided* launch every block computes the same list of jobs. Some blocks are kept for the short rows,
-//! and a *share* is the keys of the long rows divided by the rest. A row of two shares or more is *split*: it
-//! gets a block for each whole share, and these blocks get nothing else. The remaining blocks take the other
-//! rows in turn, forwards and then backwards. So no row waits behind the selection of a split row.
+//! In a *divided* launch every block reads all lengths and computes the same assignment. Some blocks are
+//! reserved for the short rows. A block's *quota* is the total length of the long rows divided by the number
+//! of other blocks. A row of two quotas or more is *split*: it gets one block for each whole quota, and these
+//! blocks get no other work. The rows that stay whole are dealt out to the remaining blocks, alternately in
+//! ascending and descending block order. No row therefore waits for the selection from a split row.
+//!
+//! In a launch that is not divided, each block reads the lengths of a range of adjacent rows, and takes the
+//! rows that are long enough. Shorter rows are left to another launch.
 
 use super::extent::RowExtent;
 use super::group::ServingGroup;
@@ -17,13 +21,13 @@ use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{ServingParams, ServingPlan, SmemSpan};
 use cluster_topk_abi::policy::ServingMemory;
 
-/// Ends a list of rows that is not full.
+/// Fills the unused entries of a block's list of rows.
 const NO_ROW: u32 = u32::MAX;
-/// Lengths are added up in units of so many keys.
+/// Lengths are summed in *units* of this many keys.
 const KEYS_PER_UNIT: u32 = 1024;
 
 impl RowJob {
-    /// That of a block or a cluster that has the row of its own number.
+    /// Returns the job for a launch in which block or cluster `i` selects from row `i`.
     #[inline(always)]
     pub(super) fn for_this_group<const THREADS: u32, const IN_CLUSTER: bool>(extent: RowExtent) -> Self {
         let ServingGroup { rank, size } = ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster();
@@ -33,24 +37,24 @@ impl RowJob {
 }
 
 impl JobQueue {
-    /// Makes it the present job, which is the block's `nth`. One thread, between two barriers.
+    /// Makes `job` the block's current job. `job_index` is the number of jobs that the block has completed.
+    /// One thread calls this, between two barriers.
     #[inline(always)]
-    fn set_current(&mut self, job: RowJob, nth: u32) {
+    fn set_current(&mut self, job: RowJob, job_index: u32) {
         self.current.store(job);
-        self.completed_count.get_mut().store(0, nth);
+        self.completed_count.get_mut().store(0, job_index);
     }
 }
 
-/// Ends the job of a block whose rows are assigned by length, and stores the next. Returns false if there is
-/// none.
+/// Advances `jobs` to the block's next job. Returns false if there is none.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after [`list_jobs`].
+/// All threads of the block must call this together, after [`list_jobs`].
 #[inline(always)]
 pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut JobQueue) -> bool {
-    let nth = jobs.completed_count.get().load(0) + 1;
-    let row = jobs.rows.get().load_if_below(nth, nth, ServingMemory::MAX_ROWS, NO_ROW);
+    let job_index = jobs.completed_count.get().load(0) + 1;
+    let row = jobs.rows.get().load_if_below(job_index, job_index, ServingMemory::MAX_ROWS, NO_ROW);
     if row == NO_ROW {
         return false;
     }
@@ -58,29 +62,30 @@ pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut JobQueue) -> bo
     if thread_index() == 0 {
         jobs.set_current(
             RowJob { row, extent: RowExtent::for_any_row(params, row), reader: RowReader::SINGLE_BLOCK },
-            nth,
+            job_index,
         );
     }
     block::sync();
     true
 }
 
-/// The lengths of some rows, added up.
+/// Sums over the lengths of a set of rows.
 #[derive(Clone, Copy, Default)]
 struct LengthTotals {
+    /// The total length of all rows, in units of [`KEYS_PER_UNIT`] keys.
     length_units: u32,
-    /// Those of the rows that are long enough to be split.
+    /// The total length of the rows that are long enough to be split, in units of [`KEYS_PER_UNIT`] keys.
     long_row_units: u32,
-    /// The number of the others.
+    /// The number of rows that this launch handles, but that are too short to be split.
     short_rows: u32,
 }
 
 impl LengthTotals {
-    /// Those of all lanes.
+    /// Sums the totals of all lanes of the warp.
     ///
     /// # Safety
     ///
-    /// They call it together.
+    /// All 32 lanes must call this together.
     #[inline(always)]
     unsafe fn reduce_in_warp(self) -> Self {
         let [length_units, long_row_units, short_rows] =
@@ -89,20 +94,24 @@ impl LengthTotals {
         Self { length_units, long_row_units, short_rows }
     }
 
-    /// The blocks that a long row gets for each of its units, if these are the totals of all `rows`. Floats
-    /// spare three divisions, which every block would wait for.
+    /// Returns how many of the launch's `blocks` a long row gets per unit of its length. `self` must hold the
+    /// totals of all `rows`.
+    ///
+    /// Floating-point reciprocals avoid three integer divisions, which every block would have to wait for.
     #[inline(always)]
     fn blocks_per_unit(self, rows: u32, blocks: u32) -> f32 {
-        // The lists of the blocks that split nothing must hold all rows but one.
-        let kept =
+        // Enough blocks must be reserved that their job lists can hold all rows except one split row.
+        let reserved_blocks =
             self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(ServingMemory::MAX_ROWS));
-        let among_long_rows = blocks.saturating_sub(kept) as f32 * reciprocal(self.long_row_units as f32);
-        let among_all = blocks as f32 * reciprocal(self.length_units as f32);
-        if among_all < among_long_rows { among_all } else { among_long_rows }
+        let ratio_for_long_rows =
+            blocks.saturating_sub(reserved_blocks) as f32 * reciprocal(self.long_row_units as f32);
+        let ratio_for_all_rows = blocks as f32 * reciprocal(self.length_units as f32);
+        if ratio_for_all_rows < ratio_for_long_rows { ratio_for_all_rows } else { ratio_for_long_rows }
     }
 }
 
-/// A number of parts of split rows and one of whole rows, in one word, so that one scan adds up both.
+/// The number of parts of split rows and the number of whole rows. Both are packed into one word, so that a
+/// single scan sums both.
 #[derive(Clone, Copy)]
 struct JobCounts(u32);
 
@@ -122,41 +131,45 @@ impl JobCounts {
     }
 }
 
-/// A block's look at the lengths. Each thread takes adjacent rows. Warps without any only pass the barriers,
-/// and leave the schedulers to the others.
+/// A block's pass over the row lengths, from which it derives its jobs.
+///
+/// Each thread handles a range of adjacent rows. A warp without rows only takes part in the barriers, which
+/// leaves the warp schedulers to the other warps.
 #[derive(Clone, Copy)]
 struct LengthSurvey<'p, const THREADS: u32, const IS_DIVIDED: bool> {
     params: &'p ServingParams,
-    /// The rows that the block looks at, and how many of them each thread does.
+    /// The block examines the rows `first_row..end_row`.
     first_row: u32,
     end_row: u32,
     rows_per_thread: u32,
-    /// See [`LengthTotals::blocks_per_unit`]; 0 until that is known, and unless the launch is divided.
+    /// The result of [`LengthTotals::blocks_per_unit`]. It is 0 until [`count_jobs`](Self::count_jobs) has
+    /// run, and stays 0 if the launch is not divided.
     blocks_per_unit: f32,
 }
 
 impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, IS_DIVIDED> {
-    /// The fewest units for each block of a split row.
+    /// The minimum length of one block's part of a split row, in units of [`KEYS_PER_UNIT`] keys.
     const MIN_UNITS_PER_PART: u32 = ServingPlan::MIN_KEYS_PER_THREAD * THREADS / KEYS_PER_UNIT;
 
-    /// A block of a divided launch looks at all rows, and any other at its own.
+    /// In a divided launch, every block examines all rows. Otherwise each block examines its own range of
+    /// rows.
     #[inline(always)]
     fn new(params: &'p ServingParams) -> Self {
-        let (at_once, rows) = (params.plan.rows_per_scan, params.call.num_segments);
+        let (rows_per_scan, rows) = (params.plan.rows_per_scan, params.call.num_segments);
         if IS_DIVIDED {
             return Self {
                 params,
                 first_row: 0,
                 end_row: rows,
-                rows_per_thread: at_once,
+                rows_per_thread: rows_per_scan,
                 blocks_per_unit: 0.0,
             };
         }
-        let first_row = thread::block_index() * at_once;
+        let first_row = thread::block_index() * rows_per_scan;
         Self {
             params,
             first_row,
-            end_row: rows.min(first_row + at_once),
+            end_row: rows.min(first_row + rows_per_scan),
             rows_per_thread: 1,
             blocks_per_unit: 0.0,
         }
@@ -167,25 +180,28 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
         self.first_row + warp * WARP_SIZE * self.rows_per_thread < self.end_row
     }
 
-    /// Calls `each` with this thread's rows, and with the place of each among those of the block.
+    /// Calls `visit(row, offset)` for each of this thread's rows, where `offset` is `row - first_row`.
     #[inline(always)]
-    fn for_each_thread_row(&self, mut each: impl FnMut(u32, u32)) {
+    fn for_each_thread_row(&self, mut visit: impl FnMut(u32, u32)) {
         let first = self.first_row + thread::index() * self.rows_per_thread;
         strided(first, self.end_row.min(first + self.rows_per_thread), 1)
-            .for_each(|row| each(row, row - self.first_row));
+            .for_each(|row| visit(row, row - self.first_row));
     }
 
+    /// Calls `visit(row, extent)` for each of this thread's rows.
+    ///
     /// # Safety
     ///
-    /// This thread has [loaded the lengths](Self::load_lengths).
+    /// This thread must have filled `extents` by calling [`load_lengths`](Self::load_lengths).
     #[inline(always)]
-    unsafe fn for_each_extent(&self, extents: &SharedRegion<u64>, mut each: impl FnMut(u32, RowExtent)) {
-        self.for_each_thread_row(|row, place| {
-            let word = extents.get().load(place);
-            each(row, RowExtent { start: (word >> 32) as u32, len: word as u32 });
+    unsafe fn for_each_extent(&self, extents: &SharedRegion<u64>, mut visit: impl FnMut(u32, RowExtent)) {
+        self.for_each_thread_row(|row, offset| {
+            let word = extents.get().load(offset);
+            visit(row, RowExtent { start: (word >> 32) as u32, len: word as u32 });
         });
     }
 
+    /// Returns whether a row of `len` keys is long enough to be split.
     #[inline(always)]
     fn is_long(&self, len: u32) -> bool {
         IS_DIVIDED
@@ -193,17 +209,17 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
             && len / KEYS_PER_UNIT >= 2 * Self::MIN_UNITS_PER_PART
     }
 
-    /// Loads the extents of this thread's rows, and stores the totals of its warp's.
+    /// Loads the extents of this thread's rows into `memory`, and stores the warp's [`LengthTotals`] there.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp with rows call it together, and a barrier follows.
+    /// All lanes of a warp that has rows must call this together, and a barrier must follow.
     #[inline(always)]
     unsafe fn load_lengths(&self, memory: &mut LengthSurveyMemory) {
         let mut totals = LengthTotals::default();
-        self.for_each_thread_row(|row, place| {
+        self.for_each_thread_row(|row, offset| {
             let RowExtent { start, len } = RowExtent::for_any_row(self.params, row);
-            memory.extents.get_mut().store(place, u64::from(start) << 32 | u64::from(len));
+            memory.extents.get_mut().store(offset, u64::from(start) << 32 | u64::from(len));
             totals.length_units += len / KEYS_PER_UNIT;
             totals.long_row_units += if self.is_long(len) { len / KEYS_PER_UNIT } else { 0 };
             totals.short_rows += u32::from(!self.is_long(len) && len >= self.params.plan.min_len);
@@ -217,39 +233,43 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
         }
     }
 
-    /// Finds how many blocks the long rows get. Returns the jobs of this warp's rows before this thread's,
-    /// and stores those of all.
+    /// Computes `blocks_per_unit`, and stores the number of jobs that this warp's rows need. Returns the
+    /// number of jobs that the rows of the lower lanes need.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp with rows call it together, between two barriers.
+    /// All lanes of a warp that has rows must call this together, between two barriers.
     #[inline(always)]
     unsafe fn count_jobs(&mut self, memory: &mut LengthSurveyMemory) -> JobCounts {
         let params = self.params;
         if IS_DIVIDED {
-            let of_warps = memory.warp_totals.get();
+            let warp_totals = memory.warp_totals.get();
             let Vec16([length_units, long_row_units, short_rows, _]) =
-                if self.warp_has_rows(lane()) { of_warps.load16(4 * lane()) } else { Vec16([0; 4]) };
+                if self.warp_has_rows(lane()) { warp_totals.load16(4 * lane()) } else { Vec16([0; 4]) };
             let totals = LengthTotals { length_units, long_row_units, short_rows }.reduce_in_warp();
             self.blocks_per_unit = totals.blocks_per_unit(params.call.num_segments, thread::block_count());
         }
-        let mut own = 0;
-        self.for_each_extent(&memory.extents, |_, extent| own += self.jobs_for_length(extent.len).0);
-        let through = warp_inclusive_sum(own);
+        let mut thread_jobs = 0;
+        self.for_each_extent(&memory.extents, |_, extent| thread_jobs += self.jobs_for_length(extent.len).0);
+        let inclusive_sum = warp_inclusive_sum(thread_jobs);
         if lane() == WARP_SIZE - 1 {
-            memory.warp_job_counts.get_mut().store(thread_index() / WARP_SIZE, through);
+            memory.warp_job_counts.get_mut().store(thread_index() / WARP_SIZE, inclusive_sum);
         }
-        JobCounts(through - own)
+        JobCounts(inclusive_sum - thread_jobs)
     }
 
+    /// Returns the jobs for a row of `len` keys: none if another launch handles the row, one per part if the
+    /// row is split, and otherwise one for the whole row.
     #[inline(always)]
     fn jobs_for_length(&self, len: u32) -> JobCounts {
         let units = len / KEYS_PER_UNIT;
-        // Rounding errors must not cost a row a block. Together they add less than one.
-        let fair =
+        // The small addend keeps a rounding error from costing a row one of its blocks. Over all split rows,
+        // the addends total less than one block.
+        let proportional_parts =
             multiply_add(units as f32, self.blocks_per_unit, 0.5 / ServingPlan::MAX_DIVIDED_BLOCKS as f32)
                 as u32;
-        let parts = if self.is_long(len) { fair.min(units / Self::MIN_UNITS_PER_PART) } else { 0 };
+        let parts =
+            if self.is_long(len) { proportional_parts.min(units / Self::MIN_UNITS_PER_PART) } else { 0 };
         if len < self.params.plan.min_len {
             JobCounts::NONE
         } else if parts > 1 {
@@ -259,48 +279,52 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
         }
     }
 
-    /// Lists those of this thread's rows that fall to the block, and stores its first job.
+    /// Adds to `queue` each of this thread's rows that is assigned to this block. If such a row is the
+    /// block's first job, it also becomes the current job.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp with rows call it together, with what [`count_jobs`](Self::count_jobs) has
-    /// returned before the last barrier.
+    /// All lanes of a warp that has rows must call this together. `before_in_warp` must be the result of
+    /// [`count_jobs`](Self::count_jobs), and a barrier must have followed that call.
     #[inline(always)]
     unsafe fn claim_jobs(
         &self,
         before_in_warp: JobCounts,
         memory: &LengthSurveyMemory,
-        own: &mut JobQueue,
+        queue: &mut JobQueue,
         split: &mut SplitRowState,
     ) {
-        let of_warps = memory.warp_job_counts.get();
-        let of_warp = if self.warp_has_rows(lane()) { of_warps.load(lane()) } else { 0 };
-        let all = JobCounts(warp::reduce_add(warp::FULL_MASK, of_warp));
-        let before_warp =
-            warp::reduce_add(warp::FULL_MASK, if lane() < thread_index() / WARP_SIZE { of_warp } else { 0 });
+        let warp_job_counts = memory.warp_job_counts.get();
+        let warp_jobs = if self.warp_has_rows(lane()) { warp_job_counts.load(lane()) } else { 0 };
+        let total = JobCounts(warp::reduce_add(warp::FULL_MASK, warp_jobs));
+        let before_warp = warp::reduce_add(
+            warp::FULL_MASK,
+            if lane() < thread_index() / WARP_SIZE { warp_jobs } else { 0 },
+        );
         let mut before = JobCounts(before_warp + before_in_warp.0);
         self.for_each_extent(&memory.extents, |row, extent| {
             let jobs = self.jobs_for_length(extent.len);
             let mut reader = RowReader::SINGLE_BLOCK;
-            // Which of this block's jobs the row is.
-            let nth = if jobs.whole_rows() == 0 {
+            // The row's position among this block's jobs, or `NO_ROW` if the block does not work on the row.
+            let job_index = if jobs.whole_rows() == 0 {
                 reader = RowReader {
                     rank: thread::block_index().wrapping_sub(before.parts()),
                     size: jobs.parts(),
                 };
                 if reader.rank < reader.size { 0 } else { NO_ROW }
             } else if IS_DIVIDED {
-                job_index_of_whole_row(before.whole_rows(), all.parts())
+                job_index_of_whole_row(before.whole_rows(), total.parts())
             } else {
                 before.whole_rows()
             };
-            if (1..ServingMemory::MAX_ROWS).contains(&nth) {
-                own.rows.get_mut().store(nth, row);
+            if (1..ServingMemory::MAX_ROWS).contains(&job_index) {
+                queue.rows.get_mut().store(job_index, row);
             }
-            // Only if lengths change do two threads claim the first job.
-            if nth == 0 && own.first_job_claims.get_mut().fetch_add(0, 1) == 0 {
+            // Two threads can claim the first job only if the lengths change during the launch.
+            if job_index == 0 && queue.first_job_claims.get_mut().fetch_add(0, 1) == 0 {
                 if IS_DIVIDED {
-                    // Both numbers grow from one split row to the next.
+                    // `row` and `before.parts() / 2` both increase from one split row to the next, so each
+                    // split row gets its own slab.
                     let slab = row.min(before.parts() / 2).min((thread::block_count() / 2).saturating_sub(1));
                     let first_part = before.parts().min(thread::block_count().saturating_sub(reader.size));
                     let plan = &self.params.plan;
@@ -310,18 +334,19 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
                         .get_mut()
                         .store(0, slab * plan.slab_capacity + first_part * plan.slab_capacity_per_part);
                 }
-                own.set_current(RowJob { row, extent, reader }, 0);
+                queue.set_current(RowJob { row, extent, reader }, 0);
             }
             before.0 += jobs.0;
         });
     }
 }
 
-/// Lists the rows of this block in shared memory, and stores its first job. Returns false if it has none.
+/// Fills `jobs` with the rows that are assigned to this block, and makes the first one the current job.
+/// Returns false if the block has no job.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together.
+/// All threads of the block must call this together.
 #[inline(always)]
 pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     params: &ServingParams,
@@ -337,7 +362,7 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     if thread_index() >= THREADS - WARP_SIZE {
         let list = jobs.rows.get_mut();
         strided(4 * lane(), ServingMemory::MAX_ROWS, 4 * WARP_SIZE)
-            .for_each(|at| list.store16(at, Vec16([NO_ROW; 4])));
+            .for_each(|offset| list.store16(offset, Vec16([NO_ROW; 4])));
         if lane() == 0 {
             jobs.first_job_claims.get_mut().store(0, 0);
         }
@@ -358,13 +383,15 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     jobs.first_job_claims.get().load(0) > 0
 }
 
-/// Which of this block's jobs whole row `nth` is, or [`NO_ROW`] if it falls to another. The first `splitting`
-/// blocks get no such rows.
+/// Returns a whole row's position among this block's jobs, or [`NO_ROW`] if another block gets the row.
+///
+/// `whole_row_index` counts only the rows that are not split. The first `split_blocks` blocks work on split
+/// rows, and get no whole rows.
 #[inline(always)]
-fn job_index_of_whole_row(nth: u32, splitting: u32) -> u32 {
-    let others = thread::block_count().saturating_sub(splitting).max(1);
-    let round = nth / others;
-    let place = nth - round * others;
-    let block = splitting + if round.is_multiple_of(2) { place } else { others - 1 - place };
+fn job_index_of_whole_row(whole_row_index: u32, split_blocks: u32) -> u32 {
+    let other_blocks = thread::block_count().saturating_sub(split_blocks).max(1);
+    let round = whole_row_index / other_blocks;
+    let position = whole_row_index - round * other_blocks;
+    let block = split_blocks + if round.is_multiple_of(2) { position } else { other_blocks - 1 - position };
     if block == thread::block_index() { round } else { NO_ROW }
 }

@@ -1,6 +1,6 @@
 //! The kernel for a [divided](super::assign) launch. A row that is not split is handled as in
-//! [`run`](super::run). A [split](super::split) row has three more possible [outcomes](JobOutcome). Each of them
-//! either ends the block's job, or leads to the next one:
+//! [`run`](super::run). A [split](super::split) row has three more possible [outcomes](JobOutcome). Each of
+//! them either ends the block's job, or leads to the next one:
 //!
 //! 1. [`RECOVER_PART`](JobOutcome::RECOVER_PART): a block selects from its own part of the row.
 //! 2. [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB): the last block selects from the items that all blocks
@@ -18,11 +18,14 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::ServingParams;
 
 impl JobOutcome {
-    /// The other blocks of the row are done, so this one takes all of it through the general path.
+    /// The other blocks of the row have finished, so this block must run the general path on the whole row.
     pub(super) const READ_ROW_ALONE: Self = Self(4);
-    /// The block cannot hand over its candidates: see [`RecoveryState`](super::memory::RecoveryState).
+    /// The block cannot publish its candidates, because it has too many or has found a NaN on the fast path.
+    /// It must select from its own part of the row, using its
+    /// [`RecoveryState`](super::memory::RecoveryState).
     pub(super) const RECOVER_PART: Self = Self(5);
-    /// It is the last block, and cannot select from the candidates of all in the usual way.
+    /// The block is the last of its row, but cannot select from the published candidates in the normal way,
+    /// for example because they do not fit in its shared memory.
     pub(super) const RECOVER_SLAB: Self = Self(6);
 
     #[inline(always)]
@@ -31,11 +34,11 @@ impl JobOutcome {
     }
 }
 
-/// Selects from the rows, or the part of a row, that fall to this block.
+/// Selects from the rows, or the part of a split row, that the launch assigns to this block.
 ///
 /// # Safety
 ///
-/// As for [`run`](super::run), but the launch is divided, and has no clusters.
+/// The conditions of [`run`](super::run) apply, except that the launch must be divided and have no clusters.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(parameter: Parameter<ServingParams>) {
     let memory = &mut ServingBlockMemory::new();

@@ -1,21 +1,24 @@
-//! Where the keys of a row begin, and how many it has, as the call's numbers say.
+//! Loads the start and the length of a row from the call's per-row arguments.
 
 use crate::arch::global::Global;
 use crate::primitives::scalars::{ScalarReader, load_start_and_len};
 use crate::primitives::segment::{derived_size, read_segment_scalar};
 use cluster_topk_abi::params::{FastPathFlags, FastPathParams, SegmentForm, ServingParams};
 
-/// The row has no more keys than that, and fewer if it leaves the buffer.
+/// The start and the length of a row.
 #[derive(Clone, Copy)]
 pub(super) struct RowExtent {
-    /// The keys of the buffer's row before the first. It counts only for [`FastPathParams`].
+    /// The offset of the row's first key within its row of the input buffer. Only the fast path uses it.
     pub(super) start: u32,
+    /// The number of keys that the arguments specify. The row is shorter if it would extend past the end of
+    /// the input buffer.
     pub(super) len: u32,
 }
 
 impl RowExtent {
+    /// Marks an extent that has not been loaded yet.
     pub(super) const UNKNOWN: Self = Self { start: 0, len: u32::MAX };
-    /// Stands for this start and all greater ones.
+    /// The value of `start` for any start of `u32::MAX` or more.
     pub(super) const SATURATED_START: u32 = u32::MAX;
 
     #[inline(always)]
@@ -23,9 +26,11 @@ impl RowExtent {
         self.len != Self::UNKNOWN.len
     }
 
+    /// Loads the extent of `row` for any call, whether or not the call has a fast path.
+    ///
     /// # Safety
     ///
-    /// The parameters describe live device memory, and the call has that row.
+    /// `params` must describe live device memory, and `row` must be a row of the call.
     #[inline(always)]
     pub(super) unsafe fn for_any_row(params: &ServingParams, row: u32) -> Self {
         if params.fast_path.k != 0 {
@@ -46,78 +51,86 @@ impl RowExtent {
         Self { start: 0, len: (end.max(0) - begin.max(0)).min(call.size.max).max(0) as u32 }
     }
 
+    /// Loads the extent of `row` for a call that has a fast path.
+    ///
     /// # Safety
     ///
-    /// As for [`StoredLength::load`].
+    /// `params` must describe live device memory, and `row` must be a row of the call.
     #[inline(always)]
-    pub(super) unsafe fn for_fast_row(rows: &FastPathParams, row: u32) -> Self {
-        if rows.flags.intersects(FastPathFlags::WIDE_LENGTHS.union(FastPathFlags::WIDE_STARTS)) {
-            return Self::for_fast_row_64(rows, row);
+    pub(super) unsafe fn for_fast_row(params: &FastPathParams, row: u32) -> Self {
+        if params.flags.intersects(FastPathFlags::WIDE_LENGTHS.union(FastPathFlags::WIDE_STARTS)) {
+            return Self::for_fast_row_64(params, row);
         }
-        let stored = StoredLength::load(rows, row, true);
-        if !rows.flags.contains(FastPathFlags::STARTS) {
-            return Self { start: 0, len: stored.key_count(rows, 0) };
+        let stored = StoredLength::load(params, row, true);
+        if !params.flags.contains(FastPathFlags::STARTS) {
+            return Self { start: 0, len: stored.key_count(params, 0) };
         }
-        let start = Global::<u32>::new(rows.starts, u64::MAX).load(row.into());
-        let start = if start & rows.start_sign_mask == 0 { start } else { 0 };
+        let start = Global::<u32>::new(params.starts, u64::MAX).load(row.into());
+        let start = if start & params.start_sign_mask == 0 { start } else { 0 };
         Self {
             start,
             len: stored.key_count(
-                rows,
-                if rows.flags.contains(FastPathFlags::LENGTHS_ARE_ENDS) { start } else { 0 },
+                params,
+                if params.flags.contains(FastPathFlags::LENGTHS_ARE_ENDS) { start } else { 0 },
             ),
         }
     }
 
-    /// The same in arithmetic of 64 bits.
+    /// Loads the extent of `row` for a call that has a fast path, and whose starts or lengths have 64 bits.
     ///
     /// # Safety
     ///
-    /// As for [`StoredLength::load`].
+    /// `params` must describe live device memory, and `row` must be a row of the call.
     #[inline(always)]
-    pub(super) unsafe fn for_fast_row_64(rows: &FastPathParams, row: u32) -> Self {
-        let numbers = [ScalarReader::new(rows.starts()), ScalarReader::new(rows.lengths())];
+    pub(super) unsafe fn for_fast_row_64(params: &FastPathParams, row: u32) -> Self {
+        let readers = [ScalarReader::new(params.starts()), ScalarReader::new(params.lengths())];
         let [start, len] = load_start_and_len(
-            numbers,
+            readers,
             row,
-            rows.length_index_and_deficit(row),
-            rows.flags.contains(FastPathFlags::LENGTHS_ARE_ENDS),
+            params.length_index_and_deficit(row),
+            params.flags.contains(FastPathFlags::LENGTHS_ARE_ENDS),
         );
         Self {
             start: start.min(Self::SATURATED_START.into()) as u32,
-            len: len.min(rows.max_len.into()) as u32,
+            len: len.min(params.max_len.into()) as u32,
         }
     }
 }
 
-/// The length of a fast row as it lies in memory, if it has 32 bits. Its load may still be under way.
+/// A row's 32-bit length as it is stored in device memory. The load may still be in flight: a thread waits
+/// for it only when it calls [`key_count`](Self::key_count).
 #[derive(Clone, Copy)]
 pub(super) struct StoredLength {
     raw_length: u32,
-    /// Rows that share a length have so many keys less than it says.
+    /// How much shorter the row is than `raw_length`. This can be nonzero if several rows share one length.
     subtracted_keys: u32,
 }
 
 impl StoredLength {
-    /// Starts its load if it `is_wanted`.
+    /// Starts loading the length of `row`. If `should_load` is false, or the call has no 32-bit lengths in
+    /// device memory, the maximum length is used instead.
     ///
     /// # Safety
     ///
-    /// The `rows` describe live device memory, and have that row.
+    /// `params` must describe live device memory, and `row` must be a row of the call.
     #[inline(always)]
-    pub(super) unsafe fn load(rows: &FastPathParams, row: u32, is_wanted: bool) -> Self {
-        let (index, subtracted_keys) = rows.length_index_and_deficit(row);
-        let lengths = Global::<u32>::new(rows.lengths, u64::MAX);
-        let is_loaded = is_wanted && rows.flags.contains(FastPathFlags::NARROW_LENGTHS);
-        Self { raw_length: lengths.load_eagerly_if(index, is_loaded, rows.max_len), subtracted_keys }
+    pub(super) unsafe fn load(params: &FastPathParams, row: u32, should_load: bool) -> Self {
+        let (index, subtracted_keys) = params.length_index_and_deficit(row);
+        let lengths = Global::<u32>::new(params.lengths, u64::MAX);
+        let is_loaded = should_load && params.flags.contains(FastPathFlags::NARROW_LENGTHS);
+        Self { raw_length: lengths.load_eagerly_if(index, is_loaded, params.max_len), subtracted_keys }
     }
 
-    /// The keys of the row, if the length also counts so many `in_front` of it.
+    /// Returns the number of keys in the row, which is 0 for a negative length. `keys_before_row` is the
+    /// row's start if the stored value is an end offset, and 0 otherwise.
     #[inline(always)]
-    pub(super) fn key_count(self, rows: &FastPathParams, in_front: u32) -> u32 {
-        let len =
-            self.raw_length.saturating_sub(self.subtracted_keys).saturating_sub(in_front).min(rows.max_len);
-        if self.raw_length & rows.flags.intersection(FastPathFlags::SIGNED_LENGTHS).bits() == 0 {
+    pub(super) fn key_count(self, params: &FastPathParams, keys_before_row: u32) -> u32 {
+        let len = self
+            .raw_length
+            .saturating_sub(self.subtracted_keys)
+            .saturating_sub(keys_before_row)
+            .min(params.max_len);
+        if self.raw_length & params.flags.intersection(FastPathFlags::SIGNED_LENGTHS).bits() == 0 {
             len
         } else {
             0

@@ -1,5 +1,5 @@
-//! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items
-//! to the leader, the block of rank 0.
+//! Communication within a *group*: the single block or the whole cluster that selects from a row. The blocks
+//! read each other's counts, and send items to the *leader*, which is the block of rank 0.
 
 use super::keys::BiasedMinMax;
 use super::memory::{ClusterSums, GroupExchange};
@@ -12,39 +12,40 @@ use crate::primitives::region::{ReadOnlyShared, SharedRegion};
 use crate::primitives::strided;
 use cluster_topk_abi::policy::ServingMemory;
 
-/// A block as a member of its group. All threads of the group call the unsafe methods together.
+/// A block's view of its group.
 #[derive(Clone, Copy)]
 pub(super) struct ServingGroup<const THREADS: u32, const IN_CLUSTER: bool> {
     pub(super) rank: u32,
-    /// A power of two.
+    /// The number of blocks in the group, which is a power of two.
     pub(super) size: u32,
 }
 
-/// What the blocks of a group have kept.
+/// A summary of the candidates that the blocks of a group have collected.
 pub(super) struct GroupCandidateSummary {
-    /// The range of their buckets, and whether they have dropped no key.
+    /// The smallest and the largest ordered key that the histogram of the candidates covers.
     pub(super) bucket_range: [u32; 2],
+    /// Whether the bound lets every key pass.
     pub(super) admits_all: bool,
-    /// Whether they had the same bound. They have, unless keys change.
+    /// Whether all blocks used the same bound. They always do, unless the keys change while the kernel runs.
     pub(super) bounds_agree: bool,
-    /// The candidates of all blocks together, and the most of one block. Both include those that found no
-    /// slot.
+    /// The number of candidates in all blocks, including any that did not fit in shared memory.
     pub(super) total: u32,
+    /// The largest number of candidates in one block, including any that did not fit in shared memory.
     pub(super) max_per_block: u32,
 }
 
-/// One count of each block, added up.
+/// The sum of one count over the blocks of a group.
 #[derive(Clone, Copy)]
 pub(super) struct GroupSum {
     pub(super) total: u32,
-    /// That of the blocks of a lower rank.
+    /// The sum over only the blocks whose rank is lower than this block's.
     pub(super) prefix: u32,
 }
 
 impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTER> {
     pub(super) const SINGLE_BLOCK: Self = Self { rank: 0, size: 1 };
 
-    /// The block's cluster.
+    /// Returns the group that consists of this block's cluster, or of this block alone without `IN_CLUSTER`.
     #[inline(always)]
     pub(super) fn whole_cluster() -> Self {
         #[cfg(feature = "cluster")]
@@ -54,10 +55,11 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         Self::SINGLE_BLOCK
     }
 
-    /// The number of the block's cluster in the launch.
+    /// Returns the index of this block's cluster in the grid, or the block's own index without `IN_CLUSTER`.
     #[inline(always)]
     pub(super) fn cluster_index() -> u32 {
-        // The assembler would divide for `%clusterid`. Opaque, so that no path keeps the number for another.
+        // A shift is cheaper than `%clusterid`, for which the assembler emits a division. `opaque` makes each
+        // path recompute the index, so that no path keeps it in a register for another.
         opaque(thread::block_index())
             .wrapping_shr((opaque(Self::whole_cluster().size) - 1).count_ones() * u32::from(IN_CLUSTER))
     }
@@ -67,17 +69,17 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         IN_CLUSTER && self.size > 1
     }
 
-    /// `count` divided by the number of blocks, rounded up.
+    /// Returns `count` divided by the number of blocks, rounded up.
     #[inline(always)]
     pub(super) fn portion_per_block(self, count: u32) -> u32 {
         (count + self.size - 1).wrapping_shr(self.size.trailing_zeros())
     }
 
-    /// A barrier of the group.
+    /// Waits at a barrier for all threads of the group.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn sync(self) {
         #[cfg(feature = "cluster")]
@@ -87,11 +89,12 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         block::sync();
     }
 
-    /// [`sync`](Self::sync), with `work` that waits only for the block.
+    /// Waits at a barrier for all threads of the group, and runs `work` during the wait. `work` starts once
+    /// this block's threads have arrived, so it must not depend on the other blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn sync_overlapping(self, work: impl FnOnce()) {
         #[cfg(feature = "cluster")]
@@ -106,119 +109,124 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         }
     }
 
-    /// Sets an element of the leader's array.
+    /// Stores `value` at `index` in the leader's copy of `array`.
     ///
     /// # Safety
     ///
-    /// `at` lies within the array. The leader has passed a barrier of the group, and waits at another one
-    /// before it exits.
+    /// `index` must be within the array. The leader must be running: it must have passed a group barrier, and
+    /// must wait at another one before it exits.
     #[inline(always)]
-    pub(super) unsafe fn send_to_leader<T: Scalar>(self, array: &mut SharedRegion<T>, at: u32, value: T) {
+    pub(super) unsafe fn send_to_leader<T: Scalar>(self, array: &mut SharedRegion<T>, index: u32, value: T) {
         let array = array.get_mut();
         #[cfg(feature = "cluster")]
         if self.has_peers() {
-            return array.map_to_rank(0).store(at, value);
+            return array.map_to_rank(0).store(index, value);
         }
-        array.store(at, value);
+        array.store(index, value);
     }
 
-    /// Sets an element of every block's array.
+    /// Stores `value` at `index` in every block's copy of `array`.
     ///
     /// # Safety
     ///
-    /// As for [`send_to_leader`](Self::send_to_leader), with every block in the leader's place.
+    /// `index` must be within the array. Every block must be running: it must have passed a group barrier,
+    /// and must wait at another one before it exits.
     #[inline(always)]
-    pub(super) unsafe fn send_to_all<T: Scalar>(self, array: &mut SharedRegion<T>, at: u32, value: T) {
+    pub(super) unsafe fn send_to_all<T: Scalar>(self, array: &mut SharedRegion<T>, index: u32, value: T) {
         let array = array.get_mut();
         #[cfg(feature = "cluster")]
         if self.has_peers() {
-            let element = array.slice(at, 1);
-            // Two at a time, which halves the loop's own instructions.
+            let element = array.slice(index, 1);
+            // Two blocks per iteration, which halves the loop overhead.
             for rank in strided(0, self.size, 2) {
                 element.map_to_rank(rank).store(0, value);
                 element.map_to_rank(rank + 1).store(0, value);
             }
             return;
         }
-        array.store(at, value);
+        array.store(index, value);
     }
 
-    /// A word of the array of some block of the group. Among the lanes of a warp all blocks occur.
+    /// Loads `array[index]` from the block of rank `lane % size`, so that a warp reads from every block.
     ///
     /// # Safety
     ///
-    /// The call lies between two of its barriers.
+    /// The call must be between two group barriers.
     #[inline(always)]
-    pub(super) unsafe fn load_from_lane_peer(self, array: ReadOnlyShared<u32>, at: u32) -> u32 {
+    pub(super) unsafe fn load_from_lane_peer(self, array: ReadOnlyShared<u32>, index: u32) -> u32 {
         #[cfg(feature = "cluster")]
         if IN_CLUSTER {
-            return array.map_to_rank(lane() & (self.size - 1)).load(at);
+            return array.map_to_rank(lane() & (self.size - 1)).load(index);
         }
-        array.load(at)
+        array.load(index)
     }
 
-    /// Four words of the array of block `rank`.
+    /// Loads the four words from `index` on from block `rank`'s copy of `array`.
     ///
     /// # Safety
     ///
-    /// The group has such a block, and the call lies between two of its barriers.
+    /// `rank` must be a block of the group, and the call must be between two group barriers.
     #[inline(always)]
-    pub(super) unsafe fn load16_from_block(array: ReadOnlyShared<u32>, rank: u32, at: u32) -> Vec16 {
+    pub(super) unsafe fn load16_from_block(array: ReadOnlyShared<u32>, rank: u32, index: u32) -> Vec16 {
         #[cfg(feature = "cluster")]
         if IN_CLUSTER {
-            return array.map_to_rank(rank).load16(at);
+            return array.map_to_rank(rank).load16(index);
         }
         let _ = rank;
-        array.load16(at)
+        array.load16(index)
     }
 
-    /// Combines the extremes of all threads.
+    /// Returns the minimum and the maximum over all threads of the group. In a cluster, this overwrites the
+    /// block's [published](Self::publish) words.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn reduce_min_max(
         self,
-        extremes: BiasedMinMax,
+        min_max: BiasedMinMax,
         memory: &mut GroupExchange,
     ) -> BiasedMinMax {
         let warps = const { THREADS / WARP_SIZE };
         let lane = lane();
-        let of_warps = memory.warp_min_max.get_mut();
-        let BiasedMinMax { min, biased_max } = extremes.reduce_in_warp();
+        let warp_results = memory.warp_min_max.get_mut();
+        let BiasedMinMax { min, biased_max } = min_max.reduce_in_warp();
         if lane == 0 {
-            of_warps.store(thread_index() / WARP_SIZE, u64::from(biased_max) << 32 | u64::from(min));
+            warp_results.store(thread_index() / WARP_SIZE, u64::from(biased_max) << 32 | u64::from(min));
         }
         block::sync();
-        let both = of_warps.load(lane % warps);
-        let extremes = BiasedMinMax { min: both as u32, biased_max: (both >> 32) as u32 }.reduce_in_warp();
+        let packed = warp_results.load(lane % warps);
+        let min_max = BiasedMinMax { min: packed as u32, biased_max: (packed >> 32) as u32 }.reduce_in_warp();
         if !self.has_peers() {
-            return extremes;
+            return min_max;
         }
-        self.publish([extremes.min, extremes.biased_max, 0, 0], memory);
+        self.publish([min_max.min, min_max.biased_max, 0, 0], memory);
         self.sync();
-        let of_group = |memory: &GroupExchange| {
+        let reduce_published = |memory: &GroupExchange| {
             let [min, biased_max, ..] = self.published_by(lane & (self.size - 1), memory);
             BiasedMinMax { min, biased_max }.reduce_in_warp()
         };
         if self.size <= 4 {
-            return of_group(memory);
+            return reduce_published(memory);
         }
-        // If every warp read all records, that would take longer than a barrier.
-        let both = memory.group_min_max.get_mut();
+        // In a large cluster only one warp reads the other blocks' results. If every warp read them, that
+        // would take longer than the extra barrier.
+        let packed = memory.group_min_max.get_mut();
         if thread_index() < WARP_SIZE {
-            let BiasedMinMax { min, biased_max } = of_group(memory);
+            let BiasedMinMax { min, biased_max } = reduce_published(memory);
             if lane == 0 {
-                both.store(0, u64::from(biased_max) << 32 | u64::from(min));
+                packed.store(0, u64::from(biased_max) << 32 | u64::from(min));
             }
         }
         block::sync();
-        let both = both.load(0);
-        BiasedMinMax { min: both as u32, biased_max: (both >> 32) as u32 }
+        let packed = packed.load(0);
+        BiasedMinMax { min: packed as u32, biased_max: (packed >> 32) as u32 }
     }
 
-    /// Notes four words for the group, which has had a barrier since it read the last ones.
+    /// Publishes thread 0's `words`, which the other blocks can read with
+    /// [`published_by`](Self::published_by). The group must have passed a barrier since it read the
+    /// previously published words.
     #[inline(always)]
     pub(super) fn publish(self, words: [u32; 4], memory: &mut GroupExchange) {
         if thread_index() == 0 {
@@ -226,31 +234,32 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         }
     }
 
-    /// Those of block `rank`.
+    /// Reads the four words that block `rank` has [published](Self::publish).
     ///
     /// # Safety
     ///
-    /// The group has such a block, and the call lies between two of its barriers.
+    /// `rank` must be a block of the group, and the call must be between two group barriers.
     #[inline(always)]
     pub(super) unsafe fn published_by(self, rank: u32, memory: &GroupExchange) -> [u32; 4] {
-        let record = memory.published_words.get();
-        if self.has_peers() { Self::load16_from_block(record, rank, 0).0 } else { record.load16(0).0 }
+        let words = memory.published_words.get();
+        if self.has_peers() { Self::load16_from_block(words, rank, 0).0 } else { words.load16(0).0 }
     }
 
-    /// Compares the bounds that the blocks have recorded, and adds up their `counter`s.
+    /// Sums the candidate `counter`s of all blocks, and checks that the blocks used the same bound. Each
+    /// block must have [published](Self::publish) its bound as `[min, max, admits_all, _]`.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together, between two barriers of the group.
+    /// All lanes of a warp must call this together, between two group barriers.
     #[inline(always)]
     pub(super) unsafe fn summarize_candidates(
         self,
         counter: ReadOnlyShared<u32>,
         memory: &GroupExchange,
     ) -> GroupCandidateSummary {
-        let [least, greatest, admits_all, _] = self.published_by(lane() & (self.size - 1), memory);
-        let kept = GroupCandidateSummary {
-            bucket_range: [least, greatest],
+        let [min, max, admits_all, _] = self.published_by(lane() & (self.size - 1), memory);
+        let block_summary = GroupCandidateSummary {
+            bucket_range: [min, max],
             admits_all: admits_all != 0,
             bounds_agree: true,
             total: counter.load(0),
@@ -259,7 +268,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         #[cfg(feature = "cluster")]
         if self.has_peers() {
             let count = if lane() < self.size { counter.map_to_rank(lane()).load(0) } else { 0 };
-            let differs = [least, greatest, admits_all]
+            let differs = [min, max, admits_all]
                 .into_iter()
                 .fold(0, |differs, word| differs | word ^ warp::shuffle(warp::FULL_MASK, word, 0));
             let total = warp::reduce_add(warp::FULL_MASK, count);
@@ -268,17 +277,17 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
                 bounds_agree: warp::all(warp::FULL_MASK, differs == 0),
                 total,
                 max_per_block,
-                ..kept
+                ..block_summary
             };
         }
-        kept
+        block_summary
     }
 
-    /// The sum of this lane's count, one of 32, over all blocks.
+    /// Sums `counts[lane]` over all blocks of the group. `counts` has one element for each of the 32 lanes.
     ///
     /// # Safety
     ///
-    /// The call lies between two barriers of the group.
+    /// The call must be between two group barriers.
     #[inline(always)]
     pub(super) unsafe fn sum_lane_count(self, counts: ReadOnlyShared<u32>) -> GroupSum {
         #[cfg(feature = "cluster")]
@@ -292,27 +301,31 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         GroupSum { total: counts.load(lane()), prefix: 0 }
     }
 
-    /// The same for a cluster of at most `N` blocks. All loads are in flight together.
+    /// Sums `counts[lane]` over a cluster of at most `N` blocks, with all loads in flight together.
     ///
     /// # Safety
     ///
-    /// As above.
+    /// The call must be between two group barriers.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     unsafe fn sum_lane_count_unrolled<const N: usize>(self, counts: ReadOnlyShared<u32>) -> GroupSum {
         let count = counts.slice(lane(), 1);
-        let each: [u32; N] =
+        let block_counts: [u32; N] =
             core::array::from_fn(|rank| count.map_to_rank(rank as u32 & (self.size - 1)).load(0));
-        let below = |end: u32| (0..N).map(|rank| if (rank as u32) < end { each[rank] } else { 0 }).sum();
-        GroupSum { total: below(self.size), prefix: below(self.rank) }
+        let sum_below_rank =
+            |end: u32| (0..N).map(|rank| if (rank as u32) < end { block_counts[rank] } else { 0 }).sum();
+        GroupSum { total: sum_below_rank(self.size), prefix: sum_below_rank(self.rank) }
     }
 
-    /// The sums of the `counts` of all blocks. The `sums` are written only if it has peers.
+    /// Returns the element-wise sum of `counts` over all blocks of the group.
+    ///
+    /// If the block has peers, the totals and the prefix sums are written to `sums`. Otherwise `sums` is left
+    /// untouched, and `counts` itself is returned.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers of the group. There are as many sums
-    /// as counts.
+    /// All threads of the block must call this together, between two group barriers. Both arrays of `sums`
+    /// must be as long as `counts`.
     #[inline(always)]
     pub(super) unsafe fn sum_counts(
         self,
@@ -322,27 +335,31 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         if !self.has_peers() {
             return counts;
         }
-        let (all, ahead) = (sums.total.get_mut(), sums.prefix.get_mut());
-        // A lane for each block, so that all loads are in flight together.
+        let (totals, prefixes) = (sums.total.get_mut(), sums.prefix.get_mut());
+        // Each lane loads from a different block, so that all loads are in flight together. A scan across the
+        // lanes then adds up the blocks.
         let rank = lane() % ServingMemory::MAX_MEMBERS;
         for first in strided(thread_index() / WARP_SIZE * 8, counts.len(), const { THREADS / WARP_SIZE * 8 })
         {
-            let at = first + lane() / ServingMemory::MAX_MEMBERS * 4;
-            let four =
-                if rank < self.size { Self::load16_from_block(counts, rank, at) } else { Vec16([0; 4]) };
-            let mut through = four;
+            let index = first + lane() / ServingMemory::MAX_MEMBERS * 4;
+            let block_counts =
+                if rank < self.size { Self::load16_from_block(counts, rank, index) } else { Vec16([0; 4]) };
+            let mut inclusive_sums = block_counts;
             for distance in (0..4).map(|log| 1 << log) {
-                let below = Vec16(through.0.map(|sum| warp::shuffle_up(warp::FULL_MASK, sum, distance)));
-                through = if rank >= distance { through.wrapping_add(below) } else { through };
+                let lower_sums =
+                    Vec16(inclusive_sums.0.map(|sum| warp::shuffle_up(warp::FULL_MASK, sum, distance)));
+                inclusive_sums =
+                    if rank >= distance { inclusive_sums.wrapping_add(lower_sums) } else { inclusive_sums };
             }
             if rank == ServingMemory::MAX_MEMBERS - 1 {
-                all.store16(at, through);
+                totals.store16(index, inclusive_sums);
             }
             if rank == self.rank {
-                ahead.store16(at, Vec16(core::array::from_fn(|nth| through.0[nth] - four.0[nth])));
+                prefixes
+                    .store16(index, Vec16(core::array::from_fn(|i| inclusive_sums.0[i] - block_counts.0[i])));
             }
         }
         block::sync();
-        ReadOnlyShared::new(all)
+        ReadOnlyShared::new(totals)
     }
 }

@@ -1,16 +1,17 @@
-//! Putting the items of a block in the order of their indices, however long the row is.
+//! Sorts a block's selected items by index, for rows of any length.
 //!
 //! ```text
 //! count the items in buckets of adjacent indices
-//! sum the counts, which gives each bucket its first place
+//! scan the counts, which gives each bucket its start offset
 //! group the items by bucket
 //! rank each item within its bucket
 //! ```
 //!
-//! Indexers select long runs of adjacent keys, so a bucket may be full. A bucket is *dense* if it has an item
-//! for every 32 of its keys. Its items then set bits in a bitmap, and count the bits below their own. The
-//! items of any other bucket compare their indices. Either way an item reads at most a word for every 32 keys
-//! of a bucket, and all bitmaps together take at most a word for each item.
+//! The indexers of sparse attention select long runs of adjacent keys, so a bucket may have an item for each
+//! of its indices. A bucket is *dense* if it has at least one item per 32 indices. An item of a dense bucket
+//! sets its bit in the bucket's bitmap, and finds its rank by counting the lower bits. The items of any other
+//! bucket compare their indices with each other. Either way, an item reads at most one word per 32 indices of
+//! its bucket, and all bitmaps together take at most one word per item.
 
 use super::{lane, thread_index};
 use crate::arch::shared::Shared;
@@ -20,21 +21,21 @@ use crate::primitives::region::SharedRegion;
 use crate::primitives::{strided, warp_exclusive_sum};
 use cluster_topk_abi::policy::ServingMemory;
 
-/// What is known of a bucket once the counts are summed. It is one word, so that the atomic addition that
-/// gives an item its place in the bucket also tells it the rest.
+/// A bucket's start offset, dense flag and current length. They are packed into one word, so that the atomic
+/// addition that reserves an item's slot in the bucket also returns the other two fields.
 #[derive(Clone, Copy)]
 struct IndexBucket(u32);
 
 impl IndexBucket {
     const DENSE_FLAG: u32 = 1 << 15;
 
-    /// A bucket that has got no item yet.
+    /// Returns an empty bucket that begins at offset `start`.
     #[inline(always)]
-    fn new(first: u32, is_dense: bool) -> Self {
-        Self(first << 16 | if is_dense { Self::DENSE_FLAG } else { 0 })
+    fn new(start: u32, is_dense: bool) -> Self {
+        Self(start << 16 | if is_dense { Self::DENSE_FLAG } else { 0 })
     }
 
-    /// The number of items in the buckets before it.
+    /// Returns the number of items in all earlier buckets.
     #[inline(always)]
     fn start(self) -> u32 {
         self.0 >> 16
@@ -45,58 +46,60 @@ impl IndexBucket {
         self.0 & Self::DENSE_FLAG != 0
     }
 
-    /// The items that it has got.
+    /// Returns the number of items that have been added to the bucket so far.
     #[inline(always)]
     fn len(self) -> u32 {
         self.0 % Self::DENSE_FLAG
     }
 }
 
-/// The memory in which a block puts distinct indices in order.
+/// Sorts distinct indices in shared memory. Call [`clear`](Self::clear), then
+/// [`group_by_bucket`](Self::group_by_bucket), and then [`rank`](Self::rank) for each index.
 #[derive(Clone, Copy)]
 pub(super) struct IndexSorter<const THREADS: u32> {
-    /// For each warp, the items in its threads' buckets.
+    /// For each warp, the number of items in the buckets that its threads scan.
     warp_counts: Shared<u32>,
-    /// Four for each thread: first a count, then a [`IndexBucket`].
+    /// Four buckets per thread. Each word holds a count before the scan, and an [`IndexBucket`] after it.
     buckets: Shared<u32>,
-    /// The bitmap of a dense bucket begins at its first place.
+    /// The bitmaps of the dense buckets. Each bitmap begins at word [`IndexBucket::start`].
     bitmaps: Shared<u32>,
-    /// The indices, bucket by bucket.
+    /// The indices, grouped by bucket but unsorted within each bucket.
     pub(super) grouped_indices: Shared<u32>,
-    /// A bucket has two to this power of keys, and at least 32.
+    /// A bucket covers `1 << bucket_shift` indices, which is at least 32.
     bucket_shift: u32,
-    /// The words of its bitmap, less one.
+    /// The number of words in a bucket's bitmap, minus one.
     bitmap_word_mask: u32,
 }
 
 impl<const THREADS: u32> IndexSorter<THREADS> {
     const BUCKETS: u32 = ServingMemory::ascending_buckets(THREADS);
 
-    /// Those for `items` indices of at most `last`. The `memory` has
-    /// [`ascending_bytes`](ServingMemory::ascending_bytes).
+    /// Lays out a sorter for `item_count` indices, none of which exceeds `max_index`. `memory` must have at
+    /// least [`ascending_bytes`](ServingMemory::ascending_bytes) bytes.
     #[inline(always)]
-    pub(super) fn new(memory: &mut SharedRegion<u32>, items: u32, last: u32) -> Self {
+    pub(super) fn new(memory: &mut SharedRegion<u32>, item_count: u32, max_index: u32) -> Self {
         let words = memory.get_mut();
         let warp_counts = words.slice(0, WARP_SIZE);
         let buckets = words.slice(WARP_SIZE, Self::BUCKETS);
-        let bitmaps = words.slice(WARP_SIZE + Self::BUCKETS, items.next_multiple_of(4));
-        let grouped_indices = words.slice(WARP_SIZE + Self::BUCKETS + bitmaps.len(), items);
-        let bucket_shift = (32 - Self::BUCKETS.ilog2()).saturating_sub(last.leading_zeros()).max(5);
-        // Opaque, so that it is computed once.
+        let bitmaps = words.slice(WARP_SIZE + Self::BUCKETS, item_count.next_multiple_of(4));
+        let grouped_indices = words.slice(WARP_SIZE + Self::BUCKETS + bitmaps.len(), item_count);
+        let bucket_shift = (32 - Self::BUCKETS.ilog2()).saturating_sub(max_index.leading_zeros()).max(5);
+        // `opaque` keeps the compiler from recomputing the mask at each use.
         let bitmap_word_mask = opaque(!u32::MAX.wrapping_shl(bucket_shift - 5));
         Self { warp_counts, buckets, bitmaps, grouped_indices, bucket_shift, bitmap_word_mask }
     }
 
-    /// Clears the counts and the bitmaps. A barrier follows.
+    /// Clears the counts and the bitmaps. All threads of the block call this, and a barrier must follow.
     #[inline(always)]
     pub(super) fn clear(self) {
-        let index = thread_index();
+        let thread = thread_index();
         let zeros = Vec16([0; 4]);
-        self.buckets.store16(4 * index, zeros);
-        if index < WARP_SIZE {
-            self.warp_counts.store(index, 0);
+        self.buckets.store16(4 * thread, zeros);
+        if thread < WARP_SIZE {
+            self.warp_counts.store(thread, 0);
         }
-        strided(4 * index, self.bitmaps.len(), 4 * THREADS).for_each(|at| self.bitmaps.store16(at, zeros));
+        strided(4 * thread, self.bitmaps.len(), 4 * THREADS)
+            .for_each(|offset| self.bitmaps.store16(offset, zeros));
     }
 
     #[inline(always)]
@@ -104,30 +107,31 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
         index.wrapping_shr(self.bucket_shift)
     }
 
-    /// The word with the bit of `index`, which lies in that dense `bucket`.
+    /// Returns the offset in `bitmaps` of the word that holds the bit for `index`, whose `bucket` must be
+    /// dense.
     #[inline(always)]
     fn bitmap_word_of(self, bucket: IndexBucket, index: u32) -> u32 {
         bucket.start() + ((index / 32) & self.bitmap_word_mask)
     }
 
-    /// Groups the items, whose indices `index_of` gives.
+    /// Fills `grouped_indices` and the bitmaps. `index_of(i)` returns the index of item `i`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, behind the barrier that follows [`clear`](Self::clear).
+    /// All threads of the block must call this together, after [`clear`](Self::clear) and a barrier.
     #[inline(always)]
     pub(super) unsafe fn group_by_bucket(self, index_of: impl Fn(u32) -> u32) {
-        let own_items = || strided(thread_index(), self.grouped_indices.len(), THREADS);
-        for at in own_items() {
-            let bucket = self.bucket_of(index_of(at));
+        let thread_items = || strided(thread_index(), self.grouped_indices.len(), THREADS);
+        for i in thread_items() {
+            let bucket = self.bucket_of(index_of(i));
             self.buckets.add(bucket, 1);
             self.warp_counts.add(bucket / (4 * WARP_SIZE), 1);
         }
         block::sync();
         self.scan_counts();
         block::sync();
-        for at in own_items() {
-            let index = index_of(at);
+        for i in thread_items() {
+            let index = index_of(i);
             let bucket = IndexBucket(self.buckets.fetch_add(self.bucket_of(index), 1));
             self.grouped_indices.store(bucket.start() + bucket.len(), index);
             if bucket.is_dense() {
@@ -138,40 +142,42 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
         block::sync();
     }
 
-    /// Turns this thread's counts into [`IndexBucket`]s.
+    /// Replaces this thread's four counts with empty [`IndexBucket`]s that have the right start offsets.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers.
+    /// All threads of the block must call this together, between two barriers.
     #[inline(always)]
     unsafe fn scan_counts(self) {
-        let index = thread_index();
-        let counts = self.buckets.load16(4 * index).0;
-        let of_earlier_warp = self.warp_counts.load_if_below(lane(), lane(), index / WARP_SIZE, 0);
-        let mut first =
-            warp::reduce_add(warp::FULL_MASK, of_earlier_warp) + warp_exclusive_sum(counts.iter().sum());
+        let thread = thread_index();
+        let counts = self.buckets.load16(4 * thread).0;
+        let earlier_warp_count = self.warp_counts.load_if_below(lane(), lane(), thread / WARP_SIZE, 0);
+        let mut start =
+            warp::reduce_add(warp::FULL_MASK, earlier_warp_count) + warp_exclusive_sum(counts.iter().sum());
         let buckets = counts.map(|count| {
-            let bucket = IndexBucket::new(first, count > self.bitmap_word_mask);
-            first += count;
+            let bucket = IndexBucket::new(start, count > self.bitmap_word_mask);
+            start += count;
             bucket.0
         });
-        self.buckets.store16(4 * index, Vec16(buckets));
+        self.buckets.store16(4 * thread, Vec16(buckets));
     }
 
-    /// How many of the grouped indices are less than this one. Even if keys have changed, and some index is
-    /// there twice, that is fewer than all.
+    /// Returns how many of the grouped indices are smaller than `index`, which must be one of them.
+    ///
+    /// The result is less than the number of items, even if an index occurs twice because the keys have
+    /// changed.
     #[inline(always)]
     pub(super) fn rank(self, index: u32) -> u32 {
         let bucket = IndexBucket(self.buckets.load(self.bucket_of(index)));
-        let first = bucket.start();
+        let start = bucket.start();
         if bucket.is_dense() {
             let word = self.bitmap_word_of(bucket, index);
-            let in_word = self.bitmaps.load(word) & !(u32::MAX << (index % 32));
-            strided(first, word, 1)
-                .fold(first + in_word.count_ones(), |rank, at| rank + self.bitmaps.load(at).count_ones())
+            let lower_bits = self.bitmaps.load(word) & !(u32::MAX << (index % 32));
+            strided(start, word, 1)
+                .fold(start + lower_bits.count_ones(), |rank, i| rank + self.bitmaps.load(i).count_ones())
         } else {
-            strided(first, first + bucket.len(), 1)
-                .fold(first, |rank, at| rank + u32::from(self.grouped_indices.load(at) < index))
+            strided(start, start + bucket.len(), 1)
+                .fold(start, |rank, i| rank + u32::from(self.grouped_indices.load(i) < index))
         }
     }
 }

@@ -1,13 +1,16 @@
-//! Keys in registers: their extremes, and marks for some of them.
+//! Helpers for keys that are held in registers: their minimum and maximum, and bitmasks with a bit per key.
 
 use crate::arch::compare::highest_bit;
 use crate::arch::warp;
 
-/// The vectors of a thread that are in flight together.
+/// The number of 16-byte vectors that a thread loads before it waits for any of them.
 pub(super) const VECTORS_PER_BATCH: usize = 4;
 
-/// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets
-/// the keys that are to be ignored wrap around.
+/// The minimum and the maximum of a set of ordered keys.
+///
+/// A bias is added to each key before the maximum is taken. The largest keys, such as the worst infinity,
+/// then wrap around to small values, which excludes them from the maximum. The caller subtracts the bias
+/// afterwards.
 #[derive(Clone, Copy)]
 pub(super) struct BiasedMinMax {
     pub(super) min: u32,
@@ -23,11 +26,11 @@ impl BiasedMinMax {
             Self { min: self.min.min(ordered), biased_max: self.biased_max.max(ordered.wrapping_add(bias)) };
     }
 
-    /// Those of all 32 lanes.
+    /// Combines the minima and maxima of all lanes of the warp.
     ///
     /// # Safety
     ///
-    /// They call it together.
+    /// All 32 lanes must call this together.
     #[inline(always)]
     pub(super) unsafe fn reduce_in_warp(self) -> Self {
         Self {
@@ -37,21 +40,21 @@ impl BiasedMinMax {
     }
 }
 
-/// Element `nth % 4`. An index would put the array into local memory.
+/// Returns element `index % 4` of the array. Ordinary indexing would force the array into local memory.
 #[inline(always)]
-pub(super) fn select_element([a, b, c, d]: [u32; 4], nth: u32) -> u32 {
+pub(super) fn select_element([a, b, c, d]: [u32; 4], index: u32) -> u32 {
     use core::hint::select_unpredictable as select;
-    select(nth & 2 == 0, select(nth & 1 == 0, a, b), select(nth & 1 == 0, c, d))
+    select(index & 2 == 0, select(index & 1 == 0, a, b), select(index & 1 == 0, c, d))
 }
 
-/// Calls `each` with the number of each bit that is set.
+/// Calls `visit` with the position of each set bit, from the highest to the lowest.
 #[inline(always)]
-pub(super) fn for_each_set_bit(mut bits: u32, mut each: impl FnMut(u32)) {
+pub(super) fn for_each_set_bit(mut bits: u32, mut visit: impl FnMut(u32)) {
     while bits != 0 {
         let bit = highest_bit(bits);
-        // SAFETY: a bit is set, and a word has 32.
+        // SAFETY: `bits` is not zero, so its highest set bit is one of bits 0 to 31.
         unsafe { core::hint::assert_unchecked(bit < 32) };
-        each(bit);
+        visit(bit);
         bits ^= 1 << bit;
     }
 }

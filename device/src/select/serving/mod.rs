@@ -4,10 +4,10 @@
 //! A call with few rows spends its time on barriers, on dependent loads and on the instructions of a single
 //! block, so the kernel minimises all three.
 //!
-//! A block runs its [jobs](assign) one after another. For each job it tries the [`fast`] path first, and
-//! falls back to the [`general`] path if the fast path gives up. The other modules in this folder are shared
-//! by both paths, and [`memory`] says who owns each part of shared memory. Launches in which several blocks
-//! share a row without a cluster use a separate kernel, [`divided`].
+//! A *job* is a block's work on one row. A block runs its [jobs](assign) one after another. For each job it
+//! tries the [`fast`] path first, and falls back to the [`general`] path if the fast path gives up. The other
+//! modules in this folder are shared by both paths, and [`memory`] says who owns each part of shared memory.
+//! Launches in which several blocks share a row without a cluster use a separate kernel, [`divided`].
 //!
 //! A *group* is the block or the cluster that works on a row. Items are always ordered by key and then by
 //! [tie-break preference](crate::primitives::ties), so the steps are the same for every contract.
@@ -19,8 +19,9 @@
 //!
 //! * One warp computes the values that are the same for all warps, and leaves them in shared memory. An
 //!   instruction that all 32 warps of a block execute takes eight cycles.
-//! * A value that lives across a branch has no optional part. If a part could be undefined, the assembler
-//!   would reserve its registers for the whole loop over the jobs.
+//! * A value that lives across a branch is always fully initialised, so it is not an `Option` or an enum with
+//!   fields. If a part of it could be undefined, the assembler would reserve that part's registers for the
+//!   whole loop over the jobs.
 //!
 //! If the keys change while the kernel runs, or the lengths change during a divided launch, the result is
 //! arbitrary, but every loop terminates and no access is out of bounds.
@@ -48,22 +49,23 @@ use cluster_topk_abi::params::{FastPathFlags, ServingParams};
 use extent::RowExtent;
 use memory::{JobQueue, RowJob, RowReader, ServingBlockMemory};
 
-/// Whether this build is of the ascending form.
+/// Whether this build is the ascending form of the kernel, which writes the items in index order.
 const IS_ASCENDING: bool = cfg!(feature = "ascending");
 
-/// How far a job has come. It is a word, since the compiler would test an `enum` with more instructions.
-/// A [`divided`] launch has three more.
+/// What a block must do next for its current job. The module [`divided`] adds three more values.
+///
+/// This is a `u32` rather than an `enum`, because the compiler would test an `enum` with more instructions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct JobOutcome(u32);
 
 impl JobOutcome {
-    /// The block has done its part.
+    /// The block has finished its work on the row.
     const DONE: Self = Self(0);
-    /// The job is left to the general path.
+    /// The fast path cannot handle the row, so the general path must.
     const USE_GENERAL_PATH: Self = Self(1);
-    /// The fast path is still to try it.
+    /// The fast path has not tried the row yet.
     const TRY_FAST_PATH: Self = Self(2);
-    /// The block has all items of the row, and sorts them.
+    /// The block has gathered all selected items of the row, and must still sort and write them.
     const SORT_GATHERED_ITEMS: Self = Self(3);
 }
 
@@ -71,28 +73,29 @@ impl JobOutcome {
 ///
 /// # Safety
 ///
-/// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with
-/// the shared memory of [`ServingMemory`](cluster_topk_abi::policy::ServingMemory). `params` describes live
-/// device memory. The launch is not divided.
+/// The kernel must be launched as the planner specifies: with blocks of `THREADS` threads, in clusters only
+/// if `IN_CLUSTER`, and with the shared memory that
+/// [`ServingMemory`](cluster_topk_abi::policy::ServingMemory) describes. `parameter` must describe live
+/// device memory, and the launch must not be divided.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
     let memory = &mut ServingBlockMemory::new();
-    let (mut outcome, mut own_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
+    let (mut outcome, mut loaded_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
     if outcome == JobOutcome::DONE {
         return;
     }
-    // Each step reads the parameter and the job anew, so that it takes no registers from the others.
-    let is_assigned =
+    // Each step reloads the parameter and the job, so that neither occupies registers during the other steps.
+    let is_assigned_by_length =
         || !IN_CLUSTER && parameter.get().fast_path.flags.contains(FastPathFlags::ASSIGNED_BY_LENGTH);
     let job = |jobs: &JobQueue, extent| {
-        if is_assigned() {
-            // The compiler then knows that the row is not split.
+        if is_assigned_by_length() {
+            // The constant `reader` tells the compiler that the row is not split.
             RowJob { reader: RowReader::SINGLE_BLOCK, ..jobs.current.load() }
         } else {
             RowJob::for_this_group::<THREADS, IN_CLUSTER>(extent)
         }
     };
-    if is_assigned()
+    if is_assigned_by_length()
         && !assign::list_jobs::<THREADS, false>(&parameter.get(), &mut memory.jobs, &mut memory.split)
     {
         return;
@@ -101,7 +104,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
         if outcome == JobOutcome::TRY_FAST_PATH {
             outcome = fast::select::<K, THREADS, IN_CLUSTER, false>(
                 parameter,
-                job(&memory.jobs, own_extent),
+                job(&memory.jobs, loaded_extent),
                 memory,
             );
         }
@@ -120,9 +123,9 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
                 memory,
             );
         }
-        if !is_assigned() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
+        if !is_assigned_by_length() || !assign::next_job(&parameter.get(), &mut memory.jobs) {
             return;
         }
-        (outcome, own_extent) = (JobOutcome::TRY_FAST_PATH, RowExtent::UNKNOWN);
+        (outcome, loaded_extent) = (JobOutcome::TRY_FAST_PATH, RowExtent::UNKNOWN);
     }
 }

@@ -1,24 +1,29 @@
-//! Values and counters that the assembler is not to treat as the same in all lanes of a warp.
+//! Helpers that hide from the assembler that a value is *uniform*, that is, the same in all lanes of a warp.
 
 use crate::arch::{opaque, warp};
 use crate::primitives::region::SharedRegion;
 
-/// The same value, of which the assembler cannot tell that all lanes share it. It would keep all that follows
-/// from it in its few uniform registers, and wait for each load into one of these before the next.
+/// Returns `value` unchanged, but in a way that the assembler cannot recognise as uniform.
+///
+/// The assembler would otherwise keep everything that is derived from the value in its few uniform registers,
+/// and would wait for each load into such a register before it issues the next load.
 #[inline(always)]
 pub(super) fn as_non_uniform(value: u32) -> u32 {
-    // The last lane is below none.
+    // Bit 31 of `lanes_below` is never set, so this adds zero.
     value + (warp::lanes_below() >> 31)
 }
 
-/// The same for zero. The compiler computes it anew for each use, and keeps no register for it.
+/// Returns a zero that the assembler cannot recognise as uniform. The compiler recomputes it for each use
+/// instead of keeping it in a register.
 #[inline(always)]
 pub(super) fn non_uniform_zero() -> u32 {
     opaque(warp::lanes_below()) >> 31
 }
 
-/// Adds to a `counter`, and returns what it has been. The assembler would first add up the lanes that come
-/// here, which takes longer if they are few.
+/// Atomically adds `count` to `counter`, and returns the previous value.
+///
+/// The address is made non-uniform on purpose. With a uniform address, the assembler would first sum the
+/// counts of the active lanes, which is slower if only a few lanes are active.
 #[inline(always)]
 pub(super) fn reserve_slots(counter: &mut SharedRegion<u32>, count: u32) -> u32 {
     counter.get_mut().fetch_add(non_uniform_zero(), count)

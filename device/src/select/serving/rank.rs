@@ -1,5 +1,7 @@
-//! The ranks of the splitter's items. An item is a word of 64 bits: a value of which the least is the best,
-//! and behind it a preference.
+//! Ranks the few items of the splitter (the bucket that holds the k-th key) by comparing all pairs.
+//!
+//! An item is packed into a `u64`, with a value such as its ordered key in the upper half and its tie-break
+//! preference in the lower half. The smallest `u64` is the best item.
 
 use super::{lane, thread_index};
 use crate::arch::thread::WARP_SIZE;
@@ -8,77 +10,82 @@ use crate::primitives::region::ReadOnlyShared;
 use crate::primitives::strided;
 use core::ops::Range;
 
-/// The lanes that compare one item with all others.
+/// The number of lanes that share the work of comparing one item with all others.
 pub(super) const LANES_PER_ITEM: u32 = 8;
 
-/// The loads of such a lane that are in flight together.
+/// The number of items that a lane loads before it waits for any of them.
 const LOADS_IN_FLIGHT: u32 = 4;
 
-/// The item of a `value`. Where nothing is left to decide, the key's index stands for its `preference`.
+/// Packs a value and a tie-break preference into an item, such that better items are smaller. If no tie
+/// remains to be broken, the caller may pass the key's index as the `preference`.
 #[inline(always)]
 pub(super) fn pack_item(value: u32, preference: u32) -> u64 {
     u64::from(value) << 32 | u64::from(preference)
 }
 
-/// An item with its rank, from 0 on.
+/// An unpacked item together with its rank. The best item has rank 0.
 #[derive(Clone, Copy)]
 pub(super) struct RankedItem {
-    /// Its place among the items.
+    /// The item's position in the unsorted array.
     pub(super) slot: u32,
     pub(super) value: u32,
     pub(super) preference: u32,
     pub(super) rank: u32,
 }
 
-/// Calls `each` for the `items` at some `places`. No thread gets more than one of them.
+/// Ranks each item of `items[slots]` among all `items`, and calls `visit` once for it. No thread visits more
+/// than one item.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together. The places are those of items, and no more than the threads.
+/// All threads of the block must call this together. `slots` must be within `items`, and must not be longer
+/// than `THREADS`.
 #[inline(always)]
 pub(super) unsafe fn for_each_ranked<const THREADS: u32>(
     items: ReadOnlyShared<u64>,
-    places: Range<u32>,
-    mut each: impl FnMut(RankedItem),
+    slots: Range<u32>,
+    mut visit: impl FnMut(RankedItem),
 ) {
     begin_stage!("rank");
-    let at_once = const { THREADS / LANES_PER_ITEM };
-    let of_warp = places.start + thread_index() / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM);
-    for first in strided(of_warp, places.end, at_once) {
+    let items_per_iteration = const { THREADS / LANES_PER_ITEM };
+    let warp_start = slots.start + thread_index() / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM);
+    for first in strided(warp_start, slots.end, items_per_iteration) {
         let slot = first + lane() / LANES_PER_ITEM;
-        let helper = lane() % LANES_PER_ITEM;
-        let item = items.load(slot.min(places.end - 1));
-        let mut before = 0;
-        for next in strided(helper, items.len(), LOADS_IN_FLIGHT * LANES_PER_ITEM) {
-            for other in (0..LOADS_IN_FLIGHT).map(|nth| next + nth * LANES_PER_ITEM) {
-                before += u32::from(items.load_if_below(other, other, items.len(), u64::MAX) < item);
+        let lane_in_item = lane() % LANES_PER_ITEM;
+        let item = items.load(slot.min(slots.end - 1));
+        let mut better_count = 0;
+        for batch_start in strided(lane_in_item, items.len(), LOADS_IN_FLIGHT * LANES_PER_ITEM) {
+            for other_slot in (0..LOADS_IN_FLIGHT).map(|i| batch_start + i * LANES_PER_ITEM) {
+                better_count +=
+                    u32::from(items.load_if_below(other_slot, other_slot, items.len(), u64::MAX) < item);
             }
         }
-        let rank = [1, 2, 4]
-            .into_iter()
-            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::FULL_MASK, sum, lanes));
-        // The lanes take turns at getting their item.
-        if helper == (first - places.start) / at_once && slot < places.end {
-            each(RankedItem { slot, value: (item >> 32) as u32, preference: item as u32, rank });
+        let rank = [1, 2, 4].into_iter().fold(better_count, |sum: u32, lane_mask| {
+            sum + warp::shuffle_xor(warp::FULL_MASK, sum, lane_mask)
+        });
+        // Each iteration uses a different lane of the item's lanes, so that no thread visits two items.
+        if lane_in_item == (first - slots.start) / items_per_iteration && slot < slots.end {
+            visit(RankedItem { slot, value: (item >> 32) as u32, preference: item as u32, rank });
         }
     }
 }
 
-/// The same for the `wanted` best of the first `count` items.
+/// Ranks the first `count` items, and calls `visit` once for each of the `needed` best. No thread visits more
+/// than one item.
 ///
 /// # Safety
 ///
-/// As for [`for_each_ranked`].
+/// All threads of the block must call this together. `count` must not exceed `items.len()` or `THREADS`.
 #[inline(always)]
 pub(super) unsafe fn for_each_winner<const THREADS: u32>(
     items: ReadOnlyShared<u64>,
     count: u32,
-    wanted: u32,
-    mut each: impl FnMut(RankedItem),
+    needed: u32,
+    mut visit: impl FnMut(RankedItem),
 ) {
     for_each_ranked::<THREADS>(items.slice(0, count), 0..count, |item| {
-        if item.rank < wanted {
-            each(item);
+        if item.rank < needed {
+            visit(item);
         }
     });
 }

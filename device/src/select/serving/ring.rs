@@ -1,8 +1,8 @@
-//! How a row is streamed.
+//! The ring buffers through which a long row is streamed from global memory.
 //!
-//! A warp reads a *turn* of 2 KiB at a time. Its *ring* in shared memory has a *buffer* for each of two
-//! turns, so the next is on its way while it filters one. A lane reads only what it has copied itself, and so
-//! needs no barrier.
+//! A warp reads the row in *chunks* of 2 KiB. Its *ring* in shared memory consists of two *buffers* that each
+//! hold one chunk, so the next chunk is being copied while the warp filters the current one. A lane reads
+//! only the vectors that it has copied itself, so no barrier is needed.
 
 use super::keys::VECTORS_PER_BATCH;
 use super::lane;
@@ -14,49 +14,57 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 use cluster_topk_abi::params::ServingPlan;
 
-/// The vectors of a turn.
+/// The number of 16-byte vectors in a chunk.
 pub(super) const VECTORS_PER_CHUNK: u32 = VECTORS_PER_BATCH as u32 * WARP_SIZE;
 const _: () = assert!(16 * VECTORS_PER_CHUNK == ServingPlan::BYTES_PER_CHUNK);
 
-/// The words from a lane's first vector in a buffer to the end of its last.
+/// The distance in words from the start of a lane's first vector in a buffer to the end of its last vector.
 pub(super) const LANE_SPAN_WORDS: u32 = 4 * (VECTORS_PER_CHUNK - WARP_SIZE + 1);
 
-/// Asks for the turn that begins with vector `turn` of the `keys`. `buffer` begins with this lane's first
-/// vector. From vector `end` on, the last one is copied again.
+/// Starts copying this lane's vectors of the chunk that begins at vector `chunk_start` of `keys`. `buffer`
+/// must point at this lane's first vector.
+///
+/// In a partial chunk, vector `end - 1` is copied in place of the vectors from `end` on. If the whole chunk
+/// is past `end`, an empty group of copies is committed.
 #[inline(always)]
-pub(super) fn request_chunk<K: Key>(keys: Global<K>, turn: u32, end: u32, buffer: Shared<u32>) {
-    if turn + VECTORS_PER_CHUNK <= end {
-        copy_full_chunk(keys, turn, buffer);
-    } else if turn < end {
-        for_each_lane_vector(turn, end, buffer, |to, number| copy::start(to, keys_from_vector(keys, number)));
+pub(super) fn request_chunk<K: Key>(keys: Global<K>, chunk_start: u32, end: u32, buffer: Shared<u32>) {
+    if chunk_start + VECTORS_PER_CHUNK <= end {
+        copy_full_chunk(keys, chunk_start, buffer);
+    } else if chunk_start < end {
+        for_each_lane_vector(chunk_start, end, buffer, |destination, vector| {
+            copy::start(destination, keys_from_vector(keys, vector))
+        });
     }
     copy::commit();
 }
 
-/// Starts the copies of a whole turn.
+/// Starts copying this lane's vectors of the chunk that begins at vector `chunk_start`, without checking for
+/// the end of the row.
 #[inline(always)]
-pub(super) fn copy_full_chunk<K: Key>(keys: Global<K>, turn: u32, buffer: Shared<u32>) {
-    let first = keys_from_vector(keys, turn + lane());
-    for ahead in (0..VECTORS_PER_BATCH as u32).map(|nth| nth * WARP_SIZE) {
-        copy::start(buffer.slice(4 * ahead, 4), keys_from_vector(first, ahead));
+pub(super) fn copy_full_chunk<K: Key>(keys: Global<K>, chunk_start: u32, buffer: Shared<u32>) {
+    let first = keys_from_vector(keys, chunk_start + lane());
+    for offset in (0..VECTORS_PER_BATCH as u32).map(|i| i * WARP_SIZE) {
+        copy::start(buffer.slice(4 * offset, 4), keys_from_vector(first, offset));
     }
 }
 
-/// Calls `each` with this lane's places in the `buffer`, and with the vector below `end` that belongs there.
+/// Calls `visit(destination, vector)` for each of this lane's vectors of the chunk that begins at vector
+/// `chunk_start`. `destination` is the vector's slot in `buffer`, and `vector` is its index in the row,
+/// clamped to `end - 1`.
 #[inline(always)]
 pub(super) fn for_each_lane_vector(
-    turn: u32,
+    chunk_start: u32,
     end: u32,
     buffer: Shared<u32>,
-    each: impl Fn(Shared<u32>, u32),
+    visit: impl Fn(Shared<u32>, u32),
 ) {
-    for ahead in strided(0, opaque(VECTORS_PER_CHUNK), WARP_SIZE) {
-        each(buffer.slice(4 * ahead, 4), (turn + lane() + ahead).min(end - 1));
+    for offset in strided(0, opaque(VECTORS_PER_CHUNK), WARP_SIZE) {
+        visit(buffer.slice(4 * offset, 4), (chunk_start + lane() + offset).min(end - 1));
     }
 }
 
-/// The `keys` from vector `number` on.
+/// Returns the part of `keys` that begins at the 16-byte vector with index `vector`.
 #[inline(always)]
-pub(super) fn keys_from_vector<K: Key>(keys: Global<K>, number: u32) -> Global<K> {
-    keys.slice(u64::from(number) * K::PER_VEC16 as u64, u64::MAX)
+pub(super) fn keys_from_vector<K: Key>(keys: Global<K>, vector: u32) -> Global<K> {
+    keys.slice(u64::from(vector) * K::PER_VEC16 as u64, u64::MAX)
 }

@@ -1,27 +1,32 @@
-//! Where the keys of a sample lie: in one *run* of adjacent keys out of every `step`, which a hash chooses.
+//! Helpers for sampling the keys of a row. The sample consists of *runs* of adjacent keys. Out of every
+//! `step` consecutive runs of the row, a hash chooses one.
 
 use crate::arch::Vec16;
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
 
-/// The keys of a run: whole sectors. Shorter runs take more requests to memory for the same sample.
+/// The number of keys in a run, which makes whole memory sectors. With shorter runs, a sample of the same
+/// size would need more memory requests.
 pub(super) const KEYS_PER_RUN: u32 = 32;
-/// A thread loads four keys in each *round*. The loads of so many rounds are in flight together.
+/// A thread samples four keys in each *round*. This is the number of rounds whose loads are in flight
+/// together.
 pub(super) const ROUNDS_IN_FLIGHT: usize = 4;
 
-/// One of `0..count`, by the high bits of a `hash`.
+/// Maps `hash` to `0..count`, using the hash's high bits.
 #[inline(always)]
 pub(super) fn hash_to_range(hash: u32, count: u32) -> u32 {
     ((u64::from(hash) * u64::from(count)) >> 32) as u32
 }
 
-/// Starts the load of the four keys from `at` on, a multiple of four, if that lies below `end`. They come as
-/// they lie in memory, and `keys` begin at a multiple of 16 bytes.
+/// Starts loading the four keys from `index` on, if `index < end`. The keys are returned packed as in memory,
+/// so 16-bit keys fill only the first two words.
+///
+/// `index` must be a multiple of four, and `keys` must be aligned to 16 bytes.
 #[inline(always)]
-pub(super) fn load_four_keys<K: Key>(keys: Global<K>, at: u32, end: u32) -> Vec16 {
+pub(super) fn load_four_keys<K: Key>(keys: Global<K>, index: u32, end: u32) -> Vec16 {
     if K::BYTES == 4 {
-        return keys.load16_once_if_below(at.into(), at, end);
+        return keys.load16_once_if_below(index.into(), index, end);
     }
-    let four = keys.cast::<u64>().load_once_if_below((at / 4).into(), at, end, 0);
-    Vec16([four as u32, (four >> 32) as u32, 0, 0])
+    let packed = keys.cast::<u64>().load_once_if_below((index / 4).into(), index, end, 0);
+    Vec16([packed as u32, (packed >> 32) as u32, 0, 0])
 }

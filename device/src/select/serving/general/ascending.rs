@@ -1,4 +1,5 @@
-//! The ascending form's end of the general path: the leader writes its list in the order of the indices.
+//! The last step of the general path in the ascending form: the leader writes the selected items in index
+//! order.
 
 use super::super::index_order::IndexSorter;
 use super::super::memory::GroupExchange;
@@ -18,11 +19,12 @@ use cluster_topk_abi::params::Flags;
 use core::array::from_fn;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Writes the row in ascending order.
+    /// Ranks the splitter's items, and writes all selected items in ascending index order.
     ///
     /// # Safety
     ///
-    /// All threads of the leader call it together, with what the group has listed. Nobody uses the slots.
+    /// All threads of the leader must call this together, with the items of the whole group in the leader's
+    /// list. The slots must no longer be in use, because the sort overlays them.
     #[inline(always)]
     pub(super) unsafe fn write_ascending(
         &self,
@@ -30,28 +32,30 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         memory: &mut GeneralMemory,
         exchange: &mut GroupExchange,
     ) {
-        let all = part.total;
+        let total = part.total;
         let list = memory.list.get_mut();
         let preference = self.preference();
         let is_in_order = self.header.method_and_reader().0 == GeneralMethod::TAKE_FIRST_KEYS;
-        let order = IndexSorter::<THREADS>::new(&mut memory.sort_memory.0, all, preference.max_value());
+        let sorter = IndexSorter::<THREADS>::new(&mut memory.sort_memory.0, total, preference.max_value());
         if !is_in_order {
             for_each_winner::<THREADS>(memory.splitter_items.get(), splitter_count, needed, |item| {
                 list.store(part.len + item.rank, item.preference);
             });
             begin_stage!("order");
-            order.clear();
+            sorter.clear();
             block::sync();
-            order.group_by_bucket(|at| preference.index_of(list.load(at).min(preference.max_value())));
+            sorter.group_by_bucket(|position| {
+                preference.index_of(list.load(position).min(preference.max_value()))
+            });
         }
-        // Items are taken bucket by bucket, so that the lanes of a warp write near each other.
-        let index_at = |at| if is_in_order { at } else { order.grouped_indices.load(at) };
-        let rank = |index| if is_in_order { index } else { order.rank(index) };
+        // The threads take the items bucket by bucket, so that the lanes of a warp write to nearby positions.
+        let index_at = |position| if is_in_order { position } else { sorter.grouped_indices.load(position) };
+        let rank = |index| if is_in_order { index } else { sorter.rank(index) };
 
         begin_stage!("write");
         let row = self.rematerialize();
         let GeneralDestination { map, indices, finish_threshold, writes_directly } =
-            row.destination(all, &memory.destination);
+            row.destination(total, &memory.destination);
         if let Some(map) = map.filter(|_| writes_directly) {
             if const { THREADS < 1024 } {
                 row.write_ranked::<4>(map, indices, index_at, rank);
@@ -59,24 +63,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 row.write_ranked::<2>(map, indices, index_at, rank);
             }
         } else {
-            for index in strided(thread_index(), all, THREADS).map(index_at) {
+            for index in strided(thread_index(), total, THREADS).map(index_at) {
                 list.store(rank(index), preference.for_index(index));
             }
             block::sync();
-            row.rematerialize().write_generic(OutputPart::whole(all), &memory.list);
-            self.rematerialize().write_kth(all, &memory.list, exchange);
+            row.rematerialize().write_generic(OutputPart::whole(total), &memory.list);
+            self.rematerialize().write_kth(total, &memory.list, exchange);
         }
-        if all < finish_threshold {
-            self.rematerialize().finish_row(all);
+        if total < finish_threshold {
+            self.rematerialize().finish_row(total);
         }
     }
 
-    /// Writes indices of 32 bits, with or without keys, `N` for each thread at a time.
+    /// Writes each item to the output position that `rank` gives, as a 32-bit index with or without its key.
+    /// Each thread handles `N` items at a time.
     ///
     /// # Safety
     ///
-    /// `indices` is the output row. For each of its places `index_at` gives an index in the window, whose
-    /// `rank` is such a place.
+    /// `indices` must be the output row. For each `i < indices.len()`, `index_at(i)` must be an index in the
+    /// window, and the `rank` of that index must be less than `indices.len()`.
     #[inline(always)]
     unsafe fn write_ranked<const N: usize>(
         &self,
@@ -85,22 +90,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         index_at: impl Fn(u32) -> u32,
         rank: impl Fn(u32) -> u32,
     ) {
-        let all = indices.len() as u32;
+        let total = indices.len() as u32;
         let writes_keys = self.params.call.flags.contains(Flags::WRITE_KEYS);
-        for next in strided(thread_index(), all, N as u32 * THREADS) {
-            // Beyond the end the last item is loaded again: without a branch all loads are in flight
-            // together.
-            let places: [u32; N] = from_fn(|nth| next + nth as u32 * THREADS);
-            let items = places.map(|at| index_at(at.min(all - 1)));
+        for batch_start in strided(thread_index(), total, N as u32 * THREADS) {
+            // Positions past the end load the last item again. This avoids a branch, so all loads are in
+            // flight together.
+            let positions: [u32; N] = from_fn(|i| batch_start + i as u32 * THREADS);
+            let items = positions.map(|position| index_at(position.min(total - 1)));
             let entries = map.load_entries(items);
-            let is_item = |nth: usize| nth == 0 || places[nth] < all;
-            let ranks: [u32; N] = from_fn(|nth| if is_item(nth) { rank(items[nth]) } else { 0 });
-            let own = || (0..N).filter(|&nth| is_item(nth));
+            let is_item = |i: usize| i == 0 || positions[i] < total;
+            let ranks: [u32; N] = from_fn(|i| if is_item(i) { rank(items[i]) } else { 0 });
+            let valid_items = || (0..N).filter(|&i| is_item(i));
             if writes_keys {
                 let (keys, keys_out) = self.rematerialize().load_keys_with_output_row(items);
-                own().for_each(|nth| keys_out.store(ranks[nth].into(), keys[nth]));
+                valid_items().for_each(|i| keys_out.store(ranks[i].into(), keys[i]));
             }
-            own().for_each(|nth| indices.store(ranks[nth].into(), map.translate(items[nth], entries[nth])));
+            valid_items().for_each(|i| indices.store(ranks[i].into(), map.translate(items[i], entries[i])));
         }
     }
 }

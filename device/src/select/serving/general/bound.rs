@@ -1,5 +1,5 @@
-//! The bound that the keys of a streamed row are filtered by: an item of a certain rank in the
-//! [sample](super::sample). The keys within it are the *candidates*.
+//! Finds the bound with which a streamed row is filtered. The bound is the item of a planned rank in the
+//! [sample](super::sample), or a slightly worse one. The keys that pass the bound are the *candidates*.
 
 use super::super::bucket_search::find_bucket_of_rank;
 use super::super::group::ServingGroup;
@@ -22,47 +22,50 @@ use cluster_topk_abi::params::KeySamplePlan;
 
 pub(super) const SAMPLE_BUCKETS: u32 = 8 * WARP_SIZE;
 
-/// Whether a bound can be used. Only the first sample of a split row is [doubted](is_sample_correlated).
+/// Whether a sample's bound can be used. Only the first sample of a split row is
+/// [checked](is_sample_correlated).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SampleQuality {
     Reliable,
     Correlated,
 }
 
-/// The search for the item of a rank among the columns of a block.
+/// The state of a block's histogram search for the item of a given rank in the sample.
 #[derive(Clone, Copy)]
 struct GeneralBoundSearch {
-    /// The values among which the item lies, and its rank among them.
+    /// The item's value is in `min..=max`.
     min: u32,
     max: u32,
+    /// The item's rank among the values in `min..=max`, counted from 1.
     rank: u32,
     pass: u32,
-    /// Whether values have become preferences, and the ordered key that these items share.
+    /// Whether the search is among keys that all equal `tied_key`. The values are then
+    /// [tie-break values](super::buckets::tie_break_value) instead of ordered keys.
     is_breaking_ties: bool,
     tied_key: u32,
-    /// The range of the first pass.
+    /// The `[min, max]` of the first pass.
     initial_range: [u32; 2],
 }
 
 impl GeneralBoundSearch {
-    /// Calls `each` with the thread's values that lie within the range.
+    /// Calls `visit` with each of this thread's sampled values that is in `min..=max`.
     #[inline(always)]
-    fn for_each_in_range(&self, columns: &GeneralSampleColumns, mut each: impl FnMut(u32)) {
-        for (nth, &value) in columns.values.iter().enumerate() {
-            if (columns.valid_mask >> nth & 1 != 0) & (value.wrapping_sub(self.min) <= self.max - self.min) {
-                each(value);
+    fn for_each_in_range(&self, columns: &GeneralSampleColumns, mut visit: impl FnMut(u32)) {
+        for (i, &value) in columns.values.iter().enumerate() {
+            if (columns.valid_mask >> i & 1 != 0) & (value.wrapping_sub(self.min) <= self.max - self.min) {
+                visit(value);
             }
         }
     }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Samples the row, starts its stream, clears the counts, and sets the bound for the filter. One pass
-    /// finds it, unless there are outliers or ties.
+    /// Samples the row, starts streaming it, clears the counts, and stores the bound in `memory.bound`. One
+    /// histogram pass finds the bound, unless the sample has outliers or ties.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this together.
     #[inline(always)]
     pub(super) unsafe fn find_bound(
         &self,
@@ -87,13 +90,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             tied_key: 0,
             initial_range: [0; 2],
         };
-        let mut extremes = row.initial_min_max(&columns);
+        let mut min_max = row.initial_min_max(&columns);
         loop {
             if thread_index() < SAMPLE_BUCKETS / 4 {
                 counts.store16(4 * thread_index(), Vec16([0; 4]));
             }
             let BiasedMinMax { min, biased_max } =
-                ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(extremes, exchange);
+                ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(min_max, exchange);
             (search.min, search.max) = (min, biased_max.max(min));
             if search.pass == 0 {
                 search.max = biased_max.wrapping_sub(order.infinity_wrap_bias).max(min);
@@ -113,7 +116,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             let buckets = GeneralBuckets::new(search.min, search.max, order, has_gap, SAMPLE_BUCKETS);
             search.for_each_in_range(&columns, |value| counts.add(buckets.bucket_of(value), 1));
             block::sync();
-            let verdict = memory.bound.pass_result.get_mut();
+            let pass_result = memory.bound.pass_result.get_mut();
             if thread_index() < WARP_SIZE {
                 let is_done = self.rematerialize().finish_bound_pass(
                     &mut search,
@@ -123,43 +126,49 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     exchange,
                 );
                 if thread_index() == 0 {
-                    verdict.store16(0, Vec16([search.min, search.max, search.rank, is_done.into()]));
+                    pass_result.store16(0, Vec16([search.min, search.max, search.rank, is_done.into()]));
                 }
             }
             block::sync();
-            let Vec16([min, max, rank, is_done]) = verdict.load16(0);
+            let Vec16([min, max, rank, is_done]) = pass_result.load16(0);
             if is_done != 0 {
-                let is_checked = self.is_split() & (attempt == 0);
-                let is_in_doubt = is_checked
+                let needs_check = self.is_split() & (attempt == 0);
+                let is_correlated = needs_check
                     && self.rematerialize().is_sample_correlated(
                         &columns,
                         max,
                         &mut memory.counts.correlation_count,
                     );
-                return if is_in_doubt { SampleQuality::Correlated } else { SampleQuality::Reliable };
+                return if is_correlated { SampleQuality::Correlated } else { SampleQuality::Reliable };
             }
             search = GeneralBoundSearch { min, max, rank, pass: opaque(search.pass + 1), ..search };
-            extremes = BiasedMinMax::EMPTY;
-            search.for_each_in_range(&columns, |value| extremes.include(value, 0));
+            min_max = BiasedMinMax::EMPTY;
+            search.for_each_in_range(&columns, |value| min_max.include(value, 0));
         }
     }
 
-    /// Whether the columns up to the value `greatest` cast doubt on the sample.
+    /// Returns whether the sampled values up to `max_value` are concentrated in too few runs to trust the
+    /// sample.
     ///
     /// # Safety
     ///
-    /// That of [`is_sample_correlated`].
+    /// All threads of the block must call this together. `correlation_count` must have been cleared, followed
+    /// by a barrier.
     #[inline(always)]
     unsafe fn is_sample_correlated(
         &self,
         columns: &GeneralSampleColumns,
-        greatest: u32,
-        pairs: &mut SharedRegion<u32>,
+        max_value: u32,
+        correlation_count: &mut SharedRegion<u32>,
     ) -> bool {
-        let passes = |nth: usize| columns.valid_mask >> nth & u32::from(columns.values[nth] <= greatest);
-        let of_row =
+        let passes = |i: usize| columns.valid_mask >> i & u32::from(columns.values[i] <= max_value);
+        let sampled_runs =
             self.window().len() as f32 * reciprocal((KEYS_PER_RUN * self.planned_sample().step) as f32);
-        is_sample_correlated((0..4).map(passes).sum(), (of_row as u32).min(THREADS / LANES_PER_RUN), pairs)
+        is_sample_correlated(
+            (0..4).map(passes).sum(),
+            (sampled_runs as u32).min(THREADS / LANES_PER_RUN),
+            correlation_count,
+        )
     }
 
     #[inline(always)]
@@ -167,29 +176,33 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if self.reader().size > 1 { self.params.plan.multi_block_sample } else { self.params.plan.sample }
     }
 
-    /// The first range ends where each thread has a key, or each four threads: enough for the rank, and few
-    /// more.
+    /// Returns this thread's contribution to the range of the first pass.
+    ///
+    /// The range ends at the worst of the threads' best keys, so it contains at least one key per thread. For
+    /// a small rank, it ends at the worst of the best keys of each four threads. Either way, the range should
+    /// contain enough keys to reach the rank, but not many more.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together.
+    /// All lanes of the warp must call this together.
     #[inline(always)]
     unsafe fn initial_min_max(&self, columns: &GeneralSampleColumns) -> BiasedMinMax {
         let KeySamplePlan { step, rank } = self.planned_sample();
         let min = columns.values.into_iter().fold(u32::MAX, u32::min);
-        let of_four = [1, 2]
+        let min_of_four_lanes = [1, 2]
             .into_iter()
-            .fold(min, |best, lanes| best.min(warp::shuffle_xor(warp::FULL_MASK, best, lanes)));
+            .fold(min, |best, lane_mask| best.min(warp::shuffle_xor(warp::FULL_MASK, best, lane_mask)));
         let is_rank_small = (4 * rank <= THREADS) & (16 * rank * step <= self.window().len());
-        let last = if is_rank_small { of_four } else { min };
-        BiasedMinMax { min, biased_max: last.wrapping_add(self.params.order.infinity_wrap_bias) }
+        let range_end = if is_rank_small { min_of_four_lanes } else { min };
+        BiasedMinMax { min, biased_max: range_end.wrapping_add(self.params.order.infinity_wrap_bias) }
     }
 
-    /// Narrows the search by the counts of a pass. If that ends it, sets the bound and returns true.
+    /// Narrows `search` to the histogram bucket that holds its rank. If no further pass is needed, stores the
+    /// bound and returns true.
     ///
     /// # Safety
     ///
-    /// All lanes of the first warp call it together, between two barriers.
+    /// All lanes of the first warp must call this together, between two barriers.
     #[inline(always)]
     unsafe fn finish_bound_pass(
         &self,
@@ -202,7 +215,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let KeySamplePlan { step, rank } = self.planned_sample();
         let bucket = find_bucket_of_rank::<8>(bound.sample_histogram.get(), search.rank);
         search.rank -= bucket.count_before;
-        let [least, mut greatest] = search.initial_range;
+        let [min_key, mut max_key] = search.initial_range;
         let mut cutoff = Cutoff::ALL;
         if bucket.index < SAMPLE_BUCKETS {
             (search.min, search.max) = buckets.bucket_range(bucket.index);
@@ -216,7 +229,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             } else {
                 Cutoff { ordered: search.max, preference: u32::MAX }
             };
-            greatest = cutoff.ordered;
+            max_key = cutoff.ordered;
         } else if search.pass == 0 && search.max < u32::MAX {
             (search.min, search.max) = (search.max + 1, u32::MAX);
             return false;
@@ -224,16 +237,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if attempt == MAX_SAMPLE_ATTEMPTS {
             cutoff = Cutoff::ALL;
         }
-        // A thin sample may have none of the k best, so the range reaches beyond its best key, by a power of
-        // two at most. Empty slots lie behind it.
-        let greatest = greatest.min(u32::MAX - 1);
-        let least = least.min(greatest);
-        let reach = (greatest - least).min(self.params.order.top_octaves_span / 8);
+        // A sparse sample may contain none of the k best keys, so the candidates' histogram extends beyond
+        // the best sampled key, by at most a factor of two. Its range must exclude `u32::MAX`, which marks
+        // empty slots.
+        let max_key = max_key.min(u32::MAX - 1);
+        let min_key = min_key.min(max_key);
+        let extension = (max_key - min_key).min(self.params.order.top_octaves_span / 8);
         if thread_index() == 0 {
             self.set_cutoff(cutoff, &mut bound.cutoff);
             self.set_candidate_range(
-                least.saturating_sub(reach),
-                greatest,
+                min_key.saturating_sub(extension),
+                max_key,
                 cutoff == Cutoff::ALL,
                 &mut bound.candidate_buckets,
                 exchange,

@@ -1,4 +1,4 @@
-//! The buckets of a histogram of ordered keys.
+//! Maps ordered keys to the buckets of the general path's histograms.
 
 use super::super::memory::SharedCellValue;
 use super::fill::EMPTY_SLOT;
@@ -8,80 +8,88 @@ use crate::primitives::region::ReadOnlyShared;
 use cluster_topk_abi::params::WordKeyOrder;
 use core::hint::select_unpredictable;
 
-/// The value of an item if the search goes by the preferences of the key `tied`.
+/// Returns the value by which a search orders an item while it breaks the ties with `tied_key`.
+///
+/// A better key maps to 0, a tied key to its preference plus one, and a worse key to [`EMPTY_SLOT`].
 #[inline(always)]
-pub(super) fn tie_break_value(tied: u32, ordered: u32, preference: u32) -> u32 {
-    let of_tie = preference.saturating_add(1);
-    if ordered == tied {
-        of_tie
-    } else if ordered < tied {
+pub(super) fn tie_break_value(tied_key: u32, ordered: u32, preference: u32) -> u32 {
+    let tie_value = preference.saturating_add(1);
+    if ordered == tied_key {
+        tie_value
+    } else if ordered < tied_key {
         0
     } else {
         EMPTY_SLOT
     }
 }
 
-/// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values up to `least +
-/// gap_end` count as one.
+/// Buckets of equal width over the values `min..=min + span`, with an optional *gap* around zero whose values
+/// all count as a single value.
 ///
-/// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a
-/// bucket with zero.
+/// Half of all floats are between −1 and 1, but typically few keys are. If the range includes zero, the gap
+/// therefore collapses all magnitudes except the largest few powers of two into the bucket of zero.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralBuckets {
     min: u32,
     span: u32,
+    /// The gap is the `gap_len + 1` values that end at `min + gap_end`.
     gap_end: u32,
     gap_len: u32,
+    /// A bucket is `1 << shift` values wide.
     shift: u32,
 }
 
 impl GeneralBuckets {
-    /// A gap can leave most keys in one bucket, pass after pass, so only early passes over keys have one.
+    /// Divides `min..=max` into at most `bucket_count` buckets, where `bucket_count` is a power of two.
+    ///
+    /// A gap could leave most keys in one bucket in every pass, so callers set `has_gap` only for the early
+    /// passes over keys.
     #[inline(always)]
-    pub(super) fn new(min: u32, greatest: u32, order: &WordKeyOrder, has_gap: bool, buckets: u32) -> Self {
+    pub(super) fn new(min: u32, max: u32, order: &WordKeyOrder, has_gap: bool, bucket_count: u32) -> Self {
         let zero = order.ordered_zero;
-        let kept = if has_gap { order.top_octaves_span } else { u32::MAX };
-        let span = greatest.wrapping_sub(min);
-        let below = zero.wrapping_sub(min);
-        let above = greatest.wrapping_sub(zero);
-        let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
-        let gap_len = below.min(reach) + above.min(reach);
+        let uncollapsed_span = if has_gap { order.top_octaves_span } else { u32::MAX };
+        let span = max.wrapping_sub(min);
+        let below_zero = zero.wrapping_sub(min);
+        let above_zero = max.wrapping_sub(zero);
+        let gap_radius =
+            if below_zero <= span { below_zero.max(above_zero).saturating_sub(uncollapsed_span) } else { 0 };
+        let gap_len = below_zero.min(gap_radius) + above_zero.min(gap_radius);
         let shift =
-            buckets.leading_zeros().saturating_add(1).saturating_sub((span - gap_len).leading_zeros());
-        Self { min, span, gap_end: below.wrapping_add(above.min(reach)), gap_len, shift }
+            bucket_count.leading_zeros().saturating_add(1).saturating_sub((span - gap_len).leading_zeros());
+        Self { min, span, gap_end: below_zero.wrapping_add(above_zero.min(gap_radius)), gap_len, shift }
     }
 
-    /// The least and the greatest value of all buckets.
+    /// Returns the smallest and the largest value that the buckets cover.
     #[inline(always)]
     pub(super) fn range(&self) -> (u32, u32) {
         (self.min, self.min.wrapping_add(self.span))
     }
 
-    /// The bucket of a value within the range.
+    /// Returns the bucket of `value`, which must be within the [range](Self::range).
     #[inline(always)]
     pub(super) fn bucket_of(&self, value: u32) -> u32 {
         let offset = value.wrapping_sub(self.min);
         offset.min(offset.max(self.gap_end).wrapping_sub(self.gap_len)).wrapping_shr(self.shift)
     }
 
-    /// The bucket of any value, or `otherwise` if it has none.
+    /// Returns the bucket of `value`, or `otherwise` if the value is outside the [range](Self::range).
     #[inline(always)]
     pub(super) fn bucket_or(&self, value: u32, otherwise: u32) -> u32 {
         let is_within = value.wrapping_sub(self.min) <= self.span;
         opaque(select_unpredictable(is_within, self.bucket_of(value), otherwise))
     }
 
-    /// The least and the greatest value of a bucket.
+    /// Returns the smallest and the largest value of `bucket`.
     #[inline(always)]
     pub(super) fn bucket_range(&self, bucket: u32) -> (u32, u32) {
         let last = self.span - self.gap_len;
         let first = bucket.wrapping_shl(self.shift).min(last);
         let last = (first | !u32::MAX.wrapping_shl(self.shift)).min(last);
-        let opened = |offset: u32, is_behind| {
-            self.min.wrapping_add(if is_behind { offset + self.gap_len } else { offset })
+        let value_at = |offset: u32, is_after_gap| {
+            self.min.wrapping_add(if is_after_gap { offset + self.gap_len } else { offset })
         };
         let gap_start = self.gap_end.wrapping_sub(self.gap_len);
-        (opened(first, first > gap_start), opened(last, last >= gap_start))
+        (value_at(first, first > gap_start), value_at(last, last >= gap_start))
     }
 }
 

@@ -1,5 +1,7 @@
-//! The candidates of a streamed row. They are counted as they are kept, so the first pass of their search is
-//! only a scan, which one warp does.
+//! Stores and counts the candidates of a streamed row, and runs the first pass of the search among them.
+//!
+//! Each candidate is added to the histogram when it is stored. The first pass therefore only has to scan the
+//! histogram, which one warp does.
 
 use super::super::bucket_search::{coarse_bucket_count, find_lane_of_rank};
 use super::super::memory::{GroupExchange, SharedCell};
@@ -17,36 +19,37 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::ServingPlan;
 use cluster_topk_abi::policy::ServingMemory;
 
-/// The buckets of the first pass. No plan has fewer.
+/// The number of buckets in the first pass. Every plan's histogram has at least this many.
 const CANDIDATE_BUCKETS: u32 = WARP_SIZE * WARP_SIZE;
 
-/// How a row goes on after the first pass. It passes through shared memory, so it is a word.
+/// What the group must do after the first pass. This is a `u32` rather than an `enum` because it is stored in
+/// shared memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct FirstPassOutcome(u32);
 
 impl FirstPassOutcome {
-    /// The leader can rank the keys of the splitter.
+    /// The splitter has few enough keys for the leader to rank them.
     pub(super) const READY_TO_RANK: Self = Self(0);
     /// The search needs more passes over the candidates.
     const NEEDS_MORE_PASSES: Self = Self(1);
-    /// There are too few candidates, or too many for the slots.
+    /// There are too few candidates or too many for the slots, so the row must be sampled and streamed again.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
-    /// That was the last attempt: the search begins anew, and reads all keys in each pass.
+    /// No attempts are left. The search starts over, and rereads all keys from global memory in each pass.
     pub(super) const REREAD_IN_EACH_PASS: Self = Self(3);
 }
 
-/// What the first pass has found.
+/// The result of the first pass over the candidates.
 #[derive(Clone, Copy)]
 pub(super) struct FirstPassResult {
     pub(super) outcome: FirstPassOutcome,
     pub(super) splitter: GeneralSplitter,
-    /// The candidates in this block's slots.
+    /// The number of candidates in this block's slots.
     pub(super) candidate_count: u32,
-    /// The items of the row. There are fewer than `k` if so many keys are absent.
+    /// The number of items that are selected from the row. It is less than `k` if too few keys are present.
     pub(super) selected_count: u32,
 }
 
-/// What counts a candidate.
+/// The histogram in which candidates are counted while the row is streamed.
 #[derive(Clone, Copy)]
 pub(super) struct CandidateHistogram {
     buckets: GeneralBuckets,
@@ -59,21 +62,23 @@ impl CandidateHistogram {
         Self { buckets: buckets.load(), histogram: histogram.get_mut() }
     }
 
+    /// Counts a candidate. A key below the buckets' range goes into the first bucket, and a key above it is
+    /// ignored.
     #[inline(always)]
     pub(super) fn add(self, ordered: u32) {
-        let (least, greatest) = self.buckets.range();
-        if ordered <= greatest {
-            self.histogram.add(self.buckets.bucket_of(ordered.max(least)), 1);
+        let (min_key, max_key) = self.buckets.range();
+        if ordered <= max_key {
+            self.histogram.add(self.buckets.bucket_of(ordered.max(min_key)), 1);
         }
     }
 }
 
-/// What counts a candidate, and puts it into a slot.
+/// Stores candidates in the slots, and adds them to the histogram.
 #[derive(Clone, Copy)]
 pub(super) struct CandidateWriter {
     candidate_count: Shared<u32>,
     histogram: CandidateHistogram,
-    /// The slots in which no ring lies.
+    /// The slots for the candidates' keys, excluding the part that the ring buffers occupy.
     keys: Shared<u32>,
     preferences: Shared<u32>,
 }
@@ -87,22 +92,23 @@ impl CandidateWriter {
         counts: &mut GeneralCounts,
     ) -> Self {
         let candidate_count = counts.candidate_count.get_mut();
-        let counter = CandidateHistogram::new(buckets, &mut counts.histogram);
-        let (slots, room) = (slots.get_mut(), plan.candidate_capacity());
+        let histogram = CandidateHistogram::new(buckets, &mut counts.histogram);
+        let (slots, capacity) = (slots.get_mut(), plan.candidate_capacity());
         Self {
             candidate_count,
-            histogram: counter,
-            keys: slots.slice(0, room),
-            preferences: slots.slice(plan.slot_capacity, room),
+            histogram,
+            keys: slots.slice(0, capacity),
+            preferences: slots.slice(plan.slot_capacity, capacity),
         }
     }
 
-    /// The first of `count` further slots. They may lie behind the last.
+    /// Reserves `count` slots and returns the first. The slots may be past the end of the capacity.
     #[inline(always)]
     pub(super) fn reserve(self, count: u32) -> u32 {
         self.candidate_count.fetch_add(0, count)
     }
 
+    /// Adds a candidate to the histogram, and stores it if `slot` is within the capacity.
     #[inline(always)]
     pub(super) fn write(self, slot: u32, ordered: u32, preference: u32) {
         self.histogram.add(ordered);
@@ -114,38 +120,41 @@ impl CandidateWriter {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Sets the range over which candidates are counted. Better ones count as the least, and worse ones not
-    /// at all. Thread 0, and a barrier follows.
+    /// Sets the range of the candidates' histogram to `min_key..=max_key`, and publishes the range to the
+    /// group. `admits_all` says whether the bound lets every key pass. Thread 0 calls this, and a barrier
+    /// must follow.
     #[inline(always)]
     pub(super) fn set_candidate_range(
         &self,
-        least: u32,
-        greatest: u32,
+        min_key: u32,
+        max_key: u32,
         admits_all: bool,
         buckets: &mut SharedCell<GeneralBuckets>,
         exchange: &mut GroupExchange,
     ) {
-        buckets.store(GeneralBuckets::new(least, greatest, &self.params.order, true, CANDIDATE_BUCKETS));
-        self.group.publish([least, greatest, admits_all.into(), 0], exchange);
+        buckets.store(GeneralBuckets::new(min_key, max_key, &self.params.order, true, CANDIDATE_BUCKETS));
+        self.group.publish([min_key, max_key, admits_all.into(), 0], exchange);
     }
 
-    /// Completes the last four slots with empty ones, for further passes. A barrier follows.
+    /// Pads the candidates with empty slots to a multiple of four, because later passes load four slots at a
+    /// time. A barrier must follow.
     #[inline(always)]
     pub(super) fn pad_slots(&self, slots: GeneralSlots, values: &mut SharedRegion<u32>) -> GeneralSlots {
         let count = slots.count.next_multiple_of(4);
-        for at in strided(slots.count + thread_index(), count, THREADS) {
-            values.get_mut().store(at, EMPTY_SLOT);
-            values.get_mut().store(self.params.plan.slot_capacity + at, u32::MAX);
+        for slot in strided(slots.count + thread_index(), count, THREADS) {
+            values.get_mut().store(slot, EMPTY_SLOT);
+            values.get_mut().store(self.params.plan.slot_capacity + slot, u32::MAX);
         }
         GeneralSlots { count, ..slots }
     }
 
-    /// Waits for the candidates of the group, and finds the bucket of the k-th.
+    /// Waits until the whole group has collected its candidates, and finds the bucket that holds the k-th
+    /// key.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted. The group has another barrier
-    /// before a block exits.
+    /// All threads of the group must call this together, after they have counted their candidates. The group
+    /// must pass another barrier before any block exits.
     #[inline(always)]
     pub(super) unsafe fn run_first_pass(
         &self,
@@ -180,24 +189,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             }
         }
         block::sync();
-        let Vec16([least, greatest, count, rank]) = words.load16(0);
+        let Vec16([min_key, max_key, count, rank]) = words.load16(0);
         let Vec16([better_in_earlier_blocks, count_in_earlier_blocks, ..]) =
             if IN_CLUSTER { words.load16(4) } else { Vec16([0; 4]) };
-        let Vec16([verdict, candidate_count, selected_count, _]) = words.load16(8);
+        let Vec16([outcome, candidate_count, selected_count, _]) = words.load16(8);
         let splitter = GeneralSplitter {
             count,
             better_in_earlier_blocks,
             count_in_earlier_blocks,
-            ..GeneralSplitter::from_range(least, greatest, rank)
+            ..GeneralSplitter::from_range(min_key, max_key, rank)
         };
-        FirstPassResult { outcome: FirstPassOutcome(verdict), splitter, candidate_count, selected_count }
+        FirstPassResult { outcome: FirstPassOutcome(outcome), splitter, candidate_count, selected_count }
     }
 
-    /// The first pass. All blocks of the group come to the same verdict.
+    /// Checks the bound, and searches the group's histogram for the k-th key. All blocks of the group arrive
+    /// at the same outcome.
     ///
     /// # Safety
     ///
-    /// All lanes of the first warp call it together, between two barriers of the group.
+    /// All lanes of the first warp must call this together, between two group barriers.
     #[inline(always)]
     unsafe fn evaluate_first_pass(
         &self,
@@ -210,29 +220,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let plan = &self.params.plan;
         let counter = counts.candidate_count.get();
         let coarse = self.group.sum_lane_count(counts.coarse_histogram.get());
-        let of_group = self.group.summarize_candidates(counter, exchange);
+        let summary = self.group.summarize_candidates(counter, exchange);
         let k = self.window().selected_count();
-        let selected_count = k.min(of_group.total);
-        let fits = is_split || of_group.max_per_block <= plan.candidate_capacity();
-        let is_good = of_group.bounds_agree && fits && (of_group.total >= k || of_group.admits_all);
-        let [least, greatest] = of_group.bucket_range;
+        let selected_count = k.min(summary.total);
+        let fits = is_split || summary.max_per_block <= plan.candidate_capacity();
+        let is_bound_usable = summary.bounds_agree && fits && (summary.total >= k || summary.admits_all);
+        let [min_key, max_key] = summary.bucket_range;
 
-        let nothing = FirstPassResult {
+        let empty_result = FirstPassResult {
             outcome: FirstPassOutcome::READY_TO_RANK,
             splitter: GeneralSplitter::NONE,
             candidate_count: 0,
             selected_count: 0,
         };
-        if !is_good && !is_last_attempt {
-            return FirstPassResult { outcome: FirstPassOutcome::RETRY_WITH_NEW_BOUND, ..nothing };
+        if !is_bound_usable && !is_last_attempt {
+            return FirstPassResult { outcome: FirstPassOutcome::RETRY_WITH_NEW_BOUND, ..empty_result };
         }
-        // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing
-        // is selected.
-        if !of_group.bounds_agree || selected_count == 0 {
-            return nothing;
+        // The bounds can differ only if the keys have changed. Blocks with different buckets would disagree
+        // about which barriers to wait at, so nothing is selected in that case.
+        if !summary.bounds_agree || selected_count == 0 {
+            return empty_result;
         }
         if is_last_attempt {
-            let splitter = GeneralSplitter::from_range(least, greatest, selected_count);
+            let splitter = GeneralSplitter::from_range(min_key, max_key, selected_count);
             return FirstPassResult {
                 outcome: FirstPassOutcome::REREAD_IN_EACH_PASS,
                 splitter,
@@ -241,34 +251,37 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             };
         }
 
-        // The ordered keys behind all buckets, unless one of these has the k-th.
-        let part = find_lane_of_rank(coarse.total, selected_count);
+        // If no bucket holds the k-th key, the splitter is the range of ordered keys after the last bucket.
+        let coarse_bucket = find_lane_of_rank(coarse.total, selected_count);
         let mut splitter =
-            GeneralSplitter::from_range(greatest + 1, u32::MAX, selected_count - part.count_before);
-        let mut better_ahead = if lane() < part.index { coarse.prefix } else { 0 };
+            GeneralSplitter::from_range(max_key + 1, u32::MAX, selected_count - coarse_bucket.count_before);
+        let mut lane_better_in_earlier_blocks = if lane() < coarse_bucket.index { coarse.prefix } else { 0 };
         let mut outcome = FirstPassOutcome::NEEDS_MORE_PASSES;
-        if part.index < WARP_SIZE {
-            let fine =
-                self.group.sum_lane_count(counts.histogram.get().slice(WARP_SIZE * part.index, WARP_SIZE));
+        if coarse_bucket.index < WARP_SIZE {
+            let fine = self
+                .group
+                .sum_lane_count(counts.histogram.get().slice(WARP_SIZE * coarse_bucket.index, WARP_SIZE));
             let bucket = find_lane_of_rank(fine.total, splitter.rank);
-            let (from, to) = buckets.load().bucket_range(WARP_SIZE * part.index + bucket.index);
-            // The first bucket has all better keys, too.
+            let (bucket_min, bucket_max) =
+                buckets.load().bucket_range(WARP_SIZE * coarse_bucket.index + bucket.index);
+            // The first bucket also counts all keys that are better than its range.
             splitter = GeneralSplitter::from_range(
-                if from == least { 0 } else { from },
-                to,
+                if bucket_min == min_key { 0 } else { bucket_min },
+                bucket_max,
                 splitter.rank - bucket.count_before,
             );
             splitter.count = bucket.count;
             if IN_CLUSTER {
                 splitter.count_in_earlier_blocks = warp::shuffle(warp::FULL_MASK, fine.prefix, bucket.index);
-                better_ahead += if lane() < bucket.index { fine.prefix } else { 0 };
+                lane_better_in_earlier_blocks += if lane() < bucket.index { fine.prefix } else { 0 };
             }
             if bucket.count <= ServingMemory::max_ranked_keys(THREADS) {
                 outcome = FirstPassOutcome::READY_TO_RANK;
             }
         }
         if IN_CLUSTER {
-            splitter.better_in_earlier_blocks = warp::reduce_add(warp::FULL_MASK, better_ahead);
+            splitter.better_in_earlier_blocks =
+                warp::reduce_add(warp::FULL_MASK, lane_better_in_earlier_blocks);
         }
         FirstPassResult { outcome, splitter, candidate_count: counter.load(0), selected_count }
     }

@@ -1,5 +1,8 @@
-//! The keys of a streamed row that lie before and behind its vectors: at most 14, or all if it has no
-//! vectors. Real lengths mostly leave some.
+//! Filters the *edge keys* of a streamed row, which are the keys before and after its aligned 16-byte
+//! vectors.
+//!
+//! A row with vectors has at most 14 edge keys, and in practice most rows have some. In a row without
+//! vectors, every key is an edge key.
 
 use super::super::keys::VECTORS_PER_BATCH;
 use super::candidates::CandidateWriter;
@@ -10,46 +13,51 @@ use crate::primitives::region::SharedRegion;
 use crate::stages::cutoff::Cutoff;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// If the row has vectors, the first threads of its first block take an edge each. Calls `each` with the
-    /// index of this thread's, and with its number among the edges.
+    /// Calls `visit(index, edge)` if this thread is responsible for an edge key. `index` is the key's index
+    /// in the window, and `edge` is its position among the edge keys.
+    ///
+    /// The first threads of the row's first block take one edge key each. No thread takes one if the row has
+    /// no vectors.
     #[inline(always)]
-    fn with_thread_edge(&self, each: impl FnOnce(u32, u32)) {
+    fn with_thread_edge(&self, visit: impl FnOnce(u32, u32)) {
         let vectors = self.vectors();
-        let nth = thread_index();
-        let index = if nth < vectors.head_len {
-            nth
+        let edge = thread_index();
+        let index = if edge < vectors.head_len {
+            edge
         } else {
-            nth + vectors.count * AlignedVectors::<K>::KEYS_PER_VECTOR
+            edge + vectors.count * AlignedVectors::<K>::KEYS_PER_VECTOR
         };
         if vectors.count > 0 && self.reader().rank == 0 && index < self.window().len() {
-            each(index, nth);
+            visit(index, edge);
         }
     }
 
-    /// Loads them beside the sample, so that the filter waits for nothing. The first warp.
+    /// Loads the edge keys into `edges` while the sample is being loaded, so that the filter need not wait
+    /// for them. The first warp calls this.
     #[inline(always)]
     pub(super) fn load_edges(&self, edges: &mut SharedRegion<u32>) {
-        self.with_thread_edge(|index, nth| edges.get_mut().store(nth, load_key(&self.window(), index)));
+        self.with_thread_edge(|index, edge| edges.get_mut().store(edge, load_key(&self.window(), index)));
     }
 
-    /// Keeps the edges that are within the cutoff. The first warp, or all if the row has no vectors.
+    /// Stores the edge keys that pass `cutoff` as candidates. The first warp calls this, or all threads if
+    /// the row has no vectors.
     #[inline(always)]
     pub(super) fn filter_edges(
         &self,
         cutoff: Cutoff<u32>,
         edges: &SharedRegion<u32>,
-        keeper: CandidateWriter,
+        writer: CandidateWriter,
     ) {
         let filter = |ordered, preference| {
             if cutoff.admits(ordered, preference) {
-                keeper.write(keeper.reserve(1), ordered, preference);
+                writer.write(writer.reserve(1), ordered, preference);
             }
         };
         if self.vectors().count == 0 {
             return self.for_each_global_key::<VECTORS_PER_BATCH>(filter);
         }
-        self.with_thread_edge(|index, nth| {
-            let key = edges.get().load(nth);
+        self.with_thread_edge(|index, edge| {
+            let key = edges.get().load(edge);
             let order = &self.params.order;
             let mask = self.window().mask;
             if !order.is_skipped(key) && (!mask.is_present || mask.allows(index)) {

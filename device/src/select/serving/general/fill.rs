@@ -1,4 +1,4 @@
-//! Filling a block's slots with all of its keys, and loading single keys.
+//! Loads keys from global memory: all of a block's keys into its slots, or single keys into registers.
 
 use super::super::keys::{BiasedMinMax, VECTORS_PER_BATCH};
 use super::{GeneralRow, lane, thread_index};
@@ -12,39 +12,44 @@ use crate::primitives::strided;
 use crate::primitives::vectors::{key_bits_in_vector, left_aligned_bits};
 use core::marker::PhantomData;
 
-/// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never
-/// selected.
+/// The value of a slot that holds no key. An empty slot's preference is greater than that of any real key, so
+/// the slot is never selected.
 pub(super) const EMPTY_SLOT: u32 = u32::MAX;
 
-/// The slots that are in use.
+/// Describes what a block's slots currently hold.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralSlots {
+    /// The number of slots in use.
     pub(super) count: u32,
-    /// Whether they hold adjacent keys. Otherwise these are in any order, and their preferences lie behind
-    /// all slots.
+    /// Whether the slots hold a contiguous range of the row. Otherwise they hold candidates in any order,
+    /// whose preferences are stored in the second half of the slots' memory.
     pub(super) are_contiguous: bool,
-    /// The index of the first of adjacent keys. It wraps around if empty slots precede key 0.
+    /// If the slots are contiguous, the index of the key in slot 0. It is a wrapped negative number if empty
+    /// slots precede key 0.
     pub(super) first_index: u32,
-    /// Whether the keys are in global memory only.
+    /// Whether the slots are unused, so that each pass must reread the keys from global memory.
     pub(super) are_in_global_memory: bool,
 }
 
 impl GeneralSlots {
     pub(super) const IN_GLOBAL_MEMORY: Self = Self { are_in_global_memory: true, ..Self::for_candidates(0) };
 
-    /// Those of `count` candidates.
+    /// Describes slots that hold `count` candidates.
     #[inline(always)]
     pub(super) const fn for_candidates(count: u32) -> Self {
         Self { count, are_contiguous: false, first_index: 0, are_in_global_memory: false }
     }
 }
 
-/// The keys of a row as aligned vectors of 16 bytes. The keys before and behind these are its *edges*; all
-/// keys are, unless they are adjacent.
+/// The part of a row that can be loaded as aligned 16-byte vectors.
+///
+/// The keys before and after the vectors are the row's *edge keys*. If the keys are not contiguous in memory,
+/// there are no vectors, and every key is an edge key.
 pub(super) struct AlignedVectors<K> {
     pub(super) address: u64,
-    /// The keys before them.
+    /// The number of keys before the first vector.
     pub(super) head_len: u32,
+    /// The number of vectors.
     pub(super) count: u32,
     key_type: PhantomData<K>,
 }
@@ -52,18 +57,20 @@ pub(super) struct AlignedVectors<K> {
 impl<K: Key> AlignedVectors<K> {
     pub(super) const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
 
+    /// Finds the aligned vectors in `window`. There are none unless `use_vectors` is set, which requires
+    /// contiguous keys.
     #[inline(always)]
-    pub(super) fn new(window: &Segment<'_, K>, are_adjacent: bool) -> Self {
+    pub(super) fn new(window: &Segment<'_, K>, use_vectors: bool) -> Self {
         let keys = window.keys();
         let len = window.len();
-        let head_len = if are_adjacent { keys.elements_to_align16().min(len) } else { len };
+        let head_len = if use_vectors { keys.elements_to_align16().min(len) } else { len };
         let address = window.address().wrapping_add(u64::from(head_len) * u64::from(K::BYTES));
         Self { address, head_len, count: (len - head_len) / Self::KEYS_PER_VECTOR, key_type: PhantomData }
     }
 
     /// # Safety
     ///
-    /// These are the numbers that [`of`](Self::of) has given.
+    /// The arguments must be the fields of a value that [`new`](Self::new) has returned.
     #[inline(always)]
     pub(super) unsafe fn from_raw_parts(address: u64, head_len: u32, count: u32) -> Self {
         Self { address, head_len, count, key_type: PhantomData }
@@ -71,84 +78,89 @@ impl<K: Key> AlignedVectors<K> {
 
     #[inline(always)]
     pub(super) fn keys(&self) -> Global<K> {
-        // SAFETY: they lie within the window.
+        // SAFETY: the vectors are within the window from which they were computed.
         unsafe { Global::new(self.address, u64::from(self.count) * u64::from(Self::KEYS_PER_VECTOR)) }
     }
 
-    /// Loads those of the vectors `first`, `first + step`, … that lie below `end`, as the first does.
+    /// Loads the vectors `first`, `first + step`, and so on, skipping any from `end` on. `first` must be
+    /// below `end`.
     #[inline(always)]
     fn load_batch(&self, first: u32, step: u32, end: u32) -> [Vec16; VECTORS_PER_BATCH] {
         let keys = self.keys().slice(u64::from(first) * u64::from(Self::KEYS_PER_VECTOR), u64::MAX);
-        core::array::from_fn(|nth| match nth as u32 * step {
+        core::array::from_fn(|i| match i as u32 * step {
             0 => keys.load16_once(0),
-            ahead => keys.load16_once_if_below((ahead * Self::KEYS_PER_VECTOR).into(), ahead, end - first),
+            offset => keys.load16_once_if_below((offset * Self::KEYS_PER_VECTOR).into(), offset, end - first),
         })
     }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share
-    /// theirs with empty slots.
+    /// Loads this block's contiguous part of the row into its slots, as ordered keys. Also returns the
+    /// minimum and the maximum of the keys that this thread has loaded.
+    ///
+    /// The vectors stay aligned in the slots, so the edge keys at each end are padded with empty slots to a
+    /// whole vector.
     #[inline(always)]
     pub(super) fn fill_slots(&self, slots: &mut SharedRegion<u32>) -> (GeneralSlots, BiasedMinMax) {
         begin_stage!("hold");
         let window = self.window();
         let order = &self.params.order;
         let vectors = self.vectors();
-        let per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
+        let keys_per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
         let len = window.len();
-        let share = self.group.portion_per_block(vectors.count);
+        let vectors_per_block = self.group.portion_per_block(vectors.count);
         let rank = self.group.rank;
-        let first = vectors.count.min(rank * share);
-        let end = vectors.count.min((rank + 1) * share);
-        let front = if rank == 0 && vectors.head_len > 0 { per_vector } else { 0 };
-        let first_index = (vectors.head_len + first * per_vector).wrapping_sub(front);
-        let back = front + (end - first) * per_vector;
-        let has_tail = rank + 1 == self.group.size && first_index.wrapping_add(back) < len;
-        let count = back + if has_tail { per_vector } else { 0 };
+        let first = vectors.count.min(rank * vectors_per_block);
+        let end = vectors.count.min((rank + 1) * vectors_per_block);
+        let head_slots = if rank == 0 && vectors.head_len > 0 { keys_per_vector } else { 0 };
+        let first_index = (vectors.head_len + first * keys_per_vector).wrapping_sub(head_slots);
+        let tail_start = head_slots + (end - first) * keys_per_vector;
+        let has_tail = rank + 1 == self.group.size && first_index.wrapping_add(tail_start) < len;
+        let count = tail_start + if has_tail { keys_per_vector } else { 0 };
 
-        // The last threads load the edges, since they have the fewest vectors.
-        let edge = THREADS - 1 - thread_index();
-        let edge = if edge < front { edge } else { edge - front + back };
-        let index = first_index.wrapping_add(edge);
-        let of_edge =
-            if edge < count && index < len { left_aligned_bits(window.keys().load(index.into())) } else { 0 };
+        // The last threads load the edge keys, because they have the fewest vectors to load.
+        let edge_slot = THREADS - 1 - thread_index();
+        let edge_slot = if edge_slot < head_slots { edge_slot } else { edge_slot - head_slots + tail_start };
+        let index = first_index.wrapping_add(edge_slot);
+        let edge_key = if edge_slot < count && index < len {
+            left_aligned_bits(window.keys().load(index.into()))
+        } else {
+            0
+        };
         let slots = slots.get_mut();
-        let mut extremes = BiasedMinMax::EMPTY;
-        for next in strided(first + thread_index(), end, const { VECTORS_PER_BATCH as u32 * THREADS }) {
-            for (nth, &vector) in vectors.load_batch(next, THREADS, end).iter().enumerate() {
-                let number = next + nth as u32 * THREADS;
-                for lane in (0..K::PER_VEC16 / 4).map(|quad| 4 * quad) {
-                    if nth == 0 || number < end {
-                        let four = core::array::from_fn(|nth| {
-                            order.ordered_key(key_bits_in_vector::<K>(vector, lane + nth))
+        let mut min_max = BiasedMinMax::EMPTY;
+        for batch_start in strided(first + thread_index(), end, const { VECTORS_PER_BATCH as u32 * THREADS })
+        {
+            for (i, &vector) in vectors.load_batch(batch_start, THREADS, end).iter().enumerate() {
+                let vector_index = batch_start + i as u32 * THREADS;
+                for key_offset in (0..K::PER_VEC16 / 4).map(|quad| 4 * quad) {
+                    if i == 0 || vector_index < end {
+                        let ordered_keys = core::array::from_fn(|i| {
+                            order.ordered_key(key_bits_in_vector::<K>(vector, key_offset + i))
                         });
-                        four.iter().for_each(|&ordered| extremes.include(ordered, order.infinity_wrap_bias));
-                        slots.store16(front + (number - first) * per_vector + lane as u32, Vec16(four));
+                        ordered_keys
+                            .iter()
+                            .for_each(|&ordered| min_max.include(ordered, order.infinity_wrap_bias));
+                        slots.store16(
+                            head_slots + (vector_index - first) * keys_per_vector + key_offset as u32,
+                            Vec16(ordered_keys),
+                        );
                     }
                 }
             }
         }
-        if edge < count {
-            let ordered = if index < len { order.ordered_key(of_edge) } else { EMPTY_SLOT };
-            extremes.include(ordered, order.infinity_wrap_bias);
-            slots.store(edge, ordered);
+        if edge_slot < count {
+            let ordered = if index < len { order.ordered_key(edge_key) } else { EMPTY_SLOT };
+            min_max.include(ordered, order.infinity_wrap_bias);
+            slots.store(edge_slot, ordered);
         }
-        (
-            GeneralSlots {
-                count,
-                are_contiguous: true,
-                first_index: first_index,
-                are_in_global_memory: false,
-            },
-            extremes,
-        )
+        (GeneralSlots { count, are_contiguous: true, first_index, are_in_global_memory: false }, min_max)
     }
 
-    /// Loads this thread's keys of the window one by one, `N` at a time. Calls `each` with the ordered key
-    /// and the preference of those that are there.
+    /// Calls `visit(ordered_key, preference)` for each of this thread's keys in the window, except absent
+    /// keys. The keys are loaded from global memory with scalar loads, `N` at a time.
     #[inline(always)]
-    pub(super) fn for_each_global_key<const N: usize>(&self, mut each: impl FnMut(u32, u32)) {
+    pub(super) fn for_each_global_key<const N: usize>(&self, mut visit: impl FnMut(u32, u32)) {
         let window = &self.window();
         let order = &self.params.order;
         let preference = self.preference();
@@ -156,24 +168,24 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let mask = &window.mask;
         let reader = self.reader();
         let threads = self.reader().size * THREADS;
-        // Warps take turns, so that the blocks have like shares of few keys, too.
+        // Consecutive sets of 32 keys go to different blocks, so that even a short row is divided evenly.
         let first = (thread_index() & !(WARP_SIZE - 1)) * reader.size + reader.rank * WARP_SIZE + lane();
-        for next in strided(first, len, N as u32 * threads) {
-            let indices: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
+        for batch_start in strided(first, len, N as u32 * threads) {
+            let indices: [u32; N] = core::array::from_fn(|i| batch_start + i as u32 * threads);
             let keys = indices.map(|index| load_key(window, index.min(len - 1)));
-            for nth in 0..N {
-                if indices[nth] < len
-                    && !order.is_skipped(keys[nth])
-                    && (!mask.is_present || mask.allows(indices[nth]))
+            for i in 0..N {
+                if indices[i] < len
+                    && !order.is_skipped(keys[i])
+                    && (!mask.is_present || mask.allows(indices[i]))
                 {
-                    each(order.ordered_key(keys[nth]), preference.for_index(indices[nth]));
+                    visit(order.ordered_key(keys[i]), preference.for_index(indices[i]));
                 }
             }
         }
     }
 }
 
-/// The bits of key `index`, in the highest ones of a word.
+/// Loads key `index` of `window`, and returns its bits left-aligned in a word.
 #[inline(always)]
 pub(super) fn load_key<K: Key>(window: &Segment<'_, K>, index: u32) -> u32 {
     left_aligned_bits(window.keys.load(window.range.element(index)))

@@ -1,5 +1,5 @@
-//! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders
-//! have tests of two or three instructions.
+//! Tests which keys of a streamed chunk pass the bound. This test is most of the cost of a streamed key, so
+//! the common key orders have special versions that take two or three instructions per key.
 
 use super::super::keys::VECTORS_PER_BATCH;
 use super::fill::AlignedVectors;
@@ -13,7 +13,8 @@ use crate::primitives::vectors::{key_bits_in_vector, key_bits_in_word};
 use cluster_topk_abi::params::WordKeyOrder;
 use core::array::from_fn;
 
-/// A test of keys. It passes through shared memory, so its kind is a word.
+/// A test of whether a key passes the bound. `kind` is one of the `KIND_…` constants. It is a `u32` rather
+/// than an `enum` because the test is stored in shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct KeyTest {
     kind: u32,
@@ -22,62 +23,62 @@ pub(super) struct KeyTest {
     limit: u32,
 }
 
-/// The key, as an `f32`, is not less than the limit.
+/// A key passes if, as an `f32`, it is not less than `limit`. NaNs therefore pass.
 const KIND_FLOAT: u32 = 0;
-/// `key × factor + addend` is at most the limit.
+/// A key passes if `key * factor + addend <= limit`, in wrapping arithmetic on the key's bits.
 const KIND_INTERVAL: u32 = 1;
-/// The key is not absent, and its ordered key is at most the limit.
+/// A key passes if the call does not skip it, and its ordered key is at most `limit`.
 const KIND_ORDERED: u32 = 2;
 const KIND_NEVER: u32 = 3;
 
 impl KeyTest {
-    /// No key passes.
+    /// The test that no key passes.
     pub(super) const NEVER: Self = Self { kind: KIND_NEVER, factor: 0, addend: 0, limit: 0 };
 
-    /// The cheapest test for the keys up to the ordered key `greatest`.
+    /// Returns the cheapest test that passes the keys whose ordered key is at most `max_key`.
     #[inline(always)]
-    pub(super) fn for_max_key<K: Key>(greatest: u32, order: &WordKeyOrder) -> Self {
-        let unused = if K::BYTES == 2 { 0xffff } else { 0 };
-        if let Some(least) = order.float_bound_test(greatest) {
-            Self { kind: KIND_FLOAT, limit: least.to_bits(), ..Self::NEVER }
-        } else if let Some([factor, addend, limit]) = order.affine_bound_test(greatest, unused) {
+    pub(super) fn for_max_key<K: Key>(max_key: u32, order: &WordKeyOrder) -> Self {
+        let unused_bits = if K::BYTES == 2 { 0xffff } else { 0 };
+        if let Some(float_limit) = order.float_bound_test(max_key) {
+            Self { kind: KIND_FLOAT, limit: float_limit.to_bits(), ..Self::NEVER }
+        } else if let Some([factor, addend, limit]) = order.affine_bound_test(max_key, unused_bits) {
             Self { kind: KIND_INTERVAL, factor, addend, limit }
         } else {
-            Self { kind: KIND_ORDERED, limit: greatest, ..Self::NEVER }
+            Self { kind: KIND_ORDERED, limit: max_key, ..Self::NEVER }
         }
     }
 
     #[inline(always)]
-    pub(super) fn store(self, words: Shared<u32>, at: u32) {
-        words.store16(at, Vec16([self.kind, self.factor, self.addend, self.limit]));
+    pub(super) fn store(self, words: Shared<u32>, offset: u32) {
+        words.store16(offset, Vec16([self.kind, self.factor, self.addend, self.limit]));
     }
 
     #[inline(always)]
-    pub(super) fn load(words: ReadOnlyShared<u32>, at: u32) -> Self {
-        let Vec16([kind, factor, addend, limit]) = words.load16(at);
+    pub(super) fn load(words: ReadOnlyShared<u32>, offset: u32) -> Self {
+        let Vec16([kind, factor, addend, limit]) = words.load16(offset);
         Self { kind, factor, addend, limit }
     }
 
-    /// A bit for each key of a lane's vectors that passes. `load` gives one of these by its number.
+    /// Tests this lane's keys of a chunk, and returns a bitmask of the keys that pass. `load(i)` returns the
+    /// lane's vector `i`.
     #[inline(always)]
     pub(super) fn pass_mask<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordKeyOrder) -> u32 {
-        let batch: [Vec16; VECTORS_PER_BATCH] = from_fn(|nth| load(nth as u32));
-        let word_of = |nth: usize| batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
-        let fours = (0..VECTORS_PER_BATCH * K::PER_VEC16 / 4).rev();
-        // The kinds are compared one by one, the usual first. Without `opaque` the compiler would search
-        // among them.
+        let batch: [Vec16; VECTORS_PER_BATCH] = from_fn(|i| load(i as u32));
+        let word_of = |i: usize| batch[i / K::PER_VEC16].0[i * K::BYTES as usize / 4 % 4];
+        let quads = (0..VECTORS_PER_BATCH * K::PER_VEC16 / 4).rev();
+        // The kinds are checked one after another, with the most common kind first. Without `opaque`, the
+        // compiler would turn this chain into a search among the kinds.
         if self.kind == KIND_INTERVAL {
-            // The factor also moves the lower key of a word to the highest bits.
+            // For the 16-bit key in the lower half of a word, the shifted factor also moves the key to the
+            // top bits.
             let factors = [opaque(self.factor << (32 - 8 * K::BYTES)), self.factor];
-            let value = |nth: usize| word_of(nth).wrapping_mul(factors[nth % 2]).wrapping_add(self.addend);
-            fours.fold(0, |marks, four| {
-                push_bits_at_most(marks, from_fn(|nth| value(4 * four + nth)), self.limit)
-            })
+            let value = |i: usize| word_of(i).wrapping_mul(factors[i % 2]).wrapping_add(self.addend);
+            quads.fold(0, |mask, quad| push_bits_at_most(mask, from_fn(|i| value(4 * quad + i)), self.limit))
         } else if opaque(self.kind) == KIND_FLOAT {
-            let value = |nth: usize| f32::from_bits(key_bits_in_word::<K>(word_of(nth), nth));
-            let least = f32::from_bits(self.limit);
-            fours
-                .fold(0, |marks, four| push_bits_not_less(marks, from_fn(|nth| value(4 * four + nth)), least))
+            let value = |i: usize| f32::from_bits(key_bits_in_word::<K>(word_of(i), i));
+            let float_limit = f32::from_bits(self.limit);
+            quads
+                .fold(0, |mask, quad| push_bits_not_less(mask, from_fn(|i| value(4 * quad + i)), float_limit))
         } else if self.kind == KIND_ORDERED {
             self.pass_mask_by_ordered_keys::<K>(load, order)
         } else {
@@ -85,20 +86,22 @@ impl KeyTest {
         }
     }
 
-    /// The same by the test that serves every order. It takes a vector at a time: with all keys at once, the
-    /// assembler for sm_120 spills registers.
+    /// Computes [`pass_mask`](Self::pass_mask) from the ordered keys, which works for every key order.
+    ///
+    /// The loop handles one vector at a time and must not be unrolled. With all keys at once, the assembler
+    /// for sm_120 spills registers.
     #[inline(always)]
     fn pass_mask_by_ordered_keys<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordKeyOrder) -> u32 {
-        let mut marks = 0;
-        for number in strided(0, opaque(VECTORS_PER_BATCH as u32), 1) {
-            let vector = load(number);
-            let of_vector = (0..K::PER_VEC16).fold(0, |bits, nth| {
-                let key = key_bits_in_vector::<K>(vector, nth);
+        let mut mask = 0;
+        for vector_index in strided(0, opaque(VECTORS_PER_BATCH as u32), 1) {
+            let vector = load(vector_index);
+            let vector_mask = (0..K::PER_VEC16).fold(0, |bits, i| {
+                let key = key_bits_in_vector::<K>(vector, i);
                 let passes = (order.ordered_key(key) <= self.limit) & !order.is_skipped(key);
-                bits | u32::from(passes) << nth
+                bits | u32::from(passes) << i
             });
-            marks |= of_vector.wrapping_shl(number * AlignedVectors::<K>::KEYS_PER_VECTOR);
+            mask |= vector_mask.wrapping_shl(vector_index * AlignedVectors::<K>::KEYS_PER_VECTOR);
         }
-        marks
+        mask
     }
 }

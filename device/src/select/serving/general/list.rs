@@ -1,8 +1,10 @@
-//! From the splitter to the lists. Each block lists its own items that are better than the splitter, and only
-//! the keys of the splitter travel to the leader, which ranks them.
+//! Collects the selected items once the splitter is known.
 //!
-//! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the
-//! leader, too.
+//! Each block adds its items that are better than the splitter to its own list. Only the items within the
+//! splitter are sent to the leader, which ranks them.
+//!
+//! If the call sorts its output or asks for the k-th key, one block needs all items. The blocks then also
+//! send their lists to the leader.
 
 use super::super::JobOutcome;
 use super::super::keys::for_each_set_bit;
@@ -19,25 +21,29 @@ use crate::primitives::region::SharedRegion;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::ServingMemory;
 
-/// What a block has to write.
+/// Describes the items that a block must write.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralItemList {
-    /// The items in its list.
+    /// The part of the output row that receives the items in the block's list.
     pub(super) part: OutputPart,
-    /// The items of the splitter that it has got, and how many of these are selected. They follow its own.
+    /// The number of the splitter's items that the block has received. Only the leader receives any.
     pub(super) splitter_count: u32,
+    /// How many of the splitter's items are selected. In the output they follow the items in the block's
+    /// list.
     pub(super) needed: u32,
 }
 
 impl GeneralItemList {
-    /// That of a block that writes nothing now. It has the job's next outcome in place of a count, since an
-    /// optional part would take registers.
+    /// Returns the list of a block that has nothing to write, and whose job continues with the outcome
+    /// `next`.
+    ///
+    /// The outcome is stored in the field `needed`, because an enum with fields would take more registers.
     #[inline(always)]
     pub(super) const fn without_work(next: JobOutcome) -> Self {
         Self { needed: next.0, ..Self::without_splitter(OutputPart { first: 1, len: 0, total: 0 }) }
     }
 
-    /// How the job goes on, if the block [has no work](Self::has_work).
+    /// Returns the job's next outcome. This is valid only if [`has_work`](Self::has_work) is false.
     #[inline(always)]
     pub(super) const fn outcome(&self) -> JobOutcome {
         JobOutcome(self.needed)
@@ -48,7 +54,8 @@ impl GeneralItemList {
         Self { part, splitter_count: 0, needed: 0 }
     }
 
-    /// The block with the first item also finishes the row, even an empty one.
+    /// Returns whether the block has anything to write. The block whose part starts at position 0 always
+    /// does, because it must finish the row even if no item is selected.
     #[inline(always)]
     pub(super) fn has_work(&self) -> bool {
         self.part.len > 0 || self.part.first == 0
@@ -56,26 +63,30 @@ impl GeneralItemList {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Lists the first keys, if all keys are selected, or none.
+    /// Lists the first `selected_count` keys of the window, for a row in which either all keys or none are
+    /// selected.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, and the block has the row to itself.
+    /// All threads of the block must call this together, and no other block may work on the row.
     #[inline(always)]
     pub(super) unsafe fn list_first_keys(&self, list: &mut SharedRegion<u32>) -> GeneralItemList {
         let count = self.window().selected_count();
         let preference = self.preference();
         let list = list.get_mut();
-        strided(thread_index(), count, THREADS).for_each(|at| list.store(at, preference.for_index(at)));
+        strided(thread_index(), count, THREADS)
+            .for_each(|index| list.store(index, preference.for_index(index)));
         block::sync();
         GeneralItemList::without_splitter(OutputPart::whole(count))
     }
 
-    /// Lists the `all` best items of the group, the last of which lies in the splitter.
+    /// Lists this block's items that are better than `splitter`, and sends its items within `splitter` to the
+    /// leader. `total` is the number of items that the whole group selects.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter that has been found in these slots.
+    /// All threads of the group must call this together, with the splitter that the search found for these
+    /// `slots`.
     #[inline(always)]
     pub(super) unsafe fn list_selected(
         &self,
@@ -89,77 +100,82 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             self.list_resident(slots, &splitter, values, counts, list, splitter_items);
         } else {
             let values = values.get();
-            let mut place = self.item_dispatcher(&splitter, total, counts, list, splitter_items);
+            let mut dispatch = self.item_dispatcher(&splitter, total, counts, list, splitter_items);
             let preferences = values.slice(self.params.plan.slot_capacity, slots.count);
             strided(thread_index(), slots.count, THREADS)
-                .for_each(|at| place(values.load(at), preferences.load(at)));
-            self.for_each_reread_key(slots, &splitter, place);
+                .for_each(|i| dispatch(values.load(i), preferences.load(i)));
+            self.for_each_reread_key(slots, &splitter, dispatch);
         }
         let group = self.group;
-        // The leader's items come first, with those of the splitter.
+        // The output begins with the leader's list and the splitter's selected items. The other lists follow.
         let first = (splitter.rank + splitter.better_in_earlier_blocks).min(total);
-        let own_items = || counts.listed_count.get().load(0).min(total - first);
-        let sends = group.rank > 0 && self.gathers_in_leader();
-        if sends {
+        let block_item_count = || counts.listed_count.get().load(0).min(total - first);
+        let sends_list = group.rank > 0 && self.gathers_in_leader();
+        if sends_list {
             block::sync();
-            strided(thread_index(), own_items(), THREADS).for_each(|at| {
-                let preference = list.get().load(at);
-                group.send_to_leader(list, first + at, preference);
+            strided(thread_index(), block_item_count(), THREADS).for_each(|i| {
+                let preference = list.get().load(i);
+                group.send_to_leader(list, first + i, preference);
             });
         }
         group.sync();
         if group.rank > 0 {
             return GeneralItemList::without_splitter(OutputPart {
                 first: first.max(1),
-                len: if sends { 0 } else { own_items() },
+                len: if sends_list { 0 } else { block_item_count() },
                 total,
             });
         }
         let splitter_count = splitter.count.min(ServingMemory::max_ranked_keys(THREADS));
         GeneralItemList {
-            part: OutputPart { first: 0, len: own_items(), total },
+            part: OutputPart { first: 0, len: block_item_count(), total },
             splitter_count,
             needed: splitter.rank,
         }
     }
 
-    /// What lists an item, sends it to the leader or drops it, by its value and its preference.
+    /// Returns a closure that takes an item's value and preference. The closure lists an item that is better
+    /// than `splitter`, sends an item within `splitter` to the leader, and drops any other item.
     ///
     /// # Safety
     ///
-    /// As for [`list`](Self::list).
+    /// The conditions of [`list_selected`](Self::list_selected) apply.
     #[inline(always)]
     unsafe fn item_dispatcher(
         &self,
         splitter: &GeneralSplitter,
-        all: u32,
+        total: u32,
         counts: &mut GeneralCounts,
         list: &mut SharedRegion<u32>,
-        undecided: &mut SharedRegion<u64>,
+        splitter_items: &mut SharedRegion<u64>,
     ) -> impl FnMut(u32, u32) {
-        let (list, listed, sent) =
+        let (list, listed_count, sent_count) =
             (list.get_mut(), counts.listed_count.get_mut(), counts.sent_count.get_mut());
-        // Keys that are read again may have changed, so no count of the search can be trusted here.
+        // Keys that are reread may have changed since the search counted them, so every position is checked.
         move |value, preference| {
             if value < splitter.min {
-                let at = listed.fetch_add(0, 1);
-                if at < all {
-                    list.store(at, preference);
+                let position = listed_count.fetch_add(0, 1);
+                if position < total {
+                    list.store(position, preference);
                 }
             } else if value <= splitter.max {
-                let at = splitter.count_in_earlier_blocks + sent.fetch_add(0, 1);
-                if at < ServingMemory::max_ranked_keys(THREADS) {
-                    self.group.send_to_leader(undecided, at, pack_item(value, preference));
+                let position = splitter.count_in_earlier_blocks + sent_count.fetch_add(0, 1);
+                if position < ServingMemory::max_ranked_keys(THREADS) {
+                    self.group.send_to_leader(splitter_items, position, pack_item(value, preference));
                 }
             }
         }
     }
 
-    /// Few of all keys are selected, so a thread marks many slots before it looks at single ones.
+    /// Lists the items of a resident row that are better than `splitter`, and sends those within it to the
+    /// leader.
+    ///
+    /// Only a small fraction of the keys is selected. A thread therefore first builds bitmasks for up to 32
+    /// slots, and then visits only the flagged slots.
     ///
     /// # Safety
     ///
-    /// As for [`list`](Self::list).
+    /// The conditions of [`list_selected`](Self::list_selected) apply.
     #[inline(always)]
     unsafe fn list_resident(
         &self,
@@ -168,32 +184,35 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         values: &SharedRegion<u32>,
         counts: &mut GeneralCounts,
         list: &mut SharedRegion<u32>,
-        undecided: &mut SharedRegion<u64>,
+        splitter_items: &mut SharedRegion<u64>,
     ) {
         let (values, list) = (values.get(), list.get_mut());
         let preference = self.preference();
-        let preference_of = |at| preference.for_index(slots.first_index.wrapping_add(at));
+        let preference_of = |slot| preference.for_index(slots.first_index.wrapping_add(slot));
         for first in strided(4 * thread_index(), slots.count, 32 * THREADS) {
-            // A bit for each of up to 32 slots. Those of the last four are the lowest.
-            let mut better = 0u32;
-            let mut within = 0u32;
-            let mut last = first;
-            for at in strided(first, slots.count.min(first + 32 * THREADS), 4 * THREADS) {
-                let four = values.load16(at).0;
-                better = better << 4 | ItemSet::matching(&four, |value| value < splitter.min).low_word();
-                within = within << 4 | ItemSet::matching(&four, |value| value <= splitter.max).low_word();
-                last = at;
+            // Each mask has a bit for each of up to 32 slots. The four slots that are loaded last get the
+            // lowest bits.
+            let mut better_mask = 0u32;
+            let mut within_or_better_mask = 0u32;
+            let mut last_loaded = first;
+            for slot in strided(first, slots.count.min(first + 32 * THREADS), 4 * THREADS) {
+                let four_values = values.load16(slot).0;
+                better_mask = better_mask << 4
+                    | ItemSet::matching(&four_values, |value| value < splitter.min).low_word();
+                within_or_better_mask = within_or_better_mask << 4
+                    | ItemSet::matching(&four_values, |value| value <= splitter.max).low_word();
+                last_loaded = slot;
             }
-            let slot_of = |bit: u32| last + bit - opaque(bit / 4) * (4 * THREADS + 4);
-            let mut next = counts.listed_count.get_mut().fetch_add(0, better.count_ones());
-            for_each_set_bit(better, |bit| {
-                list.store(next, preference_of(slot_of(bit)));
-                next += 1;
+            let slot_of = |bit: u32| last_loaded + bit - opaque(bit / 4) * (4 * THREADS + 4);
+            let mut next_position = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
+            for_each_set_bit(better_mask, |bit| {
+                list.store(next_position, preference_of(slot_of(bit)));
+                next_position += 1;
             });
-            for_each_set_bit(within & !better, |bit| {
+            for_each_set_bit(within_or_better_mask & !better_mask, |bit| {
                 let item = pack_item(values.load(slot_of(bit)), preference_of(slot_of(bit)));
-                let at = splitter.count_in_earlier_blocks + counts.sent_count.get_mut().fetch_add(0, 1);
-                self.group.send_to_leader(undecided, at, item);
+                let position = splitter.count_in_earlier_blocks + counts.sent_count.get_mut().fetch_add(0, 1);
+                self.group.send_to_leader(splitter_items, position, item);
             });
         }
     }

@@ -1,4 +1,5 @@
-//! The layout of shared memory on the general path. See [that of the block](super::super::memory).
+//! The layout of shared memory on the general path. [The block's `memory` module](super::super::memory)
+//! explains how it overlays the other layouts.
 
 use super::super::memory::{ClusterSums, SharedArena, SharedCell, clear, region};
 use super::super::split::CandidateCounts;
@@ -10,88 +11,96 @@ use crate::stages::sort::{SORT_ITEMS_PER_THREAD, SortBuffer};
 use cluster_topk_abi::params::{GeneralPathSpans, ServingPlan};
 use cluster_topk_abi::policy::ServingMemory;
 
+/// The regions of shared memory that the general path uses.
 pub(super) struct GeneralMemory {
     pub(super) counts: GeneralCounts,
     pub(super) sums: GeneralClusterSums,
     pub(super) bound: GeneralBoundMemory,
-    /// The keys before and behind the vectors of a streamed row.
+    /// The keys of a streamed row that come before and after its aligned vectors.
     pub(super) edge_keys: SharedRegion<u32>,
-    /// What the first warp has found in the counts of the candidates.
+    /// The result of the first pass over the candidates, which the first warp stores for the other warps.
     pub(super) first_pass_result: SharedRegion<u32>,
-    /// Where the indices go, and what becomes of them.
+    /// The words of a [`GeneralDestination`](super::write::GeneralDestination): where the indices are
+    /// written, and how they are translated.
     pub(super) destination: SharedRegion<u32>,
-    /// The items of the splitter: a value, and behind it a preference.
+    /// The items of the splitter, [packed](super::super::rank::pack_item) for ranking.
     pub(super) splitter_items: SharedRegion<u64>,
-    /// The preferences of the items that this block writes.
+    /// The selected items that this block writes. Each is stored as its tie-break preference, which gives its
+    /// index.
     pub(super) list: SharedRegion<u32>,
-    /// Ordered keys, and in the second half the preferences of candidates. Held keys take both halves. While
-    /// the block streams, each half ends with one buffer of each ring.
+    /// The ordered keys. A resident row uses the whole region for keys. A streamed row has its candidates'
+    /// keys in the first half and their preferences in the second half. While the block streams, the end of
+    /// each half holds one buffer of each warp's ring.
     pub(super) slots: SharedRegion<u32>,
-    /// It overlays the slots once the items are listed.
+    /// Scratch space for sorting, which overlays the slots once the items are listed.
     pub(super) sort_memory: GeneralSortMemory,
     pub(super) recovery: RecoveryMemory,
 }
 
-/// The memory of a [rescue](super::recovery), which needs no counts, slots or bound.
+/// The shared memory for the [recovery](super::recovery) of a split row. Recovery does not use the histogram
+/// of the keys or the slots, so it overlays them.
 pub(super) struct RecoveryMemory {
-    /// It overlays the slots.
+    /// The best items so far. This region overlays the slots.
     pub(super) items: SharedRegion<u64>,
-    /// How many these are, with those that have found no place.
+    /// The number of items that have been appended, including any that did not fit.
     pub(super) item_count: SharedRegion<u32>,
-    /// The items of the present source.
+    /// The number of items to read from the current source.
     pub(super) source_len: SharedRegion<u32>,
-    /// That of one digit of the items. It overlays the histogram of the counts.
+    /// The histogram of one radix digit of the items. It overlays [`GeneralCounts::histogram`].
     pub(super) histogram: SharedRegion<u32>,
-    /// What the first warp tells the others.
+    /// The result of a radix pass, which the first warp stores for the other warps.
     pub(super) pass_result: SharedRegion<u32>,
 }
 
-/// What each pass needs cleared.
+/// The histograms and counters that must be cleared before each pass.
 pub(super) struct GeneralCounts {
     pub(super) histogram: SharedRegion<u32>,
-    /// The sum of each of its parts.
+    /// One count for each *coarse bucket*, which is a range of adjacent buckets of `histogram`.
     pub(super) coarse_histogram: SharedRegion<u32>,
-    /// The block's candidates, also those that have found no slot.
+    /// The number of this block's candidates, including any that did not fit in the slots.
     pub(super) candidate_count: SharedRegion<u32>,
-    /// The keys that it has listed, and the items of the splitter that it has sent.
+    /// The number of items that this block has added to its list.
     pub(super) listed_count: SharedRegion<u32>,
+    /// The number of the splitter's items that this block has sent to the leader.
     pub(super) sent_count: SharedRegion<u32>,
-    /// What shows whether the sample of a split row is [in doubt](super::super::split::trust).
+    /// The accumulator for the [correlation check](super::super::split::correlation) of a split row's sample.
     pub(super) correlation_count: SharedRegion<u32>,
-    /// The values that have no bucket. Nobody reads it.
+    /// Counts the values that are outside all buckets. It is never read.
     dummy_bucket: SharedRegion<u32>,
-    /// All of these.
+    /// One region that covers all the other fields, so that a single loop can clear them.
     whole_region: SharedRegion<u32>,
 }
 
-/// A cluster's coarse counts, and its counts of the part that has the splitter.
+/// A cluster's sums of the coarse histogram, and of the fine buckets in the coarse bucket that holds the k-th
+/// key.
 pub(super) struct GeneralClusterSums {
     pub(super) coarse: ClusterSums,
     pub(super) fine: ClusterSums,
 }
 
-/// Which keys of a streamed row are candidates, and the search for that.
+/// The shared memory that holds the bound of a streamed row, and the state of the search for that bound.
 pub(super) struct GeneralBoundMemory {
-    /// The cutoff, and the tests of keys against it.
+    /// The cutoff and the key tests that are derived from it, as
+    /// [`set_cutoff`](super::GeneralRow::set_cutoff) stores them.
     pub(super) cutoff: SharedRegion<u32>,
-    /// Those of the candidates.
+    /// The buckets in which the candidates are counted.
     pub(super) candidate_buckets: SharedCell<GeneralBuckets>,
-    /// That of the sample.
     pub(super) sample_histogram: SharedRegion<u32>,
-    /// What the first warp has found in it.
+    /// The result of a pass over the sample, which the first warp stores for the other warps.
     pub(super) pass_result: SharedRegion<u32>,
 }
 
-/// The memory in which the items are put in order.
+/// Scratch space for sorting the selected items by key or by index.
 pub(super) struct GeneralSortMemory(pub(super) SharedRegion<u32>);
 
-// SAFETY: a span may be all zeros, and no region is used.
+// Evaluating the layout as a constant checks that it fits.
+// SAFETY: all zeros is a valid span, and none of the regions is accessed.
 const _: GeneralMemory = unsafe { GeneralMemory::from_spans(core::mem::zeroed(), 1024) };
 
 impl GeneralMemory {
     /// # Safety
     ///
-    /// The block is on this path.
+    /// The regions may be used only while the block is on the general path.
     #[inline(always)]
     pub(super) unsafe fn new<const THREADS: u32>(plan: &ServingPlan) -> Self {
         Self::from_spans(GeneralPathSpans::new(plan), THREADS)
@@ -99,61 +108,62 @@ impl GeneralMemory {
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the plan's spans.
+    /// The regions may be used only while the block is on the general path, and `spans` must come from the
+    /// plan of this launch.
     #[inline(always)]
     const unsafe fn from_spans(spans: GeneralPathSpans, threads: u32) -> Self {
-        let mut area = SharedArena::PER_PATH;
+        let mut arena = SharedArena::PER_PATH;
         Self {
             counts: GeneralCounts {
                 histogram: region(spans.histogram),
-                coarse_histogram: area.alloc_from_end(WARP_SIZE),
-                candidate_count: area.alloc_from_end(1),
-                listed_count: area.alloc_from_end(1),
-                sent_count: area.alloc_from_end(1),
-                correlation_count: area.alloc_from_end(1),
-                dummy_bucket: area.alloc_from_end(1),
-                whole_region: area.tail_and_histogram(spans.histogram.len),
+                coarse_histogram: arena.alloc_from_end(WARP_SIZE),
+                candidate_count: arena.alloc_from_end(1),
+                listed_count: arena.alloc_from_end(1),
+                sent_count: arena.alloc_from_end(1),
+                correlation_count: arena.alloc_from_end(1),
+                dummy_bucket: arena.alloc_from_end(1),
+                whole_region: arena.tail_and_histogram(spans.histogram.len),
             },
             sums: GeneralClusterSums {
-                coarse: ClusterSums::new(&mut area, WARP_SIZE),
-                fine: ClusterSums::new(&mut area, ServingMemory::FINE_BUCKETS_PER_COARSE),
+                coarse: ClusterSums::new(&mut arena, WARP_SIZE),
+                fine: ClusterSums::new(&mut arena, ServingMemory::FINE_BUCKETS_PER_COARSE),
             },
             bound: GeneralBoundMemory {
-                cutoff: area.alloc(12),
-                candidate_buckets: area.alloc_cell(),
-                sample_histogram: area.alloc(bound::SAMPLE_BUCKETS),
-                pass_result: area.alloc(4),
+                cutoff: arena.alloc(12),
+                candidate_buckets: arena.alloc_cell(),
+                sample_histogram: arena.alloc(bound::SAMPLE_BUCKETS),
+                pass_result: arena.alloc(4),
             },
-            // Less than a vector lies on either side of the vectors.
-            edge_keys: area.alloc(16),
-            first_pass_result: area.alloc(12),
-            destination: area.alloc(8),
-            splitter_items: area.alloc(ServingMemory::max_ranked_keys(threads)),
+            // At most seven keys come before the aligned vectors, and at most seven after them.
+            edge_keys: arena.alloc(16),
+            first_pass_result: arena.alloc(12),
+            destination: arena.alloc(8),
+            splitter_items: arena.alloc(ServingMemory::max_ranked_keys(threads)),
             list: region(spans.list),
             slots: region(spans.slots),
             sort_memory: GeneralSortMemory(region(spans.sort_scratch)),
             recovery: RecoveryMemory {
                 items: region(spans.recovery_items),
-                item_count: area.alloc(1),
-                source_len: area.alloc(1),
+                item_count: arena.alloc(1),
+                source_len: arena.alloc(1),
                 histogram: SharedRegion::new(ServingMemory::HISTOGRAM_OFFSET, running_top_k::RADIX),
-                pass_result: area.alloc(4),
+                pass_result: arena.alloc(4),
             },
         }
     }
 }
 
 impl GeneralCounts {
-    /// What counts a value in its bucket, or in a word that nobody reads if it has none. To count under a
-    /// condition would take a branch.
+    /// Returns a closure that counts a value in its bucket. A value outside all buckets is counted in
+    /// `dummy_bucket`, because skipping it would need a branch.
     #[inline(always)]
     pub(super) fn bucket_counter<'b>(
         &mut self,
         buckets: &'b GeneralBuckets,
     ) -> impl Fn(u32) + Copy + use<'b> {
-        let ignored = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
+        let dummy_index = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
         let histogram = self.histogram.get_mut();
-        move |value| histogram.add(buckets.bucket_or(value, ignored), 1)
+        move |value| histogram.add(buckets.bucket_or(value, dummy_index), 1)
     }
 }
 
@@ -170,13 +180,13 @@ impl CandidateCounts for GeneralCounts {
 }
 
 impl GeneralSortMemory {
-    /// The memory in which so many items are sorted by key.
+    /// Returns a buffer for sorting `count` items by key.
     #[inline(always)]
     pub(super) fn sort_buffer<const THREADS: u32>(
         &mut self,
         count: u32,
     ) -> SortBuffer<u32, THREADS, SORT_ITEMS_PER_THREAD> {
-        // SAFETY: the slots of a call that sorts have room for that.
+        // SAFETY: if a call sorts, the planner makes the slots large enough for this buffer.
         unsafe { SortBuffer::carve(self.0.offset(), count) }
     }
 }

@@ -2,21 +2,27 @@
 //! for each step.
 //!
 //! ```text
-//! one thread finds the row in memory                           place
-//! if the block's keys fit in its slots:
+//! one thread finds the row in memory                           header
+//! if the block's keys fit in its slots (a resident row):
 //!     load them                                                fill
-//! else:
+//! else (a streamed row):
 //!     estimate a bound on the k-th key from a sample           sample, bound
-//!     keep and count the keys that pass the bound              stream, marks, edges
+//!     keep and count the keys that pass the bound              stream, key_test, edges
 //!     for a split row, the last block takes all candidates     split
 //!     one warp finds the splitter in their histogram           candidates
-//! if that fails for a split row, select exactly instead        rescue, best
+//! if that fails for a split row, select exactly instead        recovery, running_top_k
 //! narrow the splitter until it has few keys                    search, buckets
 //! list the keys that are better than the splitter              list
 //! write them while the leader ranks the splitter's keys        write, ascending
 //! ```
 //!
-//! A *slot* holds one ordered key in shared memory. The *splitter* is the bucket that contains the k-th key.
+//! | term | meaning |
+//! | --- | --- |
+//! | slot | a word of shared memory that holds one ordered key |
+//! | splitter | the histogram bucket that contains the k-th key |
+//! | list | the array in shared memory in which a block collects its selected items |
+//! | window | the row without the keys at its two ends that an option forces into the result |
+//! | absent key | a key that cannot be selected, because a mask excludes it or the call skips −∞ |
 
 mod ascending;
 mod bound;
@@ -55,13 +61,13 @@ use list::GeneralItemList;
 use memory::GeneralMemory;
 use search::GeneralSplitter;
 
-/// Selects from the row of a job that has this `outcome` so far, and returns the next. That is
-/// [`DONE`](JobOutcome::DONE) unless the row is split.
+/// Runs the general path for `job`, whose outcome so far is `outcome`. Returns the next outcome, which is
+/// always [`DONE`](JobOutcome::DONE) unless the row is split.
 ///
 /// # Safety
 ///
-/// All threads of the job's cluster call it together, in a launch of the serving kernel. No other block
-/// still reads this one's shared memory, and no copy to it is under way.
+/// All threads of the job's cluster must call this together, in the serving kernel. No other block may still
+/// be reading this block's shared memory, and no asynchronous copy into that memory may be in flight.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     parameter: Parameter<ServingParams>,
@@ -78,59 +84,61 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     if method == GeneralMethod::SKIP_ROW {
         return JobOutcome::DONE;
     }
-    // The compiler then knows that the row is not split.
+    // The constant tells the compiler that the row is not split.
     let reader = if IN_CLUSTER || IS_DIVIDED { reader } else { RowReader::SINGLE_BLOCK };
     let row = GeneralRow::<K, THREADS, IN_CLUSTER>::new(parameter, reader, general_header);
     let memory = &mut GeneralMemory::new::<THREADS>(&row.params.plan);
-    // One warp does, while the others begin to load keys.
+    // The last warp prepares the output while the other warps start loading keys.
     if thread_index() >= THREADS - thread::WARP_SIZE {
         row.rematerialize().prepare_write(&mut memory.destination);
     }
-    let listed = match method {
+    let item_list = match method {
         GeneralMethod::TAKE_FIRST_KEYS => row.rematerialize().list_first_keys(&mut memory.list),
         GeneralMethod::RESIDENT => row.rematerialize().select_resident(memory, exchange),
         _ if row.is_split() & outcome.needs_recovery() => row.rematerialize().recover(outcome, split, memory),
         _ => row.select_streamed(memory, exchange, split),
     };
-    if !listed.has_work() {
+    if !item_list.has_work() {
         if !IS_DIVIDED {
             return JobOutcome::DONE;
         }
-        // The next call overwrites the row's place.
+        // The next call of this function overwrites the header, which other threads may still be reading.
         block::sync();
-        return listed.outcome();
+        return item_list.outcome();
     }
     if IS_ASCENDING {
-        row.rematerialize().write_ascending(listed, memory, exchange);
+        row.rematerialize().write_ascending(item_list, memory, exchange);
     } else {
-        row.rematerialize().write(listed, memory, exchange);
+        row.rematerialize().write(item_list, memory, exchange);
     }
     JobOutcome::DONE
 }
 
-/// A row, as a block of its group sees it.
+/// A block's view of the row that it processes on the general path.
 ///
-/// All threads of the group call its methods together, and branch only on values that they share. The
-/// barriers in the methods rest on that.
+/// All threads of the group run the steps together, and branch only on values that are the same in all of
+/// them. The barriers inside the methods rely on this.
 #[derive(Clone, Copy)]
 struct GeneralRow<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
     group: ServingGroup<THREADS, IN_CLUSTER>,
-    /// Its place among the blocks of a split row. Each of those is a group of its own.
+    /// The block's rank among the blocks of a split row. Each block of a split row is a group by itself.
     split_reader: RowReader,
     header: &'m GeneralRowHeader,
     key: PhantomData<K>,
 }
 
-/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
-/// keys, one in some 10,000 does.
+/// The number of samples that are tried before the kernel gives up on finding a bound. It then rereads the
+/// row in every pass, which works for any number of candidates. With independent keys, about one sample in
+/// 10,000 fails.
 const MAX_SAMPLE_ATTEMPTS: u32 = 2;
-/// The attempt of a split row that replaces the first, if that sample is [in doubt](super::split::trust).
+/// The number of the attempt that replaces attempt 0 if the first sample of a split row is
+/// [correlated](super::split::correlation). Attempt 1 follows it.
 const RESAMPLE_ATTEMPT: u32 = MAX_SAMPLE_ATTEMPTS + 1;
 
 impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, THREADS, IN_CLUSTER> {
-    /// The row of a block with this place among all that read it.
+    /// Creates the view for the block that `reader` identifies.
     #[inline(always)]
     fn new(parameter: Parameter<ServingParams>, reader: RowReader, header: &'m GeneralRowHeader) -> Self {
         let group = if IN_CLUSTER {
@@ -142,11 +150,11 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         Self { parameter, params: parameter.get(), group, split_reader, header, key: PhantomData }
     }
 
-    /// Lists this block's part of the selected items, from keys that the slots hold.
+    /// Loads this block's keys into its slots, finds the k-th key, and lists the block's selected items.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     unsafe fn select_resident(
         &self,
@@ -154,14 +162,15 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         exchange: &mut GroupExchange,
     ) -> GeneralItemList {
         memory.counts.clear::<THREADS>();
-        let (slots, extremes) = self.fill_slots(&mut memory.slots);
-        let extremes = self.group.reduce_min_max(extremes, exchange);
-        // The worst infinity often stands for a masked key, and would stretch the range.
-        let greatest = extremes.biased_max.wrapping_sub(self.params.order.infinity_wrap_bias);
+        let (slots, min_max) = self.fill_slots(&mut memory.slots);
+        let min_max = self.group.reduce_min_max(min_max, exchange);
+        // The biased maximum ignores the worst infinity, which often marks a masked key and would stretch the
+        // histogram's range.
+        let max_key = min_max.biased_max.wrapping_sub(self.params.order.infinity_wrap_bias);
         let k = self.window().selected_count();
         let splitter = self.rematerialize().find_splitter(
             slots,
-            GeneralSplitter::from_range(extremes.min, greatest, k),
+            GeneralSplitter::from_range(min_max.min, max_key, k),
             0,
             memory,
             exchange,
@@ -169,11 +178,12 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         self.rematerialize().list_selected(slots, splitter, k, memory)
     }
 
-    /// The same from keys that the slots do not hold. A block of a split row may end otherwise.
+    /// Streams a row that does not fit in the slots, finds the k-th key, and lists the block's selected
+    /// items. A block of a split row may instead return a list [without work](GeneralItemList::without_work).
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     unsafe fn select_streamed(
         mut self,
@@ -198,37 +208,37 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
             );
             let is_split = self.is_split();
             if is_split {
-                let next = self.rematerialize().publish_candidates(
+                let control_flow = self.rematerialize().publish_candidates(
                     split,
                     &memory.bound,
                     &mut memory.slots,
                     &mut memory.counts,
                 );
-                if let ControlFlow::Break(outcome) = next {
+                if let ControlFlow::Break(outcome) = control_flow {
                     return GeneralItemList::without_work(outcome);
                 }
             }
-            // The other blocks may have left, so a further attempt is this one's alone.
+            // The other blocks of a split row may have exited, so this block makes any further attempt alone.
             self.split_reader = RowReader::SINGLE_BLOCK;
             let first_pass = self.rematerialize().run_first_pass(is_split, is_last_attempt, memory, exchange);
             if first_pass.outcome != FirstPassOutcome::RETRY_WITH_NEW_BOUND {
                 break first_pass;
             }
-            // The next attempt clears what peers may still be reading.
+            // The next attempt clears counts that other blocks may still be reading.
             self.group.sync();
-            // Opaque, so that the loop is not unrolled.
+            // `opaque` keeps the compiler from unrolling the loop.
             attempt = opaque(if attempt == RESAMPLE_ATTEMPT { 1 } else { attempt + 1 });
         };
         let mut slots = GeneralSlots::for_candidates(first_pass.candidate_count);
         let mut splitter = first_pass.splitter;
         if first_pass.outcome != FirstPassOutcome::READY_TO_RANK {
-            let reads_again = first_pass.outcome == FirstPassOutcome::REREAD_IN_EACH_PASS;
-            if reads_again {
+            let rereads_keys = first_pass.outcome == FirstPassOutcome::REREAD_IN_EACH_PASS;
+            if rereads_keys {
                 self.group.sync();
                 memory.counts.clear::<THREADS>();
                 block::sync();
             }
-            slots = if reads_again {
+            slots = if rereads_keys {
                 GeneralSlots::IN_GLOBAL_MEMORY
             } else {
                 self.rematerialize().pad_slots(slots, &mut memory.slots)
@@ -236,7 +246,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
             splitter = self.rematerialize().find_splitter(
                 slots,
                 splitter,
-                u32::from(!reads_again),
+                u32::from(!rereads_keys),
                 memory,
                 exchange,
             );
@@ -249,7 +259,8 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         !IN_CLUSTER && self.split_reader.size > 1
     }
 
-    /// The block's place among all that read the row.
+    /// Returns the block's rank among all blocks that read the row, whether they are a cluster or share a
+    /// split row.
     #[inline(always)]
     fn reader(&self) -> RowReader {
         if IN_CLUSTER {
@@ -259,7 +270,8 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         }
     }
 
-    /// The same row for the next step, which shares no value with earlier ones.
+    /// Returns a copy of `self` that the compiler cannot identify with the original. A step that is called on
+    /// the copy recomputes the values that it needs, so that earlier steps do not keep them in registers.
     #[inline(always)]
     fn rematerialize(&self) -> Self {
         let group = if IN_CLUSTER {

@@ -1,13 +1,17 @@
-//! The rescue of a [split row](super::super::split) that is in [trouble](RecoveryState). It
-//! keeps the [`RunningTopK`] items of up to three sources in turn, of which none is the whole row:
+//! The recovery of a [split row](super::super::split) whose candidates cannot be handled normally, because
+//! there are too many or the fast path has found a NaN.
+//!
+//! Recovery selects exactly, with a [`RunningTopK`]. It reads up to three sources in order, and so avoids
+//! having one block read the whole row:
 //!
 //! ```text
-//! PART   the block's own pieces; it then hands over at most k items
-//! SLAB   in the last block: what all have handed over
-//! TIES   if that is too little: the ties of a plateau near the preferred end
+//! BLOCK_PART     the block's own pieces of the row; the block then publishes at most k items
+//! SLAB           in the last block only: the items that all blocks have published
+//! PLATEAU_TIES   if the slab has fewer than k items: the ties of a plateau, in tie-break order
 //! ```
 //!
-//! If these have fewer than `k` items, the bound was too tight, and the row is left to the last block.
+//! If these sources yield fewer than `k` items, the bound was too tight, and the last block reads the row
+//! alone.
 
 use super::super::JobOutcome;
 use super::super::fast::normalized_to_ordered;
@@ -30,11 +34,12 @@ use crate::primitives::strided;
 use crate::stages::cutoff::Cutoff;
 use core::array::from_fn;
 
-/// The items that a thread loads at a time, and those of a warp.
+/// The number of items that a thread loads at a time.
 const ITEMS_PER_THREAD: usize = 8;
 const ITEMS_PER_WARP: u32 = ITEMS_PER_THREAD as u32 * WARP_SIZE;
 
-/// Where items come from. It is a word, so that one loop serves all.
+/// Where the recovery reads items from; see the [module's description](self). This is a `u32` so that a
+/// single loop can step through the sources.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct RecoverySource(u32);
 
@@ -45,16 +50,19 @@ impl RecoverySource {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Goes on with a split row that has this `outcome`. The last block lists its items.
+    /// Recovers a split row whose `outcome` is [`RECOVER_PART`](JobOutcome::RECOVER_PART) or
+    /// [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB). If the recovery succeeds, the row's last block lists all
+    /// selected items. Any other block returns a list without work.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the note of the trouble.
+    /// All threads of the block must call this together. `state.recovery` must have been stored, followed by
+    /// a barrier.
     #[inline(always)]
     pub(super) unsafe fn recover(
         &self,
         outcome: JobOutcome,
-        notes: &SplitRowState,
+        state: &SplitRowState,
         GeneralMemory { recovery: memory, counts, list, .. }: &mut GeneralMemory,
     ) -> GeneralItemList {
         begin_stage!("rescue");
@@ -65,16 +73,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             RecoverySource::SLAB
         };
         loop {
-            let count = self.rematerialize().select_from_source(source, notes, &mut best);
+            let count = self.rematerialize().select_from_source(source, state, &mut best);
             let items = best.memory.items.get();
-            let RecoveryState { cutoff, is_above_plateau, .. } = notes.recovery.load();
+            let RecoveryState { cutoff, is_above_plateau, .. } = state.recovery.load();
             if source == RecoverySource::BLOCK_PART {
-                let entry = |at| pack_ordered_entry((items.load(at) >> 32) as u32, items.load(at) as u32);
+                let entry = |position| {
+                    pack_ordered_entry((items.load(position) >> 32) as u32, items.load(position) as u32)
+                };
                 let (params, parts) = (&self.parameter.get(), self.split_reader.size);
                 if split::publish_to_slab::<THREADS>(
                     params,
                     parts,
-                    notes,
+                    state,
                     counts,
                     [count, TOO_MANY_CANDIDATES],
                     entry,
@@ -84,30 +94,32 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 }
             } else if (count == best.k) | (cutoff == Cutoff::ALL) {
                 strided(thread_index(), count, THREADS)
-                    .for_each(|at| list.get_mut().store(at, items.load(at) as u32));
+                    .for_each(|position| list.get_mut().store(position, items.load(position) as u32));
                 block::sync();
                 return GeneralItemList::without_splitter(OutputPart::whole(count));
             } else if (source == RecoverySource::PLATEAU_TIES) | !is_above_plateau {
                 return GeneralItemList::without_work(JobOutcome::READ_ROW_ALONE);
             }
-            // Opaque, so that the loop is not unrolled.
+            // `opaque` keeps the compiler from unrolling the loop.
             source = RecoverySource(opaque(source.0 + 1));
         }
     }
 
-    /// Leaves the `best` items of a source, and returns their number.
+    /// Feeds the items of `source` to `best`, and returns how many items `best` then holds, which is at most
+    /// `k`. The ties of a plateau are added to the items that `best` already has, while the other sources
+    /// replace them.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this together.
     #[inline(always)]
     unsafe fn select_from_source(
         &self,
         source: RecoverySource,
-        notes: &SplitRowState,
+        state: &SplitRowState,
         best: &mut RunningTopK<'_, THREADS>,
     ) -> u32 {
-        let RecoveryState { cutoff, pieces, .. } = notes.recovery.load();
+        let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
         let len = if source == RecoverySource::PLATEAU_TIES {
             best.limit = pack_item(cutoff.ordered.wrapping_add(1), u32::MAX);
             self.window().len().min(TIE_SEARCH_KEYS_PER_THREAD * THREADS)
@@ -115,7 +127,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             best.limit = pack_item(cutoff.ordered, cutoff.preference);
             if thread_index() == 0 {
                 let len = if source == RecoverySource::SLAB {
-                    split::slab_entry_count(&self.params, self.split_reader.size, notes)
+                    split::slab_entry_count(&self.params, self.split_reader.size, state)
                 } else {
                     self.padded_part_len(pieces)
                 };
@@ -124,35 +136,37 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             best.clear();
             best.memory.source_len.get().load(0)
         };
-        let mut done = 0;
+        let mut processed = 0;
         loop {
-            let first = done + thread_index() / WARP_SIZE * ITEMS_PER_WARP;
+            let first = processed + thread_index() / WARP_SIZE * ITEMS_PER_WARP;
             let row = self.rematerialize();
             let items = if source == RecoverySource::SLAB {
-                row.load_slab_items(first, len, notes)
+                row.load_slab_items(first, len, state)
             } else {
-                let RecoveryState { cutoff, pieces, .. } = notes.recovery.load();
-                let (indices, least) = if source == RecoverySource::PLATEAU_TIES {
-                    let index = |nth: u32| if nth < len { row.preference().index_of(nth) } else { u32::MAX };
+                let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
+                let (indices, min_key) = if source == RecoverySource::PLATEAU_TIES {
+                    let index = |i: u32| if i < len { row.preference().index_of(i) } else { u32::MAX };
                     (
-                        from_fn(|nth| index(first + nth as u32 * WARP_SIZE + lane())),
+                        from_fn(|i| index(first + i as u32 * WARP_SIZE + lane())),
                         cutoff.ordered.wrapping_add(1),
                     )
                 } else {
                     (row.lane_indices_in_part(first, len, pieces), 0)
                 };
-                row.load_row_items(indices, least)
+                row.load_row_items(indices, min_key)
             };
-            done += ITEMS_PER_THREAD as u32 * THREADS;
-            let count = best.insert(items, done >= len);
-            if done >= len {
+            processed += ITEMS_PER_THREAD as u32 * THREADS;
+            let count = best.insert(items, processed >= len);
+            if processed >= len {
                 return count;
             }
         }
     }
 
-    /// The keys in the pieces of a block, in whole rounds and whole batches of a warp, and one more such
-    /// batch for the keys outside all pieces.
+    /// Returns the number of positions that the recovery visits in this block's part of the row.
+    ///
+    /// The length of the block's pieces is rounded up to whole pieces, and then to a multiple of
+    /// [`ITEMS_PER_WARP`]. A final batch of `ITEMS_PER_WARP` positions covers the keys outside all pieces.
     #[inline(always)]
     fn padded_part_len(&self, PieceLayout { first_index, end_index, piece_shift, .. }: PieceLayout) -> u32 {
         let rounds = end_index
@@ -161,67 +175,74 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         rounds.wrapping_shl(piece_shift).next_multiple_of(ITEMS_PER_WARP) + ITEMS_PER_WARP
     }
 
-    /// The indices of this lane's keys, if its warp begins with key `first` of the part's `len`. Those of no
-    /// key lie behind the row.
+    /// Returns the row indices that this lane loads, when its warp's batch begins at position `first` of the
+    /// block's part. `len` is the [padded length](Self::padded_part_len) of the part. A position without a
+    /// key gets an index past the end of the row.
     #[inline(always)]
     fn lane_indices_in_part(&self, first: u32, len: u32, pieces: PieceLayout) -> [u32; ITEMS_PER_THREAD] {
         let RowReader { rank, size } = self.split_reader;
         if first + ITEMS_PER_WARP == len {
-            // Half of the lanes look before the pieces, and half behind them.
+            // In the final batch, even lanes take the keys before the pieces, and odd lanes take the keys
+            // after them.
             let distance = lane() / 2;
-            let before = if (distance as i32) < pieces.first_index as i32 { distance } else { u32::MAX };
-            let index = if lane().is_multiple_of(2) { before } else { pieces.end_index + distance };
-            return from_fn(|nth| if nth == 0 && rank == 0 { index } else { u32::MAX });
+            let index_before_pieces =
+                if (distance as i32) < pieces.first_index as i32 { distance } else { u32::MAX };
+            let index =
+                if lane().is_multiple_of(2) { index_before_pieces } else { pieces.end_index + distance };
+            return from_fn(|i| if i == 0 && rank == 0 { index } else { u32::MAX });
         }
         let round = first.wrapping_shr(pieces.piece_shift);
         let piece = round * size + piece_in_round(self.split_reader, round % pieces.period.max(1));
-        let in_piece = first - round.wrapping_shl(pieces.piece_shift) + lane();
-        let own = pieces.first_index.wrapping_add(piece.wrapping_shl(pieces.piece_shift) + in_piece);
-        let apart = if pieces.piece_shift == WARP_SIZE.ilog2() { WARP_SIZE * size } else { WARP_SIZE };
-        from_fn(|nth| {
-            let index = own.wrapping_add(nth as u32 * apart);
+        let offset_in_piece = first - round.wrapping_shl(pieces.piece_shift) + lane();
+        let lane_start =
+            pieces.first_index.wrapping_add(piece.wrapping_shl(pieces.piece_shift) + offset_in_piece);
+        let stride = if pieces.piece_shift == WARP_SIZE.ilog2() { WARP_SIZE * size } else { WARP_SIZE };
+        from_fn(|i| {
+            let index = lane_start.wrapping_add(i as u32 * stride);
             if index < pieces.end_index { index } else { u32::MAX }
         })
     }
 
-    /// The items of those keys that are there, and whose ordered key is at least `least`.
+    /// Loads the keys at `indices`, and packs them into items. A key yields [`NO_ITEM`] if it is past the end
+    /// of the window, is absent, or has an ordered key below `min_key`.
     #[inline(always)]
-    fn load_row_items(&self, indices: [u32; ITEMS_PER_THREAD], least: u32) -> [u64; ITEMS_PER_THREAD] {
+    fn load_row_items(&self, indices: [u32; ITEMS_PER_THREAD], min_key: u32) -> [u64; ITEMS_PER_THREAD] {
         let (window, order, preference) = (&self.window(), &self.params.order, self.preference());
-        let in_row = indices.map(|index| index.min(window.len() - 1));
-        let keys = in_row.map(|index| load_key(window, index));
-        let mut are_there = indices.map(|index| index < window.len());
+        let clamped_indices = indices.map(|index| index.min(window.len() - 1));
+        let keys = clamped_indices.map(|index| load_key(window, index));
+        let mut are_present = indices.map(|index| index < window.len());
         if window.mask.is_present {
-            are_there = from_fn(|nth| are_there[nth] & window.mask.allows(in_row[nth]));
+            are_present = from_fn(|i| are_present[i] & window.mask.allows(clamped_indices[i]));
         }
-        from_fn(|nth| {
-            let ordered = order.ordered_key(keys[nth]);
-            let is_item = are_there[nth] & !order.is_skipped(keys[nth]) & (ordered >= least);
-            if is_item { pack_item(ordered, preference.for_index(indices[nth])) } else { NO_ITEM }
+        from_fn(|i| {
+            let ordered = order.ordered_key(keys[i]);
+            let is_item = are_present[i] & !order.is_skipped(keys[i]) & (ordered >= min_key);
+            if is_item { pack_item(ordered, preference.for_index(indices[i])) } else { NO_ITEM }
         })
     }
 
-    /// This lane's items, if its warp begins with entry `first` of the slab's `len`.
+    /// Loads this lane's items from the slab, when its warp's batch begins at entry `first`. Entries from
+    /// `len` on yield [`NO_ITEM`].
     ///
     /// # Safety
     ///
-    /// The block is the last of its row.
+    /// The block must be the last block of its row.
     #[inline(always)]
-    unsafe fn load_slab_items(&self, first: u32, len: u32, notes: &SplitRowState) -> [u64; ITEMS_PER_THREAD] {
-        let slab = split::row_slab(&self.params, self.split_reader.size, notes);
+    unsafe fn load_slab_items(&self, first: u32, len: u32, state: &SplitRowState) -> [u64; ITEMS_PER_THREAD] {
+        let slab = split::row_slab(&self.params, self.split_reader.size, state);
         let preference = self.preference();
-        let places: [u32; ITEMS_PER_THREAD] = from_fn(|nth| first + nth as u32 * WARP_SIZE + lane());
-        let entries = places.map(|at| slab.load_once_if_below(at.into(), at, len, 0));
-        from_fn(|nth| {
-            let (key, index, is_ordered) = unpack_entry(entries[nth]);
-            // If keys or lengths have changed, the slab may have anything.
+        let positions: [u32; ITEMS_PER_THREAD] = from_fn(|i| first + i as u32 * WARP_SIZE + lane());
+        let entries = positions.map(|position| slab.load_once_if_below(position.into(), position, len, 0));
+        from_fn(|i| {
+            let (key, index, is_ordered) = unpack_entry(entries[i]);
+            // If the keys or the lengths have changed, the slab may hold arbitrary values.
             let index = index.min(preference.max_value());
-            let of_fast_path = pack_item(
+            let fast_path_item = pack_item(
                 normalized_to_ordered::<K>(f32::from_bits(key), &self.params),
                 preference.for_index(index),
             );
-            let of_entry = if is_ordered { pack_item(key, index) } else { of_fast_path };
-            if places[nth] < len { of_entry } else { NO_ITEM }
+            let item = if is_ordered { pack_item(key, index) } else { fast_path_item };
+            if positions[i] < len { item } else { NO_ITEM }
         })
     }
 }

@@ -1,7 +1,8 @@
-//! The `k` best of any number of items, in one pass and without a guess.
+//! Selects the `k` best of any number of items in a single pass, without relying on a sample.
 //!
-//! The items within a limit are kept until their memory is full. A radix selection then leaves the `k` best,
-//! and the worst of these becomes the limit. An item is a word as for [ranking](super::super::rank).
+//! Items that pass a limit are appended to a buffer until the buffer is full. A radix selection then keeps
+//! only the `k` best, and tightens the limit accordingly. An item is a `u64` from
+//! [`pack_item`](super::super::rank::pack_item), so the smallest item is the best.
 
 use super::super::bucket_search::find_bucket_of_rank;
 use super::memory::RecoveryMemory;
@@ -11,29 +12,29 @@ use crate::arch::{Vec16, block, opaque, warp};
 use crate::primitives::strided;
 use core::array::from_fn;
 
-/// The values of a digit.
+/// The number of values of one digit in the radix selection.
 pub(super) const RADIX: u32 = 8 * WARP_SIZE;
-/// What a thread offers in place of an item. No preference is so great.
+/// The placeholder that a thread passes when it has no item. No real item has so large a preference.
 pub(super) const NO_ITEM: u64 = u64::MAX;
-/// The items that a thread moves at a time.
+/// The number of items that a thread moves at a time while the buffer is compacted.
 const MOVED_ITEMS_PER_THREAD: usize = 4;
 
-/// All threads of the block call its methods together.
+/// The `k` best items that a block has seen so far, in shared memory.
 pub(super) struct RunningTopK<'m, const THREADS: u32> {
-    /// It has room for more than `k` items.
+    /// The buffer `memory.items` must have space for more than `k` items.
     pub(super) memory: &'m mut RecoveryMemory,
-    /// At least 1.
+    /// The number of items to select, which must be at least 1.
     pub(super) k: u32,
-    /// The worst item that may be among the best.
+    /// Items greater than this limit cannot be among the `k` best, and are dropped.
     pub(super) limit: u64,
 }
 
 impl<const THREADS: u32> RunningTopK<'_, THREADS> {
-    /// Forgets all items.
+    /// Removes all items, and clears the histogram.
     ///
     /// # Safety
     ///
-    /// See the type. Nobody else uses the memory.
+    /// All threads of the block must call this together, and no thread may still be using the memory.
     #[inline(always)]
     pub(super) unsafe fn clear(&mut self) {
         if thread_index() < RADIX {
@@ -42,9 +43,11 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
         self.set_count(0);
     }
 
+    /// Sets the number of items, and then waits at a barrier.
+    ///
     /// # Safety
     ///
-    /// See the type. Nobody still uses the count.
+    /// All threads of the block must call this together, and no thread may still be using the old count.
     #[inline(always)]
     unsafe fn set_count(&mut self, count: u32) {
         if thread_index() == 0 {
@@ -53,85 +56,89 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
         block::sync();
     }
 
-    /// Takes the items that each thread offers. If they `are_last`, it leaves at most `k`. Returns how many
-    /// it has.
+    /// Inserts each thread's `items`, and returns the number of items in the buffer. If `is_last_batch` is
+    /// set, the buffer is left with at most `k` items.
     ///
     /// # Safety
     ///
-    /// See the type.
+    /// All threads of the block must call this together.
     #[inline(always)]
-    pub(super) unsafe fn insert<const N: usize>(&mut self, mut items: [u64; N], are_last: bool) -> u32 {
-        let room = self.memory.items.get().len();
+    pub(super) unsafe fn insert<const N: usize>(&mut self, mut items: [u64; N], is_last_batch: bool) -> u32 {
+        let capacity = self.memory.items.get().len();
         loop {
-            items = self.append(items, room);
+            items = self.append(items, capacity);
             block::sync();
             let count = self.memory.item_count.get().load(0);
             block::sync();
-            if count <= if are_last { self.k } else { room } {
+            if count <= if is_last_batch { self.k } else { capacity } {
                 return count;
             }
-            self.shrink_to_k(count.min(room));
+            self.shrink_to_k(count.min(capacity));
         }
     }
 
-    /// Appends those of this thread's items that are within the limit, up to place `end`. Returns those that
-    /// have found no place.
+    /// Appends this thread's items that pass the limit, as long as the buffer has fewer than `end` items.
+    /// Returns the items that were not stored, with [`NO_ITEM`] in the other positions. Items that fail the
+    /// limit may be omitted.
     #[inline(always)]
     fn append<const N: usize>(&mut self, items: [u64; N], end: u32) -> [u64; N] {
         let limit = self.limit.min(NO_ITEM - 1);
-        let own: u32 = (0..N).map(|nth| u32::from(items[nth] <= limit)).sum();
-        if own == 0 {
+        let passing_count: u32 = (0..N).map(|i| u32::from(items[i] <= limit)).sum();
+        if passing_count == 0 {
             return [NO_ITEM; N];
         }
-        let mut place = self.memory.item_count.get_mut().fetch_add(0, own);
-        let kept = self.memory.items.get_mut();
+        let mut position = self.memory.item_count.get_mut().fetch_add(0, passing_count);
+        let buffer = self.memory.items.get_mut();
         items.map(|item| {
-            let is_placed = (item <= limit) & (place < end);
-            if is_placed {
-                kept.store(place, item);
+            let is_stored = (item <= limit) & (position < end);
+            if is_stored {
+                buffer.store(position, item);
             }
-            place += u32::from(is_placed);
-            if is_placed { NO_ITEM } else { item }
+            position += u32::from(is_stored);
+            if is_stored { NO_ITEM } else { item }
         })
     }
 
-    /// Leaves the `k` best of so many items, which are more.
+    /// Keeps only the `k` best of the buffer's `count` items, and tightens the limit. `count` must exceed
+    /// `k`.
     ///
     /// # Safety
     ///
-    /// See the type. Nobody still uses the count.
+    /// All threads of the block must call this together, and no thread may still be using the stored count.
     #[inline(always)]
     unsafe fn shrink_to_k(&mut self, count: u32) {
         self.limit = self.limit.min(self.find_kth_limit(count));
         self.set_count(0);
         for first in strided(0, count, MOVED_ITEMS_PER_THREAD as u32 * THREADS) {
-            let items: [u64; MOVED_ITEMS_PER_THREAD] = from_fn(|nth| {
-                let at = first + nth as u32 * THREADS + thread_index();
-                self.memory.items.get().load_if_below(at, at, count, NO_ITEM)
+            let items: [u64; MOVED_ITEMS_PER_THREAD] = from_fn(|i| {
+                let position = first + i as u32 * THREADS + thread_index();
+                self.memory.items.get().load_if_below(position, position, count, NO_ITEM)
             });
-            // No item moves behind those that have been loaded.
+            // Compacting in place is safe, because an item only moves to a position that has already been
+            // loaded.
             block::sync();
             self.append(items, self.k);
         }
         block::sync();
-        // If keys or lengths have changed, an item may be there twice, so that more are within the limit.
+        // If the keys or the lengths have changed, an item may occur twice, so more than `k` may have passed.
         self.set_count(self.k);
     }
 
-    /// A word from the k-th of so many items on, and before the next.
+    /// Returns a limit that is at least the k-th best of the buffer's `count` items, and less than the next
+    /// item.
     ///
     /// # Safety
     ///
-    /// See the type.
+    /// All threads of the block must call this together.
     #[inline(always)]
     unsafe fn find_kth_limit(&mut self, count: u32) -> u64 {
         let RecoveryMemory { items, histogram, pass_result, .. } = &mut *self.memory;
-        let (mut least, mut rank, mut shift) = (0u64, self.k, u64::BITS);
+        let (mut prefix, mut rank, mut shift) = (0u64, self.k, u64::BITS);
         loop {
-            // Opaque, so that the loop is not unrolled.
+            // `opaque` keeps the compiler from unrolling the loop.
             shift = opaque(shift - RADIX.ilog2());
-            for at in strided(thread_index(), count, THREADS) {
-                let digit = items.get().load(at).wrapping_sub(least).wrapping_shr(shift);
+            for position in strided(thread_index(), count, THREADS) {
+                let digit = items.get().load(position).wrapping_sub(prefix).wrapping_shr(shift);
                 if digit < RADIX.into() {
                     histogram.get_mut().add(digit as u32, 1);
                 }
@@ -140,7 +147,9 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             if thread_index() < WARP_SIZE {
                 let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
                 warp::sync(warp::FULL_MASK);
-                [0, 4].into_iter().for_each(|at| histogram.get_mut().store16(8 * lane() + at, Vec16([0; 4])));
+                [0, 4]
+                    .into_iter()
+                    .for_each(|offset| histogram.get_mut().store16(8 * lane() + offset, Vec16([0; 4])));
                 if lane() == 0 {
                     pass_result
                         .get_mut()
@@ -148,10 +157,10 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
                 }
             }
             block::sync();
-            let Vec16([digit, in_bucket, rank_in_bucket, _]) = pass_result.get().load16(0);
-            (least, rank) = (least | u64::from(digit).wrapping_shl(shift), rank_in_bucket);
-            if (rank == in_bucket) | (shift == 0) {
-                return least | !u64::MAX.wrapping_shl(shift);
+            let Vec16([digit, bucket_count, rank_in_bucket, _]) = pass_result.get().load16(0);
+            (prefix, rank) = (prefix | u64::from(digit).wrapping_shl(shift), rank_in_bucket);
+            if (rank == bucket_count) | (shift == 0) {
+                return prefix | !u64::MAX.wrapping_shl(shift);
             }
         }
     }

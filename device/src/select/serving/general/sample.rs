@@ -1,8 +1,11 @@
-//! The sample of a streamed row.
+//! Samples the keys of a streamed row, so that a [bound](super::bound) can be estimated.
 //!
-//! All blocks of a row take the same sample, so they get the same bound without an exchange. A thread loads
-//! four keys in each *round*, and keeps the best of each of its four *columns*. That can only loosen the
-//! bound. Nothing but the time depends on the sample: the filter's counts show a bad one.
+//! All blocks of a row take the same sample, so they arrive at the same bound without communicating. A thread
+//! loads four keys in each *round*. Over all rounds, it keeps only the best key in each of the four
+//! positions, which are its *columns*. Dropping the other keys can only loosen the bound.
+//!
+//! The sample affects only the running time and never the result, because the number of candidates reveals a
+//! bad bound.
 
 use super::super::sample_runs::{KEYS_PER_RUN, ROUNDS_IN_FLIGHT, hash_to_range, load_four_keys};
 use super::buckets::tie_break_value;
@@ -14,11 +17,13 @@ use crate::primitives::vectors::key_bits_in_vector;
 use cluster_topk_abi::hash_u32;
 use core::array::from_fn;
 
-/// The least value in each column of a thread.
+/// A thread's part of the sample. A thread loads four keys per round, and keeps the smallest value that it
+/// has seen in each of the four positions, or *columns*.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralSampleColumns {
     pub(super) values: [u32; 4],
-    /// A bit for each column that has any. Every word is some key's value, so none can stand for that.
+    /// Has a bit for each column that holds a value. No sentinel can be used, because any `u32` is a valid
+    /// value.
     pub(super) valid_mask: u32,
 }
 
@@ -26,16 +31,18 @@ impl GeneralSampleColumns {
     const EMPTY: Self = Self { values: [u32::MAX; 4], valid_mask: 0 };
 }
 
-/// Where sampled key `number` lies among the keys of the row's vectors.
+/// Returns the position of the sample's key `sample_index`, counted from the row's first aligned vector.
 #[inline(always)]
-fn sampled_key_position(number: u32, step: u32) -> u32 {
-    let run = number / KEYS_PER_RUN;
-    (run * step + hash_to_range(hash_u32(!run), step)) * KEYS_PER_RUN + number % KEYS_PER_RUN
+fn sampled_key_position(sample_index: u32, step: u32) -> u32 {
+    let run = sample_index / KEYS_PER_RUN;
+    (run * step + hash_to_range(hash_u32(!run), step)) * KEYS_PER_RUN + sample_index % KEYS_PER_RUN
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Samples one ordered key in `step`. Starts the stream behind the first loads, so that these are ahead
-    /// of it in the memory's queues.
+    /// Samples one out of every `step` keys, as ordered keys.
+    ///
+    /// `start_stream` is called just after the first loads have been issued, so that the sample does not wait
+    /// for the stream in the memory system's queues.
     #[inline(always)]
     pub(super) fn take_sample(
         &self,
@@ -51,17 +58,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// The same sample again, with the values [among the ties](tie_break_value) with the ordered key `tied`.
+    /// Takes the sample of this `attempt` again, but with each key replaced by its [`tie_break_value`] for
+    /// `tied_key`.
     #[inline(always)]
-    pub(super) fn sample_ties(&self, step: u32, attempt: u32, tied: u32) -> GeneralSampleColumns {
+    pub(super) fn sample_ties(&self, step: u32, attempt: u32, tied_key: u32) -> GeneralSampleColumns {
         let preference = self.preference();
-        // A key counts as if it lay at the beginning of its step.
-        let index = |number: u32| number.wrapping_mul(step).min(preference.max_value());
-        let value = |ordered, number| tie_break_value(tied, ordered, preference.for_index(index(number)));
+        // The sample's key `i` is treated as if its index were `i * step`.
+        let index = |sample_index: u32| sample_index.wrapping_mul(step).min(preference.max_value());
+        let value = |ordered, sample_index| {
+            tie_break_value(tied_key, ordered, preference.for_index(index(sample_index)))
+        };
         self.sample_key_by_key(step, attempt, value, || ())
     }
 
-    /// The first attempt, if no key is absent: a load for each round.
+    /// Takes the sample with one vector load per round. This works only for the first attempt, and only if no
+    /// key can be absent.
     #[inline(always)]
     fn sample_by_vectors(&self, step: u32, mut start_stream: impl FnMut()) -> GeneralSampleColumns {
         let vectors = self.vectors();
@@ -69,48 +80,50 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let end = vectors.count * AlignedVectors::<K>::KEYS_PER_VECTOR;
         let has_keys = |round: u32| round * 4 * THREADS * step < end;
         let mut columns = GeneralSampleColumns::EMPTY;
-        let mut first = 0;
+        let mut first_round = 0;
         loop {
-            let rounds: [_; ROUNDS_IN_FLIGHT] = from_fn(|nth| {
-                let round = first + nth as u32;
-                if nth > 0 && !has_keys(round) {
+            let rounds: [_; ROUNDS_IN_FLIGHT] = from_fn(|i| {
+                let round = first_round + i as u32;
+                if i > 0 && !has_keys(round) {
                     return (Vec16([0; 4]), end);
                 }
-                let at = sampled_key_position(4 * (round * THREADS + thread_index()), step);
-                (load_four_keys::<K>(vectors.keys(), at, end), at)
+                let position = sampled_key_position(4 * (round * THREADS + thread_index()), step);
+                (load_four_keys::<K>(vectors.keys(), position, end), position)
             });
-            if first == 0 {
+            if first_round == 0 {
                 start_stream();
-                // Later rounds lie further back.
+                // Later rounds are further along the row, so a thread without keys in round 0 has none at
+                // all.
                 columns.valid_mask = if rounds[0].1 < end { 0b1111 } else { 0 };
             }
-            for &(keys, at) in &rounds {
-                if at < end {
+            for &(keys, position) in &rounds {
+                if position < end {
                     let ordered = |column| order.ordered_key(key_bits_in_vector::<K>(keys, column));
                     columns.values = from_fn(|column| columns.values[column].min(ordered(column)));
                 }
             }
-            first = opaque(first + ROUNDS_IN_FLIGHT as u32);
-            if !has_keys(first) {
+            first_round = opaque(first_round + ROUNDS_IN_FLIGHT as u32);
+            if !has_keys(first_round) {
                 return columns;
             }
         }
     }
 
-    /// Any attempt, key by key. `value_of` takes an ordered key and its number in the sample.
+    /// Takes the sample with a separate load for each key, which works for any row and any attempt.
+    /// `value_of(ordered_key, sample_index)` returns the value that represents a key in the sample.
     #[inline(always)]
     fn sample_key_by_key(
         &self,
         step: u32,
         attempt: u32,
         value_of: impl Fn(u32, u32) -> u32,
-        mut behind_first_loads: impl FnMut(),
+        mut after_first_loads: impl FnMut(),
     ) -> GeneralSampleColumns {
         let window = self.window();
         let vectors = self.vectors();
         let order = &self.params.order;
-        // Adjacent keys may resemble each other, so later attempts sample single keys, and other ones each
-        // time.
+        // Adjacent keys may be correlated, so later attempts sample single keys instead of runs. Each attempt
+        // chooses different keys.
         let takes_runs = attempt == 0 && vectors.count > 0;
         let end = if takes_runs {
             vectors.head_len + vectors.count * AlignedVectors::<K>::KEYS_PER_VECTOR
@@ -122,29 +135,30 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         loop {
             let first = 4 * (round * THREADS + thread_index());
             let indices: [u32; 4] = if takes_runs {
-                let at = vectors.head_len + sampled_key_position(first, step);
-                from_fn(|nth| at + nth as u32)
+                let position = vectors.head_len + sampled_key_position(first, step);
+                from_fn(|i| position + i as u32)
             } else {
-                let single =
-                    |number: u32| number * step + hash_to_range(hash_u32(number ^ attempt << 30), step);
-                from_fn(|nth| single(first + nth as u32))
+                let single_key_index = |sample_index: u32| {
+                    sample_index * step + hash_to_range(hash_u32(sample_index ^ attempt << 30), step)
+                };
+                from_fn(|i| single_key_index(first + i as u32))
             };
             let keys = indices.map(|index| load_key(&window, index.min(end - 1)));
             if round == 0 {
-                behind_first_loads();
+                after_first_loads();
             }
-            let bits = |holds: &dyn Fn(usize) -> bool| {
-                (0..4).fold(0, |bits, nth| bits | u32::from(holds(nth)) << nth)
+            let mask_where = |predicate: &dyn Fn(usize) -> bool| {
+                (0..4).fold(0, |bits, i| bits | u32::from(predicate(i)) << i)
             };
-            let mut there = bits(&|nth| (indices[nth] < end) & !order.is_skipped(keys[nth]));
+            let mut valid_mask = mask_where(&|i| (indices[i] < end) & !order.is_skipped(keys[i]));
             if window.mask.is_present {
-                there &= bits(&|nth| window.mask.allows(indices[nth].min(end - 1)));
+                valid_mask &= mask_where(&|i| window.mask.allows(indices[i].min(end - 1)));
             }
-            columns.values = from_fn(|nth| {
-                let value = value_of(order.ordered_key(keys[nth]), first + nth as u32);
-                columns.values[nth].min(if there >> nth & 1 != 0 { value } else { u32::MAX })
+            columns.values = from_fn(|i| {
+                let value = value_of(order.ordered_key(keys[i]), first + i as u32);
+                columns.values[i].min(if valid_mask >> i & 1 != 0 { value } else { u32::MAX })
             });
-            columns.valid_mask |= there;
+            columns.valid_mask |= valid_mask;
             round = opaque(round + 1);
             if round * 4 * THREADS * step >= end {
                 return columns;

@@ -1,8 +1,9 @@
-//! The search for the item of a rank among the slots of a group.
+//! Searches the slots of a group for the item of a given rank, with repeated histogram passes.
 //!
-//! A pass divides the range that the keys really have into buckets, counts, and goes on with the bucket of
-//! that item, the *splitter*. On usual keys one pass leaves a few dozen keys in the splitter. Once all keys
-//! of the splitter are equal, the slots are rewritten so that further passes go by preference.
+//! Each pass divides the actual range of the remaining keys into buckets, counts the keys, and continues with
+//! the bucket that holds the item, which is the *splitter*. With typical keys, one pass leaves a few dozen
+//! keys in the splitter. If all keys in the splitter are equal, the slots are rewritten with [tie-break
+//! values](tie_break_value), so that further passes search by preference.
 
 use super::super::bucket_search::find_bucket_of_rank;
 use super::super::keys::BiasedMinMax;
@@ -21,27 +22,30 @@ use crate::primitives::{HistogramBucket, strided};
 use cluster_topk_abi::policy::ServingMemory;
 use core::array::from_fn;
 
-/// The values of the slots among which the item lies.
+/// The range `min..=max` of slot values that contains the k-th item.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralSplitter {
     pub(super) min: u32,
     pub(super) max: u32,
-    /// The slots of the group with these values, and the item's rank among them.
+    /// The number of slots in the whole group whose value is in the range.
     pub(super) count: u32,
+    /// The k-th item's rank among the values in the range, counted from 1.
     pub(super) rank: u32,
-    /// How many slots the blocks of a lower rank have with better values, and with the values of this range.
+    /// The number of slots with a value below `min` in the blocks of a lower rank.
     pub(super) better_in_earlier_blocks: u32,
+    /// The number of slots with a value in the range in the blocks of a lower rank.
     pub(super) count_in_earlier_blocks: u32,
-    /// Whether values have become preferences, and the ordered key that all those slots then share.
+    /// Whether the search is among keys that all equal `tied_key`. The values are then [tie-break
+    /// values](tie_break_value) instead of ordered keys.
     pub(super) is_breaking_ties: bool,
     pub(super) tied_key: u32,
 }
 
 impl GeneralSplitter {
-    /// That of a search among no keys.
+    /// The splitter of a row from which nothing is selected.
     pub(super) const NONE: Self = Self::from_range(0, 0, 0);
 
-    /// The beginning of a search for the item of `rank` among these values.
+    /// Returns the initial state of a search for the item of `rank` among the values `min..=max`.
     #[inline(always)]
     pub(super) const fn from_range(min: u32, max: u32, rank: u32) -> Self {
         Self {
@@ -58,41 +62,42 @@ impl GeneralSplitter {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Calls `each` with the place and the values of this thread's slots, four at a time.
+    /// Calls `visit(first_slot, values)` for each set of four adjacent slots that this thread handles.
     #[inline(always)]
     fn for_each_four_slots(
         &self,
         slots: GeneralSlots,
         values: ReadOnlyShared<u32>,
-        mut each: impl FnMut(u32, [u32; 4]),
+        mut visit: impl FnMut(u32, [u32; 4]),
     ) {
-        strided(4 * thread_index(), slots.count, 4 * THREADS).for_each(|at| each(at, values.load16(at).0));
+        strided(4 * thread_index(), slots.count, 4 * THREADS)
+            .for_each(|slot| visit(slot, values.load16(slot).0));
     }
 
-    /// The preferences of the four slots from `at` on.
+    /// Returns the tie-break preferences of the four slots from `slot` on.
     #[inline(always)]
     fn four_preferences(
         &self,
         slots: GeneralSlots,
         values: ReadOnlyShared<u32>,
-        at: u32,
+        slot: u32,
         preference: TiePreference,
     ) -> [u32; 4] {
         if slots.are_contiguous {
-            preference.for_four_indices(slots.first_index.wrapping_add(at))
+            preference.for_four_indices(slots.first_index.wrapping_add(slot))
         } else {
-            values.load16(self.params.plan.slot_capacity + at).0
+            values.load16(self.params.plan.slot_capacity + slot).0
         }
     }
 
-    /// Calls `each` with the value and the preference of each of this thread's keys in global memory, if no
-    /// slots hold them.
+    /// If the search rereads the keys from global memory, calls `visit(value, preference)` for each of this
+    /// thread's keys. Does nothing if the keys are in the slots.
     #[inline(always)]
     pub(super) fn for_each_reread_key(
         &self,
         slots: GeneralSlots,
         splitter: &GeneralSplitter,
-        mut each: impl FnMut(u32, u32),
+        mut visit: impl FnMut(u32, u32),
     ) {
         if slots.are_in_global_memory {
             let value = |ordered, preference| {
@@ -102,19 +107,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     ordered
                 }
             };
-            let each = |ordered, preference| each(value(ordered, preference), preference);
-            self.rematerialize().for_each_global_key::<1>(each);
+            let visit = |ordered, preference| visit(value(ordered, preference), preference);
+            self.rematerialize().for_each_global_key::<1>(visit);
         }
     }
 
-    /// Narrows a splitter to so few items that the leader can rank them. The search has had `pass` passes.
-    /// Before the first, no slot has a smaller value than the splitter's least, but keys that are read
-    /// again may have.
+    /// Narrows `splitter` until it has few enough items for the leader to rank. `pass` is the number of
+    /// passes that have already run.
+    ///
+    /// If `pass` is 0, no slot may hold a value below `splitter.min`. Keys that are reread from global memory
+    /// may be below it.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. Before the first pass, a barrier of the block has followed
-    /// the clearing of the counts.
+    /// All threads of the group must call this together. If `pass` is 0, the counts must have been cleared,
+    /// followed by a block barrier.
     #[inline(always)]
     pub(super) unsafe fn find_splitter(
         &self,
@@ -137,22 +144,24 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 has_gap,
                 self.params.plan.buckets,
             );
-            // The first bucket then has all better keys, too.
-            let is_open = slots.are_in_global_memory && pass == 0;
-            let least = splitter.min;
+            // In the first pass over reread keys, the first bucket also counts all keys below the range.
+            let counts_better_keys = slots.are_in_global_memory && pass == 0;
+            let pass_min = splitter.min;
             let count = counts.bucket_counter(&buckets);
-            self.for_each_four_slots(slots, values.get(), |_, four| four.into_iter().for_each(count));
+            self.for_each_four_slots(slots, values.get(), |_, four_values| {
+                four_values.into_iter().for_each(count)
+            });
             self.for_each_reread_key(slots, &splitter, |value, _| {
-                count(value.max(if is_open { least } else { 0 }))
+                count(value.max(if counts_better_keys { pass_min } else { 0 }))
             });
             self.rematerialize().build_coarse_histogram(counts);
             let is_found = self.rematerialize().narrow_to_bucket(&mut splitter, &buckets, counts, sums);
-            if is_open && splitter.min == least {
+            if counts_better_keys && splitter.min == pass_min {
                 splitter.min = 0;
             }
             let is_small = splitter.count <= ServingMemory::max_ranked_keys(THREADS);
             let is_one_item = splitter.is_breaking_ties && splitter.min == splitter.max;
-            // Only if keys have changed are there too few in a later pass.
+            // After the first pass, the buckets can have too few items only if the keys have changed.
             let is_done = if is_found { is_small || is_one_item } else { pass > 0 };
             if is_done {
                 return splitter;
@@ -161,37 +170,37 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Adds up each part of the histogram.
+    /// Sums the fine buckets of each coarse bucket, and then waits for the whole group.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted.
+    /// All threads of the group must call this together, after they have added their values to the histogram.
     #[inline(always)]
     unsafe fn build_coarse_histogram(&self, counts: &mut GeneralCounts) {
         block::sync();
-        for nth in strided(
+        for coarse_bucket in strided(
             thread_index() / WARP_SIZE,
             self.params.plan.buckets / ServingMemory::FINE_BUCKETS_PER_COARSE,
             const { THREADS / WARP_SIZE },
         ) {
             let sum = warp::reduce_add(
                 warp::FULL_MASK,
-                fine_histogram(&counts.histogram, nth).load16(4 * lane()).0.iter().sum(),
+                fine_histogram(&counts.histogram, coarse_bucket).load16(4 * lane()).0.iter().sum(),
             );
             if lane() == 0 {
-                counts.coarse_histogram.get_mut().store(nth, sum);
+                counts.coarse_histogram.get_mut().store(coarse_bucket, sum);
             }
         }
         self.group.sync();
     }
 
-    /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values
-    /// behind all buckets, if these have too few items.
+    /// Narrows `splitter` to the bucket that holds the k-th item, according to the sum of the group's
+    /// histograms. If the buckets have too few items, sets `splitter` to the values after the last bucket and
+    /// returns false.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, behind a barrier of the group that has followed all
-    /// counting.
+    /// All threads of the group must call this together, after a group barrier that follows all counting.
     #[inline(always)]
     unsafe fn narrow_to_bucket(
         &self,
@@ -203,40 +212,45 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         begin_stage!("scan");
         let coarse = counts.coarse_histogram.get();
         let lane = lane();
-        let parts = self.params.plan.buckets / ServingMemory::FINE_BUCKETS_PER_COARSE;
-        let mut level = |counts: ReadOnlyShared<u32>,
-                         sums: &mut ClusterSums,
-                         find: &dyn Fn(ReadOnlyShared<u32>, u32) -> HistogramBucket| {
-            let bucket = find(self.group.sum_counts(counts, sums), splitter.rank);
-            if self.group.has_peers() {
-                let ahead = sums.prefix.get();
-                let before =
-                    strided(lane, bucket.index.min(ahead.len()), WARP_SIZE).map(|at| ahead.load(at)).sum();
-                splitter.better_in_earlier_blocks += warp::reduce_add(warp::FULL_MASK, before);
-                splitter.count_in_earlier_blocks = ahead.load(bucket.index % ahead.len());
-            }
-            (splitter.rank, splitter.count) = (splitter.rank - bucket.count_before, bucket.count);
-            bucket.index
-        };
-        let part = level(coarse, &mut sums.coarse, &|counts, rank| find_bucket_of_rank::<1>(counts, rank));
-        if part >= parts {
+        let coarse_bucket_count = self.params.plan.buckets / ServingMemory::FINE_BUCKETS_PER_COARSE;
+        let mut search_level =
+            |counts: ReadOnlyShared<u32>,
+             sums: &mut ClusterSums,
+             find: &dyn Fn(ReadOnlyShared<u32>, u32) -> HistogramBucket| {
+                let bucket = find(self.group.sum_counts(counts, sums), splitter.rank);
+                if self.group.has_peers() {
+                    let prefixes = sums.prefix.get();
+                    let before = strided(lane, bucket.index.min(prefixes.len()), WARP_SIZE)
+                        .map(|i| prefixes.load(i))
+                        .sum();
+                    splitter.better_in_earlier_blocks += warp::reduce_add(warp::FULL_MASK, before);
+                    splitter.count_in_earlier_blocks = prefixes.load(bucket.index % prefixes.len());
+                }
+                (splitter.rank, splitter.count) = (splitter.rank - bucket.count_before, bucket.count);
+                bucket.index
+            };
+        let coarse_bucket =
+            search_level(coarse, &mut sums.coarse, &|counts, rank| find_bucket_of_rank::<1>(counts, rank));
+        if coarse_bucket >= coarse_bucket_count {
             (splitter.min, splitter.max) = (splitter.max.saturating_add(1), u32::MAX);
             return false;
         }
-        let bucket = level(fine_histogram(&counts.histogram, part), &mut sums.fine, &|counts, rank| {
-            find_bucket_of_rank::<4>(counts, rank)
-        });
+        let bucket = search_level(
+            fine_histogram(&counts.histogram, coarse_bucket),
+            &mut sums.fine,
+            &|counts, rank| find_bucket_of_rank::<4>(counts, rank),
+        );
         (splitter.min, splitter.max) =
-            buckets.bucket_range(part * ServingMemory::FINE_BUCKETS_PER_COARSE + bucket);
+            buckets.bucket_range(coarse_bucket * ServingMemory::FINE_BUCKETS_PER_COARSE + bucket);
         true
     }
 
-    /// Prepares another pass: narrows the splitter to the values that its slots have. If that is one key,
-    /// they become its preferences.
+    /// Prepares another pass: clears the counts, and shrinks `splitter` to the range of the values that
+    /// actually occur in it. If only one key remains, the search switches to breaking the ties with that key.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the same splitter.
+    /// All threads of the group must call this together, with the same `splitter.min` and `splitter.max`.
     #[inline(always)]
     unsafe fn tighten_to_key_range(
         &self,
@@ -253,24 +267,24 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             if splitter.min == splitter.max && !splitter.is_breaking_ties {
                 self.rewrite_for_tie_break(slots, splitter, values);
             }
-            let extremes = if slots.are_in_global_memory {
-                // To read the keys for this would take as long as the pass that it may save.
+            let min_max = if slots.are_in_global_memory {
+                // Rereading the keys to find their range would take as long as the pass that it might save.
                 BiasedMinMax { min: splitter.min, biased_max: splitter.max }
             } else {
                 self.min_max_in_splitter(slots, splitter, values.get())
             };
-            let BiasedMinMax { min, biased_max } = self.group.reduce_min_max(extremes, exchange);
+            let BiasedMinMax { min, biased_max } = self.group.reduce_min_max(min_max, exchange);
             (splitter.min, splitter.max) = (min, biased_max.max(min));
             if min < biased_max || splitter.is_breaking_ties {
                 return;
             }
-            // The next exchange overwrites what others may still be reading.
+            // The next reduction overwrites shared memory that other threads may still be reading.
             self.group.sync();
         }
     }
 
-    /// Replaces the values of this thread's slots by those [among the ties](tie_break_value) with the splitter's
-    /// one key.
+    /// Replaces the key in each of this thread's slots with its [`tie_break_value`], and sets `splitter` to
+    /// the range of the tied items' values. The splitter must consist of a single key.
     #[inline(always)]
     fn rewrite_for_tie_break(
         &self,
@@ -288,13 +302,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             tied_key: key,
             ..*splitter
         };
-        self.for_each_four_slots(slots, ReadOnlyShared::new(values), |at, keys| {
-            let preferences = self.four_preferences(slots, ReadOnlyShared::new(values), at, preference);
-            values.store16(at, Vec16(from_fn(|nth| tie_break_value(key, keys[nth], preferences[nth]))));
+        self.for_each_four_slots(slots, ReadOnlyShared::new(values), |slot, keys| {
+            let preferences = self.four_preferences(slots, ReadOnlyShared::new(values), slot, preference);
+            values.store16(slot, Vec16(from_fn(|i| tie_break_value(key, keys[i], preferences[i]))));
         });
     }
 
-    /// The extremes of this thread's slots that lie within the splitter.
+    /// Returns the minimum and the maximum of this thread's slot values that are within `splitter`.
     #[inline(always)]
     fn min_max_in_splitter(
         &self,
@@ -303,38 +317,42 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         values: ReadOnlyShared<u32>,
     ) -> BiasedMinMax {
         let GeneralSplitter { min, max, .. } = *splitter;
-        // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its
-        // width.
+        // Track the smallest distance from each end of the splitter. For a value outside the splitter, both
+        // distances exceed the splitter's width or wrap around, so no comparison with the ends is needed.
         let mut distances = [u32::MAX; 2];
         let mut add = |value: u32| {
             distances =
                 [distances[0].min(value.wrapping_sub(min)), distances[1].min(max.wrapping_sub(value))];
         };
         if max == EMPTY_SLOT {
+            // The splitter includes the value of empty slots, so these must be excluded by their preference.
             let preference = self.preference();
-            self.for_each_four_slots(slots, values, |at, four| {
-                let preferences = self.four_preferences(slots, values, at, preference);
+            self.for_each_four_slots(slots, values, |slot, four_values| {
+                let preferences = self.four_preferences(slots, values, slot, preference);
                 (0..4)
-                    .filter(|&nth| preferences[nth] <= preference.max_value())
-                    .for_each(|nth| add(four[nth]));
+                    .filter(|&i| preferences[i] <= preference.max_value())
+                    .for_each(|i| add(four_values[i]));
             });
         } else {
-            self.for_each_four_slots(slots, values, |_, four| four.into_iter().for_each(&mut add));
+            self.for_each_four_slots(slots, values, |_, four_values| {
+                four_values.into_iter().for_each(&mut add)
+            });
         }
-        // With a splitter of all values, a thread without any has the distances that give no extremes.
-        let [above, below] = distances;
-        if above <= max - min {
-            BiasedMinMax { min: min + above, biased_max: max - below }
+        // If the splitter covers all values, a thread without any values takes the first branch. Its initial
+        // distances then also give `BiasedMinMax::EMPTY`.
+        let [above_min, below_max] = distances;
+        if above_min <= max - min {
+            BiasedMinMax { min: min + above_min, biased_max: max - below_max }
         } else {
             BiasedMinMax::EMPTY
         }
     }
 }
 
-/// Part `nth` of the histogram.
+/// Returns the fine buckets that make up `coarse_bucket`.
 #[inline(always)]
-fn fine_histogram(histogram: &SharedRegion<u32>, nth: u32) -> ReadOnlyShared<u32> {
+fn fine_histogram(histogram: &SharedRegion<u32>, coarse_bucket: u32) -> ReadOnlyShared<u32> {
     histogram
         .get()
-        .slice(nth * ServingMemory::FINE_BUCKETS_PER_COARSE, ServingMemory::FINE_BUCKETS_PER_COARSE)
+        .slice(coarse_bucket * ServingMemory::FINE_BUCKETS_PER_COARSE, ServingMemory::FINE_BUCKETS_PER_COARSE)
 }

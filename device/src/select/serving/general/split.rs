@@ -1,4 +1,5 @@
-//! The candidates of a [split row](super::super::split). Its slab has their ordered keys and preferences.
+//! The general path's exchange of candidates between the blocks of a [split row](super::super::split). Each
+//! entry of the row's slab holds a candidate's ordered key and its tie-break preference.
 
 use super::super::JobOutcome;
 use super::super::memory::{SharedCell, SplitRowState};
@@ -16,79 +17,82 @@ use crate::primitives::strided;
 use core::array::from_fn;
 use core::ops::ControlFlow;
 
-/// The entries that a thread loads at a time.
+/// The number of slab entries that a thread loads at a time.
 const ENTRIES_PER_THREAD: usize = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Hands over this block's candidates. Only the last block continues, and only if it has then kept and
-    /// counted those of all, as if it had filtered alone.
+    /// Copies this block's candidates to the row's slab.
+    ///
+    /// Returns `Continue` only in the row's last block, and only if all candidates of the row fit. That
+    /// block's slots and histogram then hold all candidates, as if it had filtered the row alone. Otherwise
+    /// the function returns `Break` with the job's next outcome.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after the filter of a split row.
+    /// All threads of the block must call this together, after they have filtered their part of a split row.
     #[inline(always)]
     pub(super) unsafe fn publish_candidates(
         &self,
-        notes: &mut SplitRowState,
+        state: &mut SplitRowState,
         bound: &GeneralBoundMemory,
-        region: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
     ) -> ControlFlow<JobOutcome> {
         let (plan, parts) = (&self.params.plan, self.split_reader.size);
         block::sync();
-        let kept = counts.candidate_count.get().load(0);
-        let mut trouble = JobOutcome::RECOVER_PART;
-        if candidates_fit(plan, parts, kept) {
-            let slots = region.get();
-            let entry = |at| pack_ordered_entry(slots.load(at), slots.load(plan.slot_capacity + at));
-            let all = publish_to_slab::<THREADS>(&self.params, parts, notes, counts, [kept; 2], entry);
-            if all == NOT_LAST_BLOCK {
+        let count = counts.candidate_count.get().load(0);
+        let mut recovery_outcome = JobOutcome::RECOVER_PART;
+        if candidates_fit(plan, parts, count) {
+            let slots = slot_region.get();
+            let entry = |slot| pack_ordered_entry(slots.load(slot), slots.load(plan.slot_capacity + slot));
+            let total = publish_to_slab::<THREADS>(&self.params, parts, state, counts, [count; 2], entry);
+            if total == NOT_LAST_BLOCK {
                 return ControlFlow::Break(JobOutcome::DONE);
             }
-            if all <= plan.slab_capacity {
+            if total <= plan.slab_capacity {
                 self.rematerialize().load_slab_candidates(
-                    all,
-                    notes,
+                    total,
+                    state,
                     &bound.candidate_buckets,
-                    region,
+                    slot_region,
                     &mut counts.histogram,
                 );
                 return ControlFlow::Continue(());
             }
-            trouble = JobOutcome::RECOVER_SLAB;
+            recovery_outcome = JobOutcome::RECOVER_SLAB;
         }
         if thread_index() == 0 {
-            notes.recovery.store(self.rematerialize().recovery_state(bound));
+            state.recovery.store(self.rematerialize().recovery_state(bound));
         }
-        ControlFlow::Break(trouble)
+        ControlFlow::Break(recovery_outcome)
     }
 
-    /// Copies the `all` candidates of the slab to the slots, and counts them.
+    /// Copies the slab's `total` candidates to the slots, and adds them to the histogram.
     ///
     /// # Safety
     ///
-    /// All threads of the last block of a split row call it.
+    /// All threads of the last block of a split row must call this.
     #[inline(always)]
     unsafe fn load_slab_candidates(
         &self,
-        all: u32,
-        notes: &SplitRowState,
+        total: u32,
+        state: &SplitRowState,
         buckets: &SharedCell<GeneralBuckets>,
         slots: &mut SharedRegion<u32>,
         histogram: &mut SharedRegion<u32>,
     ) {
         let slots = slots.get_mut();
-        let slab = row_slab(&self.params, self.split_reader.size, notes);
-        let counter = CandidateHistogram::new(buckets, histogram);
-        for first in strided(thread_index(), all, ENTRIES_PER_THREAD as u32 * THREADS) {
-            let places: [u32; ENTRIES_PER_THREAD] = from_fn(|nth| first + nth as u32 * THREADS);
-            let entries = places.map(|at| slab.load_once_if_below(at.into(), at, all, 0));
-            for nth in 0..ENTRIES_PER_THREAD {
-                if places[nth] < all {
-                    let (ordered, preference, _) = unpack_entry(entries[nth]);
-                    slots.store(places[nth], ordered);
-                    slots.store(self.params.plan.slot_capacity + places[nth], preference);
-                    counter.add(ordered);
+        let slab = row_slab(&self.params, self.split_reader.size, state);
+        let candidate_histogram = CandidateHistogram::new(buckets, histogram);
+        for first in strided(thread_index(), total, ENTRIES_PER_THREAD as u32 * THREADS) {
+            let positions: [u32; ENTRIES_PER_THREAD] = from_fn(|i| first + i as u32 * THREADS);
+            let entries = positions.map(|slot| slab.load_once_if_below(slot.into(), slot, total, 0));
+            for i in 0..ENTRIES_PER_THREAD {
+                if positions[i] < total {
+                    let (ordered, preference, _) = unpack_entry(entries[i]);
+                    slots.store(positions[i], ordered);
+                    slots.store(self.params.plan.slot_capacity + positions[i], preference);
+                    candidate_histogram.add(ordered);
                 }
             }
         }

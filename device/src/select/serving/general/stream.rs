@@ -1,6 +1,7 @@
-//! Reading a row that the slots do not hold, and keeping its candidates.
+//! Streams a row that does not fit in the slots, and collects the keys that pass the bound.
 //!
-//! The [rings](super::super::ring) lie behind the candidates: one buffer in each half of the slots.
+//! Each streaming warp has a [ring](super::super::ring) of two buffers. The buffers are stored after the
+//! candidates, one in each half of the slots.
 
 use super::super::keys::{VECTORS_PER_BATCH, for_each_set_bit};
 use super::super::memory::{PieceLayout, RecoveryState};
@@ -20,27 +21,29 @@ use crate::primitives::vectors::left_aligned_bits;
 use crate::stages::cutoff::Cutoff;
 use core::array::from_fn;
 
-/// The words of [`GeneralBoundMemory::cutoff`]: the test for the turns that keep the ties with the cutoff, and that for
-/// the others.
+/// The offset in [`GeneralBoundMemory::cutoff`] of the [`KeyTest`] that passes keys that tie with the cutoff.
 const TEST_WITH_TIES_OFFSET: u32 = 0;
+/// The offset in [`GeneralBoundMemory::cutoff`] of the [`KeyTest`] that rejects keys that tie with the
+/// cutoff.
 const TEST_WITHOUT_TIES_OFFSET: u32 = 4;
-/// The cutoff, and the vectors with which the former turns begin: the first, and how many.
+/// The offset in [`GeneralBoundMemory::cutoff`] of four words: the cutoff's ordered key and preference, and
+/// the start and the length of a range of vectors. A chunk keeps its ties if it begins within that range.
 const CUTOFF_OFFSET: u32 = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// The first vector of the block's turn `nth`.
+    /// Returns the index of the first vector of the block's chunk `chunk_index`.
     #[inline(always)]
-    fn chunk_start(&self, nth: u32) -> u32 {
-        VECTORS_PER_CHUNK * (nth * self.reader().size + piece_in_round(self.reader(), nth))
+    fn chunk_start(&self, chunk_index: u32) -> u32 {
+        VECTORS_PER_CHUNK * (chunk_index * self.reader().size + piece_in_round(self.reader(), chunk_index))
     }
 
-    /// What a block of a split row notes if it cannot go on.
+    /// Returns the state that a block of a split row must record in order to [recover](super::recovery).
     #[inline(always)]
     pub(super) fn recovery_state(&self, bound: &GeneralBoundMemory) -> RecoveryState {
         let Vec16([ordered, preference, ..]) = bound.cutoff.get().load16(CUTOFF_OFFSET);
-        let (head, count) = (self.vectors().head_len, self.vectors().count);
+        let (head_len, count) = (self.vectors().head_len, self.vectors().count);
         let pieces = if count == 0 {
-            // Those of `for_each_global_key`.
+            // Without vectors, the keys are divided among the blocks as in `for_each_global_key`.
             PieceLayout {
                 first_index: 0,
                 end_index: self.window().len(),
@@ -48,18 +51,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 period: 1,
             }
         } else {
-            let keys = AlignedVectors::<K>::KEYS_PER_VECTOR;
+            let keys_per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
             PieceLayout {
-                first_index: head,
-                end_index: head + count * keys,
-                piece_shift: (VECTORS_PER_CHUNK * keys).ilog2(),
+                first_index: head_len,
+                end_index: head_len + count * keys_per_vector,
+                piece_shift: (VECTORS_PER_CHUNK * keys_per_vector).ilog2(),
                 period: u32::MAX,
             }
         };
         RecoveryState { cutoff: Cutoff { ordered, preference }, is_above_plateau: false, pieces }
     }
 
-    /// This lane's first vector in each buffer of its warp's ring.
+    /// Returns the two buffers of this warp's ring, each starting at this lane's first vector.
     #[inline(always)]
     fn ring_buffers(&self, slots: &mut SharedRegion<u32>) -> [Shared<u32>; 2] {
         let plan = &self.params.plan;
@@ -69,52 +72,53 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         [first, first + plan.slot_capacity].map(|first| slots.get_mut().slice(first, LANE_SPAN_WORDS))
     }
 
-    /// Fills the rings, and loads the edges. [`collect_candidates`](Self::collect_candidates) follows.
+    /// Starts copying each warp's first two chunks into its ring, and loads the [edge keys](super::edges).
+    /// [`collect_candidates`](Self::collect_candidates) continues from there.
     #[inline(always)]
     pub(super) fn start_stream(&self, slots: &mut SharedRegion<u32>, edges: &mut SharedRegion<u32>) {
         let warp = thread_index() / WARP_SIZE;
-        let readers = self.params.plan.streaming_warps;
-        if warp < readers {
+        let streaming_warps = self.params.plan.streaming_warps;
+        if warp < streaming_warps {
             let vectors = self.vectors();
             let [first, second] = self.ring_buffers(slots);
             request_chunk(vectors.keys(), self.chunk_start(warp), vectors.count, first);
-            request_chunk(vectors.keys(), self.chunk_start(warp + readers), vectors.count, second);
+            request_chunk(vectors.keys(), self.chunk_start(warp + streaming_warps), vectors.count, second);
         }
         if warp == 0 {
             self.rematerialize().load_edges(edges);
         }
     }
 
-    /// Says what the filter keeps. One thread, and a barrier follows.
+    /// Stores `cutoff` and the key tests that implement it. One thread calls this, and a barrier must follow.
     ///
-    /// Ties with the cutoff are kept or dropped a turn at a time. So some more may be kept, but none is
-    /// dropped that is better than one that is kept.
+    /// Keys that tie with the cutoff are kept or dropped a whole chunk at a time. The filter may therefore
+    /// keep a few more ties than necessary, but it never drops an item that is better than one that it keeps.
     #[inline(always)]
     pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>, words: &mut SharedRegion<u32>) {
         let words = words.get_mut();
         let order = &self.params.order;
         let vectors = self.vectors();
         KeyTest::for_max_key::<K>(cutoff.ordered, order).store(words, TEST_WITH_TIES_OFFSET);
-        let mut turns_with_ties = [0, u32::MAX];
+        let mut vectors_with_ties = [0, u32::MAX];
         if cutoff.preference != u32::MAX {
-            let better = cutoff.ordered.checked_sub(1);
-            better
-                .map_or(KeyTest::NEVER, |better| KeyTest::for_max_key::<K>(better, order))
+            let next_better_key = cutoff.ordered.checked_sub(1);
+            next_better_key
+                .map_or(KeyTest::NEVER, |next_better_key| KeyTest::for_max_key::<K>(next_better_key, order))
                 .store(words, TEST_WITHOUT_TIES_OFFSET);
             let (first, count) = self.preference().vectors_within(
                 cutoff.preference,
                 vectors.head_len,
                 AlignedVectors::<K>::KEYS_PER_VECTOR,
             );
-            turns_with_ties =
+            vectors_with_ties =
                 if first < vectors.count { [first - first % VECTORS_PER_CHUNK, count] } else { [0, 0] };
         }
-        let [first, count] = turns_with_ties;
+        let [first, count] = vectors_with_ties;
         words.store16(CUTOFF_OFFSET, Vec16([cutoff.ordered, cutoff.preference, first, count]));
     }
 
-    /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no
-    /// slot.
+    /// Filters this block's keys, and stores the candidates in the slots. All candidates are counted,
+    /// including any that do not fit.
     #[inline(always)]
     pub(super) fn collect_candidates(
         &self,
@@ -128,19 +132,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if warp == 0 || self.vectors().count == 0 {
             let Vec16([ordered, preference, ..]) = bound.cutoff.get().load16(CUTOFF_OFFSET);
             let row = self.rematerialize();
-            let keeper = CandidateWriter::new(&row.params.plan, &bound.candidate_buckets, slots, counts);
-            row.filter_edges(Cutoff { ordered, preference }, edges, keeper);
+            let writer = CandidateWriter::new(&row.params.plan, &bound.candidate_buckets, slots, counts);
+            row.filter_edges(Cutoff { ordered, preference }, edges, writer);
         }
         if warp < self.params.plan.streaming_warps {
             self.rematerialize().filter_chunks(warp, bound, slots, counts);
         }
     }
 
-    /// Filters the block's turn `nth`, and the warp's further ones.
+    /// Filters all chunks of this warp, beginning with the block's chunk `chunk_index`.
     #[inline(always)]
     fn filter_chunks(
         &self,
-        mut nth: u32,
+        mut chunk_index: u32,
         bound: &GeneralBoundMemory,
         slots: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
@@ -148,68 +152,76 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let plan = &self.params.plan;
         let order = &self.params.order;
         let vectors = self.vectors();
-        let per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
+        let keys_per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
         let cutoff_words = bound.cutoff.get();
-        let Vec16([.., first_with_ties, with_ties]) = cutoff_words.load16(CUTOFF_OFFSET);
-        let keeper = CandidateWriter::new(plan, &bound.candidate_buckets, slots, counts);
+        let Vec16([.., ties_start, ties_len]) = cutoff_words.load16(CUTOFF_OFFSET);
+        let writer = CandidateWriter::new(plan, &bound.candidate_buckets, slots, counts);
         let has_mask = self.has_mask();
-        // From a key to the next, the preference rises or falls by one.
+        // From one key to the next, the preference either rises or falls by one.
         let [first_preference, next_preference, ..] =
-            self.preference().for_four_indices(vectors.head_len + lane() * per_vector);
+            self.preference().for_four_indices(vectors.head_len + lane() * keys_per_vector);
         let preference_step = opaque(next_preference.wrapping_sub(first_preference));
-        let mut turn = self.chunk_start(nth);
-        let mut next_turn = self.chunk_start(nth + plan.streaming_warps);
+        let mut chunk_start = self.chunk_start(chunk_index);
+        let mut next_chunk_start = self.chunk_start(chunk_index + plan.streaming_warps);
         let [mut buffer, mut next_buffer] = self.ring_buffers(slots);
-        // Only the last turn of a block can lie behind the row.
-        while turn < vectors.count {
-            let keeps_ties = turn.wrapping_sub(first_with_ties) < with_ties;
+        // The chunks are in increasing order, so once a chunk is past the end of the row, all later ones are
+        // too.
+        while chunk_start < vectors.count {
+            let keeps_ties = chunk_start.wrapping_sub(ties_start) < ties_len;
             let test = KeyTest::load(
                 cutoff_words,
                 if keeps_ties { TEST_WITH_TIES_OFFSET } else { TEST_WITHOUT_TIES_OFFSET },
             );
             copy::wait::<1>();
-            let mut marks = test.pass_mask::<K>(|nth| buffer.load16(4 * WARP_SIZE * nth), order);
-            if has_mask | (turn + VECTORS_PER_CHUNK > vectors.count) {
-                marks &= self.rematerialize().valid_key_mask(turn);
+            let mut pass_mask = test.pass_mask::<K>(|i| buffer.load16(4 * WARP_SIZE * i), order);
+            if has_mask | (chunk_start + VECTORS_PER_CHUNK > vectors.count) {
+                pass_mask &= self.rematerialize().valid_key_mask(chunk_start);
             }
-            if marks != 0 {
-                let mut at = keeper.reserve(marks.count_ones());
-                let of_turn =
-                    (turn * per_vector).wrapping_mul(preference_step).wrapping_add(first_preference);
-                for_each_set_bit(marks, |bit| {
-                    let ahead = bit + opaque(bit / per_vector) * ((WARP_SIZE - 1) * per_vector);
-                    let key = left_aligned_bits(buffer.cast::<K>().load(ahead));
-                    keeper.write(
-                        at,
+            if pass_mask != 0 {
+                let mut slot = writer.reserve(pass_mask.count_ones());
+                let chunk_preference = (chunk_start * keys_per_vector)
+                    .wrapping_mul(preference_step)
+                    .wrapping_add(first_preference);
+                for_each_set_bit(pass_mask, |bit| {
+                    let key_offset =
+                        bit + opaque(bit / keys_per_vector) * ((WARP_SIZE - 1) * keys_per_vector);
+                    let key = left_aligned_bits(buffer.cast::<K>().load(key_offset));
+                    writer.write(
+                        slot,
                         order.ordered_key(key),
-                        ahead.wrapping_mul(preference_step).wrapping_add(of_turn),
+                        key_offset.wrapping_mul(preference_step).wrapping_add(chunk_preference),
                     );
-                    at += 1;
+                    slot += 1;
                 });
             }
-            nth += plan.streaming_warps;
-            (turn, next_turn) = (next_turn, self.chunk_start(nth + plan.streaming_warps));
-            request_chunk(vectors.keys(), next_turn, vectors.count, buffer);
+            chunk_index += plan.streaming_warps;
+            (chunk_start, next_chunk_start) =
+                (next_chunk_start, self.chunk_start(chunk_index + plan.streaming_warps));
+            request_chunk(vectors.keys(), next_chunk_start, vectors.count, buffer);
             (buffer, next_buffer) = (next_buffer, buffer);
         }
     }
 
-    /// A bit for each of this lane's keys of a turn that lies within the row, and that the mask allows.
+    /// Returns a bitmask of this lane's keys in the chunk at `chunk_start` that are within the row's vectors
+    /// and that the row's mask allows.
     #[inline(always)]
-    fn valid_key_mask(&self, turn: u32) -> u32 {
+    fn valid_key_mask(&self, chunk_start: u32) -> u32 {
         let vectors = self.vectors();
-        let per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
+        let keys_per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
         let mask = self.window().mask;
-        let first = turn + lane();
-        let of_lane = vectors.count.saturating_sub(first).div_ceil(WARP_SIZE).min(VECTORS_PER_BATCH as u32);
-        let in_row = !u32::MAX.unbounded_shl(of_lane * per_vector);
+        let first = chunk_start + lane();
+        let lane_vector_count =
+            vectors.count.saturating_sub(first).div_ceil(WARP_SIZE).min(VECTORS_PER_BATCH as u32);
+        let in_row = !u32::MAX.unbounded_shl(lane_vector_count * keys_per_vector);
         if !mask.is_present {
             return in_row;
         }
-        let bits: [u32; VECTORS_PER_BATCH] = from_fn(|nth| {
-            let vector = (first + nth as u32 * WARP_SIZE).min(vectors.count - 1);
-            mask.load_bits(vectors.head_len + vector * per_vector, per_vector) & ((1 << per_vector) - 1)
+        let bits: [u32; VECTORS_PER_BATCH] = from_fn(|i| {
+            let vector = (first + i as u32 * WARP_SIZE).min(vectors.count - 1);
+            mask.load_bits(vectors.head_len + vector * keys_per_vector, keys_per_vector)
+                & ((1 << keys_per_vector) - 1)
         });
-        in_row & (0..VECTORS_PER_BATCH).fold(0, |all, nth| all | bits[nth] << (nth as u32 * per_vector))
+        in_row
+            & (0..VECTORS_PER_BATCH).fold(0, |allowed, i| allowed | bits[i] << (i as u32 * keys_per_vector))
     }
 }

@@ -1,4 +1,4 @@
-//! From a block's list to the output row.
+//! Writes a block's list of selected items to the output row.
 
 use super::super::memory::GroupExchange;
 use super::super::rank::for_each_winner;
@@ -18,16 +18,16 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, ValueKind};
 use core::array::from_fn;
 
-/// The words of [`GeneralMemory::destination`]: those of a [`NarrowIndexMap`].
+/// The offset in [`GeneralMemory::destination`] of the four words of a [`NarrowIndexMap`].
 const MAP_OFFSET: u32 = 0;
-/// The address of the row's indices, the number of items from which on it needs no finishing, and whether its
-/// items are written as they are listed.
+/// The offset in [`GeneralMemory::destination`] of the other fields of a [`GeneralDestination`]: the address
+/// of `indices` (two words), `finish_threshold` and `writes_directly`.
 const OUTPUT_OFFSET: u32 = 4;
 
-/// The item of the splitter that a thread writes.
+/// A selected item from the splitter, which the thread that ranked it also writes.
 #[derive(Clone, Copy)]
 struct SplitterWinner {
-    /// Its place in the output row.
+    /// The item's position in the output row.
     slot: u32,
     preference: u32,
 }
@@ -41,15 +41,17 @@ impl SplitterWinner {
     }
 }
 
-/// Where the indices of a row go, as [`Row::prepare_write`] has found.
+/// Where and how a row's indices are written, as [`GeneralRow::prepare_write`] has determined.
 pub(super) struct GeneralDestination<'p> {
-    /// None unless the call asks only for what servers do: indices of 32 bits, with or without keys.
+    /// The translation of the indices. It is `Some` only for the output that inference servers ask for:
+    /// 32-bit indices, with or without keys.
     pub(super) map: Option<NarrowIndexMap<'p>>,
-    /// The output row, if there is such a map.
+    /// The output row of indices. It is valid only if `map` is `Some`.
     pub(super) indices: Global<u32>,
-    /// A row of fewer items must be [finished](Row::finish_row).
+    /// A row with fewer selected items than this needs a call of [`GeneralRow::finish_row`].
     pub(super) finish_threshold: u32,
-    /// Whether it has a map, and no step needs the items of the splitter in the list.
+    /// Whether the items can be written without first completing the list. This requires a `map`, and that no
+    /// later step, such as a sort by key, reads the list.
     pub(super) writes_directly: bool,
 }
 
@@ -64,76 +66,78 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         self.params.call.options.kth_keys | self.params.call.options.better_counts != 0
     }
 
-    /// Whether the leader needs all items, and writes alone.
+    /// Returns whether all items are sent to the leader, which then writes the row alone.
     #[inline(always)]
     pub(super) fn gathers_in_leader(&self) -> bool {
         IS_ASCENDING || self.sorts_output() | self.outputs_kth()
     }
 
-    /// Finds where the indices of the row go and what becomes of them, and asks for its entries of the page
-    /// table. One warp, and a barrier follows.
+    /// Computes and stores the row's [`GeneralDestination`], and prefetches the row's page table entries. One
+    /// warp calls this, and a barrier must follow.
     #[inline(always)]
     pub(super) fn prepare_write(&self, destination: &mut SharedRegion<u32>) {
         let call = &self.params.call;
         let options = &self.params.call.options;
         let whole = self.whole_row();
         let map = SegmentIndexMap::new(&options.index_map, whole.id);
-        let share = self.group.portion_per_block(whole.len());
-        map.prefetch(self.group.rank * share, share, lane());
+        let keys_per_block = self.group.portion_per_block(whole.len());
+        map.prefetch(self.group.rank * keys_per_block, keys_per_block, lane());
         let has_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
         let map = map.to_narrow_words(
             has_indices
                 && options.raw_indices == 0
                 && options.eligibility.forced_first | options.eligibility.forced_last == 0,
         );
-        let filled = if call.flags.contains(Flags::FILL) {
+        let padded_len = if call.flags.contains(Flags::FILL) {
             options.fill_len.max(whole.output_len().into())
         } else {
             0
         };
-        let finished_from =
-            if options.item_counts == 0 { filled.min(u32::MAX.into()) as u32 } else { u32::MAX };
+        let finish_threshold =
+            if options.item_counts == 0 { padded_len.min(u32::MAX.into()) as u32 } else { u32::MAX };
         let indices = call.values_out.wrapping_add(whole.output_start().wrapping_mul(4));
         let needs_list = if IS_ASCENDING { self.outputs_kth() } else { self.gathers_in_leader() };
-        let is_direct = NarrowIndexMap::are_valid_words(map) && !needs_list;
+        let writes_directly = NarrowIndexMap::are_valid_words(map) && !needs_list;
         if lane() == 0 {
             let words = destination.get_mut();
             words.store16(MAP_OFFSET, Vec16(map));
             words.store16(
                 OUTPUT_OFFSET,
-                Vec16([indices as u32, (indices >> 32) as u32, finished_from, is_direct.into()]),
+                Vec16([indices as u32, (indices >> 32) as u32, finish_threshold, writes_directly.into()]),
             );
         }
     }
 
-    /// That of a row of `all` items.
+    /// Loads the [`GeneralDestination`] of a row with `total` selected items.
     ///
     /// # Safety
     ///
-    /// A barrier has followed [`prepare_write`](Self::prepare_write), and the row has room for the items.
+    /// A barrier must have followed [`prepare_write`](Self::prepare_write), and the output row must have
+    /// space for `total` items.
     #[inline(always)]
     pub(super) unsafe fn destination(
         &self,
-        all: u32,
+        total: u32,
         destination: &SharedRegion<u32>,
     ) -> GeneralDestination<'_> {
         let words = destination.get();
-        let Vec16([low, high, finish_threshold, is_direct]) = words.load16(OUTPUT_OFFSET);
+        let Vec16([low, high, finish_threshold, writes_directly]) = words.load16(OUTPUT_OFFSET);
         let map =
             NarrowIndexMap::from_words(&self.params.call.options.index_map.pages, words.load16(MAP_OFFSET).0);
         GeneralDestination {
             map,
-            indices: Global::new(u64::from(high) << 32 | u64::from(low), all.into()),
+            indices: Global::new(u64::from(high) << 32 | u64::from(low), total.into()),
             finish_threshold,
-            writes_directly: is_direct != 0,
+            writes_directly: writes_directly != 0,
         }
     }
 
-    /// Writes this block's part of the row.
+    /// Ranks the splitter's items, and writes this block's part of the output row.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with what the block has listed.
+    /// All threads of the block must call this together, with the [`GeneralItemList`] that describes the
+    /// block's list.
     #[inline(always)]
     pub(super) unsafe fn write(
         &self,
@@ -170,18 +174,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Writes the listed `part` of the row, whatever the outputs and options are.
+    /// Writes the items in `list` to `part` of the output row. This supports all outputs and options.
     #[inline(always)]
     pub(super) fn write_generic(&self, part: OutputPart, list: &SharedRegion<u32>) {
-        let always_first = self.params.call.options.eligibility.forced_first;
-        let index = |at| self.listed_index(at, list.get()).wrapping_add(always_first);
+        let forced_first = self.params.call.options.eligibility.forced_first;
+        let index = |position| self.listed_index(position, list.get()).wrapping_add(forced_first);
         self.whole_row().write_row::<1>(self.output_row(), thread_index(), THREADS, part, index);
     }
 
-    /// Fills the row behind `all` its items, and writes their number.
+    /// Pads the output row after its `total` items, and writes the number of items, if the call asks for
+    /// either.
     #[inline(always)]
-    pub(super) fn finish_row(&self, all: u32) {
-        self.whole_row().finish_row(self.output_row(), thread_index(), THREADS, all);
+    pub(super) fn finish_row(&self, total: u32) {
+        self.whole_row().finish_row(self.output_row(), thread_index(), THREADS, total);
     }
 
     #[inline(always)]
@@ -189,56 +194,69 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         row::OutputRowLayout { start: self.whole_row().output_start(), stride: 1 }
     }
 
-    /// The index in the window of item `at` of the list.
+    /// Returns the index within the window of the item at `position` in the list.
     #[inline(always)]
-    fn listed_index(&self, at: u32, list: ReadOnlyShared<u32>) -> u32 {
+    fn listed_index(&self, position: u32, list: ReadOnlyShared<u32>) -> u32 {
         let preference = self.preference();
-        preference.index_of(list.load(at).min(preference.max_value()))
+        preference.index_of(list.load(position).min(preference.max_value()))
     }
 
-    /// Writes the k-th key of the `all` items in the list, if the call asks for it.
+    /// Writes the k-th key, which is the worst of the `total` listed items, if the call asks for it.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, behind a barrier.
+    /// All threads of the block must call this together, after a barrier that follows the last write to the
+    /// list.
     #[inline(always)]
-    pub(super) unsafe fn write_kth(&self, all: u32, list: &SharedRegion<u32>, exchange: &mut GroupExchange) {
-        if self.outputs_kth() && all > 0 {
-            let index = |at| self.listed_index(at, list.get());
+    pub(super) unsafe fn write_kth(
+        &self,
+        total: u32,
+        list: &SharedRegion<u32>,
+        exchange: &mut GroupExchange,
+    ) {
+        if self.outputs_kth() && total > 0 {
+            let index = |position| self.listed_index(position, list.get());
             let ordered = |index| self.params.order.ordered_key(load_key(&self.window(), index));
-            exchange.team::<THREADS>().write_kth(&self.window(), all, index, ordered);
+            exchange.team::<THREADS>().write_kth(&self.window(), total, index, ordered);
         }
     }
 
-    /// Sorts the `all` items in the list, if the call asks for that.
+    /// Sorts the `total` listed items, if the call asks for sorted output.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, behind a barrier.
+    /// All threads of the block must call this together, after a barrier that follows the last write to the
+    /// list.
     #[inline(always)]
-    unsafe fn sort_list(&self, all: u32, list: &mut SharedRegion<u32>, ordering: &mut GeneralSortMemory) {
+    unsafe fn sort_list(
+        &self,
+        total: u32,
+        list: &mut SharedRegion<u32>,
+        sort_memory: &mut GeneralSortMemory,
+    ) {
         let list = list.get_mut();
         let preference = self.preference();
-        let index = |at| self.listed_index(at, ReadOnlyShared::new(list));
+        let index = |position| self.listed_index(position, ReadOnlyShared::new(list));
         let ordered = |index| self.params.order.ordered_key(load_key(&self.window(), index));
-        if self.sorts_output() && all > 1 {
-            let buffer = ordering.sort_buffer::<THREADS>(all);
-            // Equal keys are sorted by index.
+        if self.sorts_output() && total > 1 {
+            let buffer = sort_memory.sort_buffer::<THREADS>(total);
+            // The sort orders equal keys by index, so a constant key sorts the whole list by index.
             let key =
                 |_, index| if self.params.call.flags.contains(Flags::SORTED) { ordered(index) } else { 0 };
-            buffer.sort(all, preference.max_value(), index, key, BitonicFallback, |at, _, index| {
-                list.store(at, preference.for_index(index))
+            buffer.sort(total, preference.max_value(), index, key, BitonicFallback, |position, _, index| {
+                list.store(position, preference.for_index(index))
             });
             block::sync();
         }
     }
 
-    /// Writes what servers ask for: indices of 32 bits, with or without keys, `N` for each thread at a time.
-    /// That takes a third of the instructions.
+    /// Writes 32-bit indices, with or without keys, which is the output that inference servers ask for. Each
+    /// thread handles `N` items at a time. This takes a third of the instructions of
+    /// [`write_generic`](Self::write_generic).
     ///
     /// # Safety
     ///
-    /// `indices` is the output row, and the part and the winner lie within it.
+    /// `indices` must be the output row, and both `part` and the `winner`, if any, must be within it.
     #[inline(always)]
     unsafe fn write_32_bit_indices<const N: usize>(
         &self,
@@ -250,32 +268,36 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ) {
         let list = list.get();
         let preference = self.preference();
-        let index_of = |listed: u32| preference.index_of(listed.min(preference.max_value()));
+        let index_of =
+            |item_preference: u32| preference.index_of(item_preference.min(preference.max_value()));
         let writes_keys = self.params.call.flags.contains(Flags::WRITE_KEYS);
-        // This entry is on its way while the listed items are written.
-        let [entry_of_winner] =
+        // The winner's page table entry is loaded first, so that it arrives while the listed items are
+        // written.
+        let [winner_entry] =
             if winner.is_some() { map.load_entries([index_of(winner.preference)]) } else { [0] };
-        // The last threads begin, since the first ones rank.
+        // The warps take the items in reverse order, because the first warps are busy ranking the splitter's
+        // items.
         let first = thread_index() ^ (THREADS - WARP_SIZE);
-        for next in strided(first, part.len, N as u32 * THREADS) {
-            // Beyond the end the last item is loaded again: without a branch all loads are in flight
-            // together.
-            let places: [u32; N] = from_fn(|nth| next + nth as u32 * THREADS);
-            let items = places.map(|at| index_of(list.load(at.min(part.len - 1))));
-            let to = |nth: usize| u64::from(part.first + next) + nth as u64 * u64::from(THREADS);
-            let each_item = |store: &dyn Fn(usize)| {
-                (0..N).filter(|&nth| nth == 0 || places[nth] < part.len).for_each(store);
+        for batch_start in strided(first, part.len, N as u32 * THREADS) {
+            // Positions past the end load the last item again. This avoids a branch, so all loads are in
+            // flight together.
+            let positions: [u32; N] = from_fn(|i| batch_start + i as u32 * THREADS);
+            let items = positions.map(|position| index_of(list.load(position.min(part.len - 1))));
+            let output_position =
+                |i: usize| u64::from(part.first + batch_start) + i as u64 * u64::from(THREADS);
+            let for_each_item = |store: &dyn Fn(usize)| {
+                (0..N).filter(|&i| i == 0 || positions[i] < part.len).for_each(store);
             };
             let entries = map.load_entries(items);
             if writes_keys {
                 let (keys, keys_out) = self.rematerialize().load_keys_with_output_row(items);
-                each_item(&|nth| keys_out.store(to(nth), keys[nth]));
+                for_each_item(&|i| keys_out.store(output_position(i), keys[i]));
             }
-            each_item(&|nth| indices.store(to(nth), map.translate(items[nth], entries[nth])));
+            for_each_item(&|i| indices.store(output_position(i), map.translate(items[i], entries[i])));
         }
         if winner.is_some() {
             let index = index_of(winner.preference);
-            indices.store(winner.slot.into(), map.translate(index, entry_of_winner));
+            indices.store(winner.slot.into(), map.translate(index, winner_entry));
             if writes_keys {
                 let ([key], keys_out) = self.rematerialize().load_keys_with_output_row([index]);
                 keys_out.store(winner.slot.into(), key);
@@ -283,7 +305,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// The keys of these indices in the window, and the row of the output for keys.
+    /// Loads the keys at `indices` in the window. Also returns the output row to which the keys are written.
     #[inline(always)]
     pub(super) fn load_keys_with_output_row<const N: usize>(&self, indices: [u32; N]) -> ([K; N], Global<K>) {
         let window = self.window();

@@ -1,23 +1,26 @@
-//! The shared memory of a block. Only this file and the `memory` of each path make [regions](SharedRegion). A step
-//! gets those that it uses as arguments, and by `&mut` those that it writes.
+//! The layout of a block's shared memory.
+//!
+//! Only this file and each path's own `memory` module create [regions](SharedRegion). A step of the kernel
+//! receives the regions that it uses as arguments, and takes those that it writes by `&mut`.
 //!
 //! ```text
-//! Area::SCRATCH     for reductions of the block; nothing there outlasts one
-//! Area::LASTING     BlockMemory: what the paths and the jobs leave for each other
-//! Area::OF_PATH     the notes and the counters of a path      ┐
-//! the histogram                                               │ overlaid
-//! the list          selected items                            │
-//! the slots         keys, and later the memory of a sort      ┘
+//! SharedArena::SCRATCH      scratch space that is valid only during one block-wide reduction
+//! SharedArena::PERSISTENT   ServingBlockMemory: state that is passed between paths and jobs
+//! SharedArena::PER_PATH     the state and the counters of one path          ┐
+//! the histogram                                                             │ overlaid
+//! the list                  the selected items                              │
+//! the slots                 the keys, and later the scratch space of a sort ┘
 //! ```
 //!
-//! **Overlays.** The survey of the lengths and each path lay out the overlaid parts in their own way, since a
-//! block is on one of them at a time. So each must pass a barrier before it writes there: one of the block
-//! if it follows another, and one of the group before it leaves a row to another. A region that is written
-//! earlier, or that another path reads, belongs to [`ServingBlockMemory`].
+//! **Overlays.** A block runs only one phase at a time: the survey of the row lengths, or one of the paths.
+//! Each phase therefore has its own layout for the overlaid parts. A phase that follows another must pass a
+//! block barrier before it writes to those parts, and a path must pass a group barrier before it leaves a row
+//! to another path. A region that is written before that barrier, or that another path reads, belongs in
+//! [`ServingBlockMemory`].
 //!
-//! An [`SharedArena`] hands out regions that lie apart. Each layout is also evaluated as a constant, so one that
-//! does not fit its area does not compile. The regions that depend on the call are made of [`SmemSpan`]s,
-//! which the test `map_of_plans` checks.
+//! A [`SharedArena`] allocates regions that do not overlap. Each layout is also evaluated as a constant, so a
+//! layout that does not fit its arena fails to compile. Regions whose position or size depends on the call
+//! are created from [`SmemSpan`]s, which the test `map_of_plans` checks.
 
 mod state;
 
@@ -36,7 +39,7 @@ use cluster_topk_abi::params::SmemSpan;
 use cluster_topk_abi::policy::ServingMemory;
 use core::marker::PhantomData;
 
-/// Bytes that are still free.
+/// A bump allocator for a range of shared memory. The bytes `start..end` are still free.
 pub(super) struct SharedArena {
     start: u32,
     end: u32,
@@ -48,70 +51,77 @@ impl SharedArena {
     pub(super) const PER_PATH: Self =
         Self { start: Self::PERSISTENT.end, end: ServingMemory::HISTOGRAM_OFFSET };
 
-    /// Its first `len` elements. They are aligned for vectors, if they fill one.
+    /// Allocates `len` elements from the start of the free range. A region of 16 bytes or more is aligned to
+    /// 16 bytes.
     ///
     /// # Safety
     ///
-    /// In a launch of the serving kernel, and while no other layout uses the area.
+    /// The region may be used only in the serving kernel, and only while no other layout uses this arena's
+    /// memory.
     #[inline(always)]
     pub(super) const unsafe fn alloc<T: Scalar>(&mut self, len: u32) -> SharedRegion<T> {
         let offset = self.start.next_multiple_of(if len * T::BYTES < 16 { T::BYTES } else { 16 });
         self.start = offset + len * T::BYTES;
-        assert!(self.start <= self.end, "the regions do not fit their area");
+        assert!(self.start <= self.end, "the regions do not fit in their arena");
         SharedRegion::new(offset, len)
     }
 
-    /// Its last `len` words.
+    /// Allocates `len` words from the end of the free range.
     ///
     /// # Safety
     ///
-    /// As for [`alloc`](Self::alloc).
+    /// The conditions of [`alloc`](Self::alloc) apply.
     #[inline(always)]
     pub(super) const unsafe fn alloc_from_end(&mut self, len: u32) -> SharedRegion<u32> {
         self.end -= 4 * len;
-        assert!(self.start <= self.end, "the regions do not fit their area");
+        assert!(self.start <= self.end, "the regions do not fit in their arena");
         SharedRegion::new(self.end, len)
     }
 
-    /// The words that have been [taken last](Self::alloc_from_end) from [`PER_PATH`](Self::PER_PATH), and so many
-    /// `buckets` of the histogram behind them. One loop of vectors clears all of these.
+    /// Returns one region that covers all words that were [allocated from the end](Self::alloc_from_end) of
+    /// [`PER_PATH`](Self::PER_PATH), and the first `buckets` words of the histogram that follows them. The
+    /// region is aligned to 16 bytes, so that a single loop of vector stores can clear the counters and the
+    /// histogram.
     ///
     /// # Safety
     ///
-    /// As for [`alloc`](Self::alloc).
+    /// The conditions of [`alloc`](Self::alloc) apply.
     #[inline(always)]
     pub(super) const unsafe fn tail_and_histogram(&mut self, buckets: u32) -> SharedRegion<u32> {
         self.alloc_from_end(self.end % 16 / 4);
         SharedRegion::new(self.end, (ServingMemory::HISTOGRAM_OFFSET - self.end) / 4 + buckets)
     }
 
+    /// Allocates a cell for one value of type `T`.
+    ///
     /// # Safety
     ///
-    /// As for [`alloc`](Self::alloc).
+    /// The conditions of [`alloc`](Self::alloc) apply.
     #[inline(always)]
     pub(super) const unsafe fn alloc_cell<T: SharedCellValue>(&mut self) -> SharedCell<T> {
         SharedCell { words: self.alloc(T::WORDS), value_type: PhantomData }
     }
 }
 
-/// The region of a span.
+/// Returns the region of shared memory that `span` describes.
 ///
 /// # Safety
 ///
-/// In a launch of the serving kernel that the span is of, and while no region that overlays it is used.
+/// The region may be used only in the launch of the serving kernel for which `span` was computed, and only
+/// while no overlapping region is in use.
 #[inline(always)]
 pub(super) const unsafe fn region<T: Scalar>(span: SmemSpan<T>) -> SharedRegion<T> {
     SharedRegion::new(span.offset, span.len)
 }
 
-/// A value that one thread leaves in shared memory for the others, or for a later step.
+/// A value that can be stored in a [`SharedCell`], for other threads or for a later step to read.
 pub(super) trait SharedCellValue {
     const WORDS: u32;
     fn store(self, words: Shared<u32>);
     fn load(words: ReadOnlyShared<u32>) -> Self;
 }
 
-/// The region of such a value. A barrier lies between a store and the loads of other threads.
+/// Shared memory that holds one value of type `T`. A barrier must separate a store from other threads' loads.
 pub(super) struct SharedCell<T> {
     words: SharedRegion<u32>,
     value_type: PhantomData<T>,
@@ -128,74 +138,78 @@ impl<T: SharedCellValue> SharedCell<T> {
         value.store(self.words.get_mut());
     }
 
-    /// Its words, for a peer to read.
+    /// Returns the cell's raw words, so that another block of the cluster can read them.
     #[inline(always)]
     pub(super) fn words(&self) -> ReadOnlyShared<u32> {
         self.words.get()
     }
 }
 
-/// The regions that no path overlays.
+/// The regions of shared memory that keep their contents across paths and jobs, because no path overlays
+/// them.
 pub(super) struct ServingBlockMemory {
     pub(super) exchange: GroupExchange,
     pub(super) jobs: JobQueue,
     pub(super) split: SplitRowState,
-    /// The general path writes it before its first barrier.
+    /// This is not overlaid, because the general path writes it before its first barrier.
     pub(super) general_header: GeneralRowHeader,
-    /// The fast path leaves them for the sort.
+    /// The fast path stores these arguments for the sort that follows it.
     pub(super) sort_arguments: FastSortArguments,
 }
 
-// SAFETY: no region is used.
+// Evaluating the layout as a constant checks that it fits.
+// SAFETY: none of the regions is accessed.
 const _: ServingBlockMemory = unsafe { ServingBlockMemory::new() };
 
 impl ServingBlockMemory {
     /// # Safety
     ///
-    /// A thread of the serving kernel calls it once.
+    /// Each thread of the serving kernel may call this only once.
     #[inline(always)]
     pub(super) const unsafe fn new() -> Self {
         let mut scratch = SharedArena::SCRATCH;
-        let mut area = SharedArena::PERSISTENT;
+        let mut arena = SharedArena::PERSISTENT;
         Self {
             exchange: GroupExchange {
                 warp_min_max: scratch.alloc(WARP_SIZE),
                 group_min_max: scratch.alloc(1),
-                published_words: area.alloc(4),
+                published_words: arena.alloc(4),
             },
             jobs: JobQueue {
-                rows: area.alloc(ServingMemory::MAX_ROWS),
-                current: area.alloc_cell(),
-                completed_count: area.alloc(1),
-                first_job_claims: area.alloc(1),
+                rows: arena.alloc(ServingMemory::MAX_ROWS),
+                current: arena.alloc_cell(),
+                completed_count: arena.alloc(1),
+                first_job_claims: arena.alloc(1),
             },
             split: SplitRowState {
-                slab_index: area.alloc(1),
-                slab_offset: area.alloc(1),
-                counter_set: area.alloc(1),
-                recovery: area.alloc_cell(),
+                slab_index: arena.alloc(1),
+                slab_offset: arena.alloc(1),
+                counter_set: arena.alloc(1),
+                recovery: arena.alloc_cell(),
             },
-            general_header: GeneralRowHeader::new(&mut area),
-            sort_arguments: FastSortArguments::new(&mut area),
+            general_header: GeneralRowHeader::new(&mut arena),
+            sort_arguments: FastSortArguments::new(&mut arena),
         }
     }
 }
 
-/// Where the threads of a [group](super::group) combine their values.
+/// The shared memory through which the threads of a [group](super::group) combine their values.
 pub(super) struct GroupExchange {
-    /// The extremes of each warp, and of a wide cluster.
+    /// Each warp's minimum and maximum, packed into one element.
     pub(super) warp_min_max: SharedRegion<u64>,
+    /// The minimum and the maximum of a whole cluster. Only clusters of more than four blocks use this.
     pub(super) group_min_max: SharedRegion<u64>,
-    /// The four words that the block tells its cluster about its keys.
+    /// Four words that this block publishes to the other blocks of its cluster.
     pub(super) published_words: SharedRegion<u32>,
 }
 
 impl GroupExchange {
-    /// The block as a team, whose operations overwrite the extremes.
+    /// Returns the block as an [`OutputTeam`]. This borrows `self` mutably because the team's operations
+    /// overwrite `warp_min_max` and `group_min_max`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call every operation together.
+    /// All threads of the block must call each of the team's operations together.
     #[inline(always)]
     pub(super) unsafe fn team<const THREADS: u32>(&mut self) -> OutputTeam<THREADS, false> {
         OutputTeam::new()
@@ -204,73 +218,83 @@ impl GroupExchange {
 
 /// The jobs of a block whose rows are [assigned](super::assign) by their lengths.
 pub(super) struct JobQueue {
-    /// The row of each job but the first.
+    /// The row of each job, by the job's index. Entry 0 is unused, because the first job goes straight to
+    /// `current`.
     pub(super) rows: SharedRegion<u32>,
     pub(super) current: SharedCell<RowJob>,
-    /// How many the block has had before. No register is free for that.
+    /// The number of jobs before the current one. It is kept in shared memory because no register is free.
     pub(super) completed_count: SharedRegion<u32>,
-    /// A count of the threads that have found the first.
+    /// The number of threads that have claimed a row as the block's first job. It is 0 if the block has no
+    /// job.
     pub(super) first_job_claims: SharedRegion<u32>,
 }
 
-/// Where a block hands over its part of a [split](super::split) row.
+/// The state of a block that works on a part of a [split](super::split) row.
 pub(super) struct SplitRowState {
-    /// The number of its slab, and where that begins.
+    /// The index of the row's slab, which selects the slab's counters.
     pub(super) slab_index: SharedRegion<u32>,
+    /// The offset of the row's slab from the start of all slabs, in entries.
     pub(super) slab_offset: SharedRegion<u32>,
-    /// Which of the slab's tallies this launch uses.
+    /// Which of the slab's two counter sets this launch uses.
     pub(super) counter_set: SharedRegion<u32>,
     pub(super) recovery: SharedCell<RecoveryState>,
 }
 
-/// Counts that are added up over the blocks of a cluster.
+/// An array of counts, summed element-wise over the blocks of a cluster.
 pub(super) struct ClusterSums {
     pub(super) total: SharedRegion<u32>,
-    /// Those of the blocks of a lower rank.
+    /// The sums over only the blocks whose rank is lower than this block's.
     pub(super) prefix: SharedRegion<u32>,
 }
 
 impl ClusterSums {
+    /// Allocates the sums for an array of `len` counts.
+    ///
     /// # Safety
     ///
-    /// As for [`SharedArena::alloc`].
+    /// The conditions of [`SharedArena::alloc`] apply.
     #[inline(always)]
-    pub(super) const unsafe fn new(area: &mut SharedArena, counts: u32) -> Self {
-        Self { total: area.alloc(counts), prefix: area.alloc(counts) }
+    pub(super) const unsafe fn new(arena: &mut SharedArena, len: u32) -> Self {
+        Self { total: arena.alloc(len), prefix: arena.alloc(len) }
     }
 }
 
-/// The layout of the survey of the lengths, which precedes a block's first job.
+/// The shared memory with which a block derives its jobs from the row lengths, before it starts the first
+/// job.
 pub(super) struct LengthSurveyMemory {
-    /// For each warp, a vector with the totals of its rows.
+    /// For each warp, a 16-byte vector with the length totals of the warp's rows.
     pub(super) warp_totals: SharedRegion<u32>,
-    /// For each warp, its jobs.
+    /// For each warp, the number of jobs that its rows need.
     pub(super) warp_job_counts: SharedRegion<u32>,
-    /// In the slots: the extent of each row that the block looks at, so that it is loaded once.
+    /// The extent of each row that the block examines, cached so that it is loaded only once. It overlays the
+    /// slots.
     pub(super) extents: SharedRegion<u64>,
 }
 
-// SAFETY: a span may be all zeros, and no region is used.
+// Evaluating the layout as a constant checks that it fits.
+// SAFETY: all zeros is a valid span, and none of the regions is accessed.
 const _: LengthSurveyMemory = unsafe { LengthSurveyMemory::new(core::mem::zeroed()) };
 
 impl LengthSurveyMemory {
     /// # Safety
     ///
-    /// No job has begun, and the `extents` are those of this launch.
+    /// The block must not have started a job, and the span `extents` must have been computed for this launch.
     #[inline(always)]
     pub(super) const unsafe fn new(extents: SmemSpan<u64>) -> Self {
-        let mut area = SharedArena::PER_PATH;
+        let mut arena = SharedArena::PER_PATH;
         Self {
-            warp_totals: area.alloc(4 * WARP_SIZE),
-            warp_job_counts: area.alloc(WARP_SIZE),
+            warp_totals: arena.alloc(4 * WARP_SIZE),
+            warp_job_counts: arena.alloc(WARP_SIZE),
             extents: region(extents),
         }
     }
 }
 
-/// Clears a region of whole vectors. All threads of the block, and a barrier follows.
+/// Zeroes a region that consists of whole 16-byte vectors. All threads of the block call this, and a barrier
+/// must follow.
 #[inline(always)]
 pub(super) fn clear<const THREADS: u32>(region: &mut SharedRegion<u32>, thread_index: u32) {
     let words = region.get_mut();
-    strided(4 * thread_index, words.len(), 4 * THREADS).for_each(|at| words.store16(at, Vec16([0; 4])));
+    strided(4 * thread_index, words.len(), 4 * THREADS)
+        .for_each(|offset| words.store16(offset, Vec16([0; 4])));
 }

@@ -1,4 +1,5 @@
-//! The values that one step of the kernel leaves in [`BlockMemory`](super::BlockMemory) for a later one.
+//! The values that one step of the kernel stores in [`ServingBlockMemory`](super::ServingBlockMemory) for a
+//! later step.
 
 use super::super::extent::RowExtent;
 use super::{SharedArena, SharedCell, SharedCellValue};
@@ -7,7 +8,7 @@ use crate::arch::shared::Shared;
 use crate::primitives::region::{ReadOnlyShared, SharedRegion};
 use crate::stages::cutoff::Cutoff;
 
-/// A block as one of those that read a row.
+/// A block's rank among the `size` blocks that read a row. Those blocks are a cluster, or share a split row.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RowReader {
     pub(in super::super) rank: u32,
@@ -18,12 +19,12 @@ impl RowReader {
     pub(in super::super) const SINGLE_BLOCK: Self = Self { rank: 0, size: 1 };
 }
 
-/// What a block does with one row.
+/// A block's work on one row.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RowJob {
     pub(in super::super) row: u32,
-    /// Unknown unless it has been loaded. If the row is assigned by its length, one thread has done so, and
-    /// all agree about it even if lengths change.
+    /// [`RowExtent::UNKNOWN`] if the extent has not been loaded yet. If rows are assigned by length, a single
+    /// thread has loaded it, so all threads of the block agree on it even if the lengths change.
     pub(in super::super) extent: RowExtent,
     pub(in super::super) reader: RowReader,
 }
@@ -39,36 +40,39 @@ impl SharedCellValue for RowJob {
 
     #[inline(always)]
     fn load(words: ReadOnlyShared<u32>) -> Self {
-        let Vec16([row, start, len, both]) = words.load16(0);
+        let Vec16([row, start, len, packed_reader]) = words.load16(0);
         Self {
             row,
             extent: RowExtent { start, len },
-            reader: RowReader { rank: both >> 16, size: both & 0xffff },
+            reader: RowReader { rank: packed_reader >> 16, size: packed_reader & 0xffff },
         }
     }
 }
 
-/// What a block of a split row notes when it is in trouble, so that the general path can rescue its part: which
-/// keys it has read, and which of them are candidates.
+/// What a block of a split row records when it cannot continue normally: which keys it has read, and which of
+/// them are candidates. The general path uses this record to redo the block's selection exactly.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RecoveryState {
-    /// Each block that is not in trouble hands over all its items within it.
+    /// The bound. Each block that needs no recovery publishes all of its items that pass this cutoff.
     pub(in super::super) cutoff: Cutoff<u32>,
-    /// Whether the next ordered key is a plateau, whose ties make up for candidates that are too few.
+    /// Whether the ordered key just after the cutoff is a plateau, a key that occurs many times. If there are
+    /// fewer than `k` candidates, keys from the plateau make up the difference.
     pub(in super::super) is_above_plateau: bool,
     pub(in super::super) pieces: PieceLayout,
 }
 
-/// How some adjacent keys are divided among the blocks.
+/// How the keys of a split row are divided into the pieces that its blocks read.
 #[derive(Clone, Copy)]
 pub(in super::super) struct PieceLayout {
-    /// The index at which the first piece begins. It wraps around if that lies in the row's head.
+    /// The index at which the first piece begins. It is a wrapped negative number if the piece begins at an
+    /// aligned address before the row.
     pub(in super::super) first_index: u32,
-    /// The index behind the last key. Keys outside the pieces fall to the first block.
+    /// The index after the last key of the pieces. The first block also reads any keys outside the pieces.
     pub(in super::super) end_index: u32,
-    /// A piece has two to this power of keys: one for each lane, or at least a turn.
+    /// A piece has `1 << piece_shift` keys: either 32, which is one per lane, or a whole number of chunks.
     pub(in super::super) piece_shift: u32,
-    /// After so many rounds the orders of the blocks repeat.
+    /// The number of rounds after which the [assignment](super::super::split::piece_in_round) of pieces to
+    /// blocks repeats.
     pub(in super::super) period: u32,
 }
 
@@ -98,7 +102,8 @@ impl SharedCellValue for RecoveryState {
     }
 }
 
-/// The words that say where a row of the general path lies.
+/// The words that tell the general path where the current row is stored and how to read it.
+/// `general/header.rs` defines their layout.
 pub(in super::super) struct GeneralRowHeader(pub(in super::super) SharedRegion<u32>);
 
 impl GeneralRowHeader {
@@ -106,14 +111,15 @@ impl GeneralRowHeader {
 
     /// # Safety
     ///
-    /// As for [`SharedArena::alloc`].
+    /// The conditions of [`SharedArena::alloc`] apply.
     #[inline(always)]
-    pub(in super::super) const unsafe fn new(area: &mut SharedArena) -> Self {
-        Self(area.alloc(Self::WORDS))
+    pub(in super::super) const unsafe fn new(arena: &mut SharedArena) -> Self {
+        Self(arena.alloc(Self::WORDS))
     }
 }
 
-/// What the fast path notes of a row: its number, start, length and number in the row map.
+/// The fast path's description of a row: its index, its start, its length, and its entry in the page table's
+/// row map.
 pub(in super::super) struct FastRowHeader(pub(in super::super) [u32; 4]);
 
 impl SharedCellValue for FastRowHeader {
@@ -130,13 +136,14 @@ impl SharedCellValue for FastRowHeader {
     }
 }
 
-/// The items that the leader gets.
+/// The numbers of items that the fast path gathers in the leader for sorting.
 #[derive(Clone, Copy)]
 pub(in super::super) struct GatheredCounts {
-    /// The keys that are better than the splitter.
+    /// The number of keys that are better than the splitter, which is the bucket that holds the k-th key.
     pub(in super::super) better_count: u32,
-    /// The splitter's, and how many of them are selected.
+    /// The number of keys in the splitter.
     pub(in super::super) splitter_count: u32,
+    /// How many of the splitter's keys are selected.
     pub(in super::super) needed: u32,
 }
 
@@ -155,10 +162,10 @@ impl SharedCellValue for GatheredCounts {
     }
 }
 
-/// The arguments of the sort. A kernel has several copies of the paths and one of the sort, and no registers
-/// to pass them in.
+/// The arguments of the fast path's sort. The kernel has several inlined copies of the fast path but only one
+/// of the sort, and has no spare registers in which to pass the arguments.
 pub(in super::super) struct FastSortArguments {
-    /// The path for long rows reads it, too, once it has found the splitter.
+    /// The fast path for long rows also reloads this header, so that the row need not stay in registers.
     pub(in super::super) row_header: SharedCell<FastRowHeader>,
     pub(in super::super) gathered_counts: SharedCell<GatheredCounts>,
 }
@@ -166,9 +173,9 @@ pub(in super::super) struct FastSortArguments {
 impl FastSortArguments {
     /// # Safety
     ///
-    /// As for [`SharedArena::alloc`].
+    /// The conditions of [`SharedArena::alloc`] apply.
     #[inline(always)]
-    pub(in super::super) const unsafe fn new(area: &mut SharedArena) -> Self {
-        Self { row_header: area.alloc_cell(), gathered_counts: area.alloc_cell() }
+    pub(in super::super) const unsafe fn new(arena: &mut SharedArena) -> Self {
+        Self { row_header: arena.alloc_cell(), gathered_counts: arena.alloc_cell() }
     }
 }

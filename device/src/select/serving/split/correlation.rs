@@ -1,8 +1,9 @@
-//! Whether the sample of a split row is as certain as its size says.
+//! Detects a split row whose key sample is less reliable than its size suggests.
 //!
-//! It consists of [runs](super::super::runs). If adjacent keys resemble each other, as in a sorted row or in
-//! the lists of a vector index, a run is worth one key, and its bound may well leave fewer than `k`. The
-//! sampled keys within the bound then crowd into a few runs. A sample of single keys has no such fault.
+//! The sample consists of [runs](super::super::sample_runs) of adjacent keys. If adjacent keys are similar,
+//! as in a sorted row or in the lists of a vector index, a whole run tells no more than a single key. The
+//! bound may then let fewer than `k` keys pass. The symptom is that the sampled keys that pass the bound are
+//! concentrated in a few runs. A sample of single keys does not have this problem.
 
 use super::super::non_uniform::non_uniform_zero;
 use super::super::sample_runs::KEYS_PER_RUN;
@@ -10,35 +11,41 @@ use super::lane;
 use crate::arch::{block, warp};
 use crate::primitives::region::SharedRegion;
 
-/// The lanes that load one run in each round.
+/// The number of adjacent lanes that load one run together, with four keys each.
 pub(in super::super) const LANES_PER_RUN: u32 = KEYS_PER_RUN / 4;
 
-/// A word has the columns within the bound above so many bits, and their pairs below.
+/// Two counts share one word: the pairs are counted in this many low bits, and the passing columns above
+/// them.
 const PAIR_COUNT_BITS: u32 = 18;
 
-/// Whether the columns within the bound, of which this thread has `passing`, lie together more often than
-/// chance explains. The first round has so many `runs`.
+/// Returns whether the sample's columns that pass the bound share a run more often than chance explains.
 ///
-/// Among n such columns of independent keys, about n² / runs ordered pairs share their lanes. The margin
-/// above that leaves doubt about one sample in some 10,000.
+/// A thread samples four keys per round, and its four *columns* are the element-wise best keys over all
+/// rounds. `passing` is the number of this thread's columns that pass, and `runs` is the number of runs in
+/// the first round.
+///
+/// If the keys are independent and n columns pass, about n² / `runs` ordered pairs of them belong to the
+/// lanes of the same run. The threshold adds a margin, so that only about one such sample in 10,000 is
+/// rejected.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together. A barrier has followed the clearing of `sum`.
+/// All threads of the block must call this together. `sum` must have been cleared, followed by a barrier.
 #[inline(always)]
 pub(in super::super) unsafe fn is_sample_correlated(
     passing: u32,
     runs: u32,
     sum: &mut SharedRegion<u32>,
 ) -> bool {
-    // A byte for each run of the warp.
+    // Each of the warp's four runs is summed in its own byte.
     let shift = lane() / LANES_PER_RUN * 8;
-    let of_run = warp::reduce_add(warp::FULL_MASK, passing << shift) >> shift & 0xff;
+    let passing_in_run = warp::reduce_add(warp::FULL_MASK, passing << shift) >> shift & 0xff;
+    // Adds `passing` to the count of columns, and `passing * (passing_in_run - 1)` to the count of pairs.
     if passing != 0 {
-        sum.get_mut().add(non_uniform_zero(), passing * (of_run + ((1 << PAIR_COUNT_BITS) - 1)));
+        sum.get_mut().add(non_uniform_zero(), passing * (passing_in_run + ((1 << PAIR_COUNT_BITS) - 1)));
     }
     block::sync();
-    let both = sum.get().load(0);
-    let (columns, pairs) = (both >> PAIR_COUNT_BITS, both % (1 << PAIR_COUNT_BITS));
+    let packed = sum.get().load(0);
+    let (columns, pairs) = (packed >> PAIR_COUNT_BITS, packed % (1 << PAIR_COUNT_BITS));
     2 * runs * pairs > (3 * columns + runs) * columns + 12 * runs
 }

@@ -7,18 +7,18 @@
 //!
 //! * A bound that is too tight leaves too few items in the slab. The blocks therefore [check their
 //!   sample](correlation) first.
-//! * If the bound is too loose, or a block finds a NaN on the fast path, that block is in
-//!   [trouble](super::memory::RecoveryState). It then selects from its own pieces, and contributes at most `k`
-//!   items, for which the slab always has room. If a row's first sample is doubtful, the row gets a sparser
-//!   second sample. By our estimate, that one is too loose in up to about 1 of 100 such rows.
+//! * If the bound is too loose, or a block finds a NaN on the fast path, that block starts a
+//!   [recovery](super::memory::RecoveryState). It selects from its own pieces, and contributes at most `k`
+//!   items, for which the slab always has space. If a row's first sample fails the check, the row gets a
+//!   sparser second sample. By our estimate, the second bound is too loose in up to about 1 of 100 such rows.
 //!
 //! A sample that passes the check still gives too tight a bound in about 1 of 10,000 rows, and always does
 //! for adversarial keys. Only then does the last block read the whole row alone.
 //!
-//! The blocks count in the slab's *tally*, which must start at zero. If the lengths change during a launch,
-//! the blocks can disagree about which of them is last, so none of them can be trusted to clear the tally.
-//! Each slab therefore has two tallies. Launches alternate between them, and each launch clears the tallies
-//! of the next.
+//! The blocks coordinate through the slab's *counter set*, two words that must start at zero. If the lengths
+//! change during a launch, the blocks can disagree about which of them is last, so none of them can be
+//! trusted to clear the counters. Each slab therefore has two counter sets. Launches alternate between them,
+//! and each launch clears the sets that the next launch will use.
 
 pub(super) mod correlation;
 
@@ -32,55 +32,64 @@ use crate::primitives::region::SharedRegion;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{ServingParams, ServingPlan};
 
-/// The word of a tally that counts the places that blocks have taken.
+/// The word of a counter set that counts the slab entries that the blocks have reserved.
 const RESERVED_SLOTS_WORD: u64 = 0;
-/// That of the blocks that have finished, plus their candidates times [`CANDIDATE_INCREMENT`].
+/// The word of a counter set that holds `finished_blocks + candidates * CANDIDATE_INCREMENT`.
 const FINISHED_BLOCKS_WORD: u64 = 1;
+/// What one candidate adds to [`FINISHED_BLOCKS_WORD`]. It exceeds any number of blocks, so the two counts
+/// stay separate.
 const CANDIDATE_INCREMENT: u32 = ServingPlan::MAX_PARTS_PER_ROW + 1;
-/// How far from the preferred end of a row its ties are looked for, for each thread of a block.
+/// Limits the search for the ties of a plateau to this many keys per thread, counted from the end of the row
+/// that the tie-break prefers.
 pub(super) const TIE_SEARCH_KEYS_PER_THREAD: u32 = 48;
 
-/// What a block in trouble reports: more than any slots hold.
+/// The candidate count that a recovering block reports. No block's shared memory holds that many, so the last
+/// block then recovers too.
 pub(super) const TOO_MANY_CANDIDATES: u32 = u32::MAX / CANDIDATE_INCREMENT / CANDIDATE_INCREMENT;
 /// What [`publish_to_slab`] returns in all blocks but the last.
 pub(super) const NOT_LAST_BLOCK: u32 = u32::MAX;
-/// The candidates that a thread hands over at a time.
+/// The number of entries per thread for which a warp reserves slab space with one atomic addition.
 const ENTRIES_PER_THREAD: u32 = 8;
 
-/// An entry of a slab has a key in its lower half, and an index in the upper. The fast path has its signed
-/// `f32` there. With this bit the entry has an ordered key and a preference instead.
+/// Flags a slab entry that holds an ordered key in its lower half and a tie-break preference in its upper
+/// half. An entry without the flag comes from the fast path, and holds a normalised `f32` key and an index
+/// instead.
 const ORDERED_ENTRY_FLAG: u64 = 1 << 63;
 
-/// The entry of an ordered key and its preference.
+/// Packs an ordered key and its tie-break preference into a slab entry.
 #[inline(always)]
 pub(super) fn pack_ordered_entry(ordered: u32, preference: u32) -> u64 {
     ORDERED_ENTRY_FLAG | u64::from(preference) << 32 | u64::from(ordered)
 }
 
-/// The key of an entry, its index or preference, and whether it is an [ordered](pack_ordered_entry) one.
+/// Splits a slab entry into its key, its index or preference, and whether it has the [`ORDERED_ENTRY_FLAG`].
 #[inline(always)]
 pub(super) fn unpack_entry(entry: u64) -> (u32, u32, bool) {
     (entry as u32, ((entry & !ORDERED_ENTRY_FLAG) >> 32) as u32, entry & ORDERED_ENTRY_FLAG != 0)
 }
 
-/// Which piece of a round, which has one for each block, falls to a `reader`. Each `order` is another, so
-/// that no period of the keys puts the best ones into one block.
+/// Returns which piece of a round this block reads. A *round* is `size` consecutive pieces of the row, one
+/// for each block.
+///
+/// The assignment is rotated by a hash of `seed`. Callers vary the seed from round to round, so that periodic
+/// keys cannot put all the best keys into one block.
 #[inline(always)]
-pub(super) fn piece_in_round(RowReader { rank, size }: RowReader, order: u32) -> u32 {
-    let place = rank + hash_to_range(order.wrapping_mul(0x9E37_79B1), size);
-    place.min(place.wrapping_sub(size))
+pub(super) fn piece_in_round(RowReader { rank, size }: RowReader, seed: u32) -> u32 {
+    let piece = rank + hash_to_range(seed.wrapping_mul(0x9E37_79B1), size);
+    piece.min(piece.wrapping_sub(size))
 }
 
-/// Notes which tallies this launch uses. The last block clears the others.
+/// Determines which of the two counter sets this launch uses, and stores the answer in `state`. The block
+/// with the highest index also clears the other set of each slab.
 ///
-/// Each block takes a ticket. The tickets of a launch add up to `MAX_DIVIDED_BLOCKS`, so their quotient by that
-/// counts launches.
+/// Each block takes a ticket by adding to a global counter. The additions of one launch always total
+/// `MAX_DIVIDED_BLOCKS`, so any ticket divided by that constant is the number of earlier launches.
 ///
 /// # Safety
 ///
-/// One warp of each block of a divided launch calls it, once. A barrier follows.
+/// In a divided launch, exactly one warp of each block must call this, once. A barrier must follow.
 #[inline(always)]
-pub(super) unsafe fn choose_counter_set(params: &ServingParams, notes: &mut SplitRowState) {
+pub(super) unsafe fn choose_counter_set(params: &ServingParams, state: &mut SplitRowState) {
     let amount = if thread::block_index() == 0 {
         ServingPlan::MAX_DIVIDED_BLOCKS + 1 - thread::block_count()
     } else {
@@ -88,113 +97,123 @@ pub(super) unsafe fn choose_counter_set(params: &ServingParams, notes: &mut Spli
     };
     let tickets = Global::<u32>::new(params.exchange.counters, 1);
     let ticket = if lane() == 0 { tickets.fetch_add_in_grid(0, amount) } else { 0 };
-    let used = warp::shuffle(warp::FULL_MASK, ticket, 0) / ServingPlan::MAX_DIVIDED_BLOCKS % 2;
+    let counter_set = warp::shuffle(warp::FULL_MASK, ticket, 0) / ServingPlan::MAX_DIVIDED_BLOCKS % 2;
     if lane() == 0 {
-        notes.counter_set.get_mut().store(0, used);
+        state.counter_set.get_mut().store(0, counter_set);
     }
     if thread::block_index() + 1 == thread::block_count() {
         for slab in strided(lane(), params.exchange.persistent_slabs as u32, WARP_SIZE) {
-            let next = slab_counters(params, slab, 1 - used);
-            next.store(RESERVED_SLOTS_WORD, 0);
-            next.store(FINISHED_BLOCKS_WORD, 0);
+            let next_counters = slab_counters(params, slab, 1 - counter_set);
+            next_counters.store(RESERVED_SLOTS_WORD, 0);
+            next_counters.store(FINISHED_BLOCKS_WORD, 0);
         }
     }
 }
 
+/// Returns one of the two counter sets of `slab`.
+///
 /// # Safety
 ///
-/// The counters cover that slab, and `nth` is 0 or 1.
+/// The launch must have counters for `slab`, and `counter_set` must be 0 or 1.
 #[inline(always)]
-unsafe fn slab_counters(params: &ServingParams, slab: u32, nth: u32) -> Global<u32> {
-    Global::new(params.exchange.counters + ServingPlan::counter_bytes(slab.into()) + 8 * u64::from(nth), 2)
+unsafe fn slab_counters(params: &ServingParams, slab: u32, counter_set: u32) -> Global<u32> {
+    Global::new(
+        params.exchange.counters + ServingPlan::counter_bytes(slab.into()) + 8 * u64::from(counter_set),
+        2,
+    )
 }
 
-/// The slab of this block's split row, which has so many `parts`.
+/// Returns the slab of this block's row, which is split among `parts` blocks.
 ///
 /// # Safety
 ///
-/// The row is split.
+/// The block's current row must be split.
 #[inline(always)]
-pub(super) unsafe fn row_slab(params: &ServingParams, parts: u32, notes: &SplitRowState) -> Global<u64> {
+pub(super) unsafe fn row_slab(params: &ServingParams, parts: u32, state: &SplitRowState) -> Global<u64> {
     let len = params.plan.slab_capacity + parts * params.plan.slab_capacity_per_part;
     Global::<u64>::new(params.exchange.slabs, u64::MAX)
-        .slice(notes.slab_offset.get().load(0).into(), len.into())
+        .slice(state.slab_offset.get().load(0).into(), len.into())
 }
 
-/// The entries of that slab.
+/// Returns the number of entries that the row's blocks have written to the slab.
 ///
 /// # Safety
 ///
-/// One thread of the row's last block calls it, after the hand-over.
+/// One thread of the row's last block must call this, after [`publish_to_slab`].
 #[inline(always)]
-pub(super) unsafe fn slab_entry_count(params: &ServingParams, parts: u32, notes: &SplitRowState) -> u32 {
-    let tally = slab_counters(params, notes.slab_index.get().load(0), notes.counter_set.get().load(0));
-    tally.fetch_add_in_grid(RESERVED_SLOTS_WORD, 0).min(row_slab(params, parts, notes).len() as u32)
+pub(super) unsafe fn slab_entry_count(params: &ServingParams, parts: u32, state: &SplitRowState) -> u32 {
+    let counters = slab_counters(params, state.slab_index.get().load(0), state.counter_set.get().load(0));
+    counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, 0).min(row_slab(params, parts, state).len() as u32)
 }
 
-/// Whether a block has had slots for so many candidates, and has room for them in the slab.
+/// Returns whether a block's `count` candidates fit both in its shared memory and in its portion of a slab
+/// that `parts` blocks share.
 #[inline(always)]
-pub(super) fn candidates_fit(plan: &ServingPlan, parts: u32, kept: u32) -> bool {
-    (kept <= plan.candidate_capacity())
-        & (kept.saturating_sub(plan.slab_capacity_per_part).wrapping_mul(parts) <= plan.slab_capacity)
+pub(super) fn candidates_fit(plan: &ServingPlan, parts: u32, count: u32) -> bool {
+    (count <= plan.candidate_capacity())
+        & (count.saturating_sub(plan.slab_capacity_per_part).wrapping_mul(parts) <= plan.slab_capacity)
 }
 
-/// The counts of a path, as far as a hand-over needs them.
+/// The operations that [`publish_to_slab`] needs on the counts of the fast path or the general path.
 pub(super) trait CandidateCounts {
-    /// Clears all counts: the counters by the first warp.
+    /// Clears the histogram and the counters. All threads of the block call this, but the first warp must be
+    /// the one that clears the counters, so that a warp barrier is enough before thread 0 writes to them.
     fn clear<const THREADS: u32>(&mut self);
 
-    /// The counter of the candidates.
+    /// Returns the counter of the block's candidates.
     fn candidate_count(&mut self) -> &mut SharedRegion<u32>;
 }
 
-/// Hands over so many `entries`, which `entry` gives, and clears the block's `counts`. In the last of the
-/// row's `parts` blocks it returns the sum of what all have `reported`, which it has then
-/// [kept](CandidateCounts::kept). A block reports its entries, or else [`TOO_MANY_CANDIDATES`].
+/// Appends `entry(0)` to `entry(entry_count - 1)` to the row's slab, clears the block's `counts`, and reports
+/// that this block has finished.
+///
+/// `reported_count` is `entry_count`, or [`TOO_MANY_CANDIDATES`] if the block is recovering. In the last of
+/// the row's `parts` blocks to finish, the function returns the sum of all reported counts. In the other
+/// blocks it returns [`NOT_LAST_BLOCK`]. The result is also left in [`CandidateCounts::candidate_count`].
 ///
 /// # Safety
 ///
-/// All threads of a block of a split row call it together, once, behind a barrier that has followed the
-/// last write to the entries.
+/// All threads of a block of a split row must call this together, once. A barrier must have followed the last
+/// write to the memory that `entry` reads.
 #[inline(always)]
 pub(super) unsafe fn publish_to_slab<const THREADS: u32>(
     params: &ServingParams,
     parts: u32,
-    notes: &SplitRowState,
+    state: &SplitRowState,
     counts: &mut impl CandidateCounts,
-    [entries, reported]: [u32; 2],
+    [entry_count, reported_count]: [u32; 2],
     entry: impl Fn(u32) -> u64,
 ) -> u32 {
     begin_stage!("hand_over");
-    let tally = slab_counters(params, notes.slab_index.get().load(0), notes.counter_set.get().load(0));
+    let counters = slab_counters(params, state.slab_index.get().load(0), state.counter_set.get().load(0));
     for first in strided(
         thread_index() / WARP_SIZE * WARP_SIZE * ENTRIES_PER_THREAD,
-        entries,
+        entry_count,
         THREADS * ENTRIES_PER_THREAD,
     ) {
-        let count = (entries - first).min(WARP_SIZE * ENTRIES_PER_THREAD);
-        let place = if lane() == 0 { tally.fetch_add_in_grid(RESERVED_SLOTS_WORD, count) } else { 0 };
-        let slab = row_slab(params, parts, notes);
-        let place = warp::shuffle(warp::FULL_MASK, place, 0);
-        // Only if lengths have changed is there no room.
-        strided(lane(), count.min((slab.len() as u32).saturating_sub(place)), WARP_SIZE)
-            .for_each(|nth| slab.store((place + nth).into(), entry(first + nth)));
+        let count = (entry_count - first).min(WARP_SIZE * ENTRIES_PER_THREAD);
+        let offset = if lane() == 0 { counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, count) } else { 0 };
+        let slab = row_slab(params, parts, state);
+        let offset = warp::shuffle(warp::FULL_MASK, offset, 0);
+        // The slab can overflow only if the lengths have changed during the launch.
+        strided(lane(), count.min((slab.len() as u32).saturating_sub(offset)), WARP_SIZE)
+            .for_each(|i| slab.store((offset + i).into(), entry(first + i)));
     }
     block::sync();
     counts.clear::<THREADS>();
     warp::sync(warp::FULL_MASK);
     if thread_index() == 0 {
-        let report = reported * CANDIDATE_INCREMENT + 1;
+        let report = reported_count * CANDIDATE_INCREMENT + 1;
         fence::device();
-        let all = tally.fetch_add_in_grid(FINISHED_BLOCKS_WORD, report).wrapping_add(report);
-        let is_last = all % CANDIDATE_INCREMENT == parts;
+        let totals = counters.fetch_add_in_grid(FINISHED_BLOCKS_WORD, report).wrapping_add(report);
+        let is_last = totals % CANDIDATE_INCREMENT == parts;
         if is_last {
             fence::device();
         }
         counts
             .candidate_count()
             .get_mut()
-            .store(0, if is_last { all / CANDIDATE_INCREMENT } else { NOT_LAST_BLOCK });
+            .store(0, if is_last { totals / CANDIDATE_INCREMENT } else { NOT_LAST_BLOCK });
     }
     block::sync();
     counts.candidate_count().get().load(0)
